@@ -286,7 +286,7 @@ class Machine(machine_state.MachineState):
             self._resting[gang.name] = until, gang, number
         if gang.name not in self.held:
             return False
-        resized = self.config.edition > 4 and self._resize(event)
+        resized = self.config.edition > 5 and self._resize(event)
         holding = self.held[gang.name]
         grants = holding.placement.grants
         before, asks = self.short.pop(gang.name, None), short_gangs.ShortGang(gang, stays)
@@ -379,7 +379,7 @@ class Machine(machine_state.MachineState):
             self.requeue(replace(holding, gang=gang), effects.Eviction.MEMBER_LOST, now)
             return True
         self.hold_again(gone)
-        if not kept and holding.expires < math.inf and self.config.edition > 4:
+        if not kept and holding.expires < math.inf and self.config.edition > 5:
             # No pod has come to what was kept for the gang as it was: it waits as it is now, without devices.
             self.release(gang.name)
             self.admit(gang, holding.number, now)
@@ -425,7 +425,7 @@ class Machine(machine_state.MachineState):
         """Return whether a gang has room as a whole when it gives back what it keeps."""
         room, asked = self.open_to(gang).copy(), self.asked(gang)
         bulk.release_all(room, tuple(kept.values()))
-        if self.config.edition > 4:
+        if self.config.edition > 5:
             asked = followed_gangs.beside_leaders(asked, self.scoring.topology)
         return engine.fits(room, asked, self.scoring, self.tiers)
 
@@ -444,7 +444,7 @@ class Machine(machine_state.MachineState):
         chosen: Mapping[int, int] = replacements.NO_CHOICES,
     ) -> placements.Placement | reasons.Rejection:
         """Ask the engine for missing pods; new leaders need room for their followers, as at the start of the gang."""
-        if self.config.edition > 4 and any(role.followers for role in asked.roles):
+        if self.config.edition > 5 and any(role.followers for role in asked.roles):
             free, own = room, self.held_by_followers(asked)
             if own:
                 free = room.copy()
@@ -481,7 +481,7 @@ class Machine(machine_state.MachineState):
             saved_at=holding.saved_at,
         )
         self.keep(changed, confirmed=True)  # it runs: nothing of it expires
-        if new and self.config.edition > 4:
+        if new and self.config.edition > 5:
             self.keep_for_followers(placement.gang, placement.grants, now)
         self._out.append(effects.Refill(placement.gang, placement, new, self.decisions, self._because, keeps))
 

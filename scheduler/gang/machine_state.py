@@ -184,7 +184,7 @@ class MachineState:
         if self.drain is not None and key is not None:
             entry = self.queue.waiting.get(gang.name)
             lasts_s = entry.shape.lasts_s if lasts_s is None and entry is not None else lasts_s
-            closed |= self.drain.nodes if self.keeps_out(gang, key, lasts_s) else frozenset()
+            closed |= self.drain.nodes if self.is_kept_out(gang, key, lasts_s) else frozenset()
         if key is not None:
             gang = self.ledger.startable(gang, own=bool(gone) or self._owners_wait(gang))
             others = [other for name, other in self.followed.items() if not gang.name.startswith(f"{name}.")]
@@ -220,12 +220,17 @@ class MachineState:
         others = (entry.gang for entry in waiting if entry is not None and entry.gang.tenant != gang.tenant)
         return any(other.priority >= gang.priority and self.ledger.entitled(other) for other in others)
 
-    def keeps_out(self, gang: gangs.Gang, key: queues.Key, lasts_s: int | None) -> bool:
-        """Return whether a gang may not use the nodes that are kept for another one, by its place and `Shape.lasts_s`.
+    def is_kept_out(self, gang: gangs.Gang, key: queues.Key, lasts_s: int | None) -> bool:
+        """Return whether a gang may not use the nodes that are kept; its standing may have changed since they are kept for it."""
+        own = self.drain is not None and gang.name == self.drain.gang and self.config.edition > 5
+        return not own and self.keeps_out(self.standing(gang, key), lasts_s)
+
+    def keeps_out(self, key: queues.Key, lasts_s: int | None) -> bool:
+        """Return whether a gang may not use the nodes that are kept for another one, by its standing and `Shape.lasts_s`.
 
         Whoever ends before the one starts for which they are kept may run there meanwhile.
         """
-        if self.drain is None or gang.name == self.drain.gang or self.standing(gang, key) <= self.drain.key:
+        if self.drain is None or key <= self.drain.key:
             return False
         left_s = self.drain.until - self.now
         if self.config.edition > 2:
@@ -391,7 +396,7 @@ class MachineState:
         """Return who holds devices, as the searches for victims and moves need it for a gang that waits."""
         before = now - self.config.move_after_s
         shared, edition = self.common_budgets, self.config.edition
-        held_back = waits if waits is not None and edition > 4 and not self.ledger.allows(waits) else None
+        held_back = waits if waits is not None and edition > 5 and not self.ledger.allows(waits) else None
         return room_search.Holders(self.held, self.ledger, before, self.budgets, edition, now, shared, held_back)
 
     def why(self, name: str) -> reasons.Rejection | None:
@@ -526,7 +531,7 @@ class MachineState:
 
     def held_by_followers(self, gang: gangs.Gang) -> tuple[snapshots.Grant, ...]:
         """Return what the followers of a gang have."""
-        if self.config.edition < 5 or not any(role.followers for role in gang.roles):
+        if self.config.edition < 6 or not any(role.followers for role in gang.roles):
             return ()
         own = (holding for holding in self.held if holding.gang.name.startswith(f"{gang.name}."))
         return tuple(grant for holding in own for grant in holding.placement.grants)

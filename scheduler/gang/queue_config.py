@@ -14,7 +14,7 @@ are expected to end soon, and keeps nodes for the first gang that is due.
 Way = Literal["preempt", "defragment"]
 """How room is made for a gang: others go, or others move."""
 
-EDITION = 5
+EDITION = 6
 """Of the rules that this program follows by default."""
 
 
@@ -80,8 +80,10 @@ class QueueConfig:
           One that waits for quota is overtaken for ever by smaller ones of its tenant, and by those who borrow that quota. Nodes
           stay kept for a gang that can't start there any more. Pods without devices keep off also gangs that are more important.
           The least important gangs leave first, also where a disruption budget protects them.
-          New leaders in the place of old ones go also where their followers have no room.
-          No gang leaves for a more important one of its tenant whose quota is used up.
+        - up to 5: new leaders in the place of old ones go also where their followers have no room. No gang leaves for a more
+          important one of its tenant whose quota is used up. Pods that are resized hold what they asked for at first. Devices
+          stay kept for pods to come that need more than there is. A gang that has to borrow by now is kept out of the nodes that
+          are kept for it. Nodes are kept for leaders alone, without their followers.
     """
 
     mode: Mode = "skip"

@@ -17,7 +17,7 @@ from functools import partial
 
 from scheduler.gang import backfill, effects, holdings, machine_state, queues, room_search
 from scheduler.gang.forecasts import better_places, kept_nodes, kept_quotas
-from scheduler.gang.node_choice import closed_domains, even_domains, separate_roles
+from scheduler.gang.node_choice import closed_domains, even_domains, followed_gangs, separate_roles
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements
 from scheduler.placement.evictions import preemption, victim_search
@@ -51,12 +51,21 @@ class Service:
     _decisions: int = -1
 
     def run(self) -> None:
-        """Start the gangs that may start."""
+        """Start the gangs that may start.
+
+        To keep nodes anew forgets refusals, and quota is kept for gangs that were not refused. Where that only leads back to
+        what was before, the gangs are looked at with the refusals that they have.
+        """
         self.state.keep_for_short(self.now)
         self._keep()
         self._serve()
+        before = set()
         while self._is_open_again():
-            self._keep()
+            state = self.state
+            outcome = state.decisions, len(state.queue.waiting), state.drain, frozenset(state.kept_quotas)
+            if outcome not in before:
+                before.add(outcome)
+                self._keep()
             self._serve()
 
     def _is_open_again(self) -> bool:
@@ -94,7 +103,7 @@ class Service:
         for entry in state.in_turn(state.queue.in_order()) if patience else ():
             if kept_nodes.lacks_room(state, entry) and self.now - entry.since >= patience:
                 asked = state.ledger.startable(entry.gang)
-                asked = state.asked(asked) if state.config.edition > 4 else asked
+                asked = self._kept_for(entry) if state.config.edition > 4 else asked
                 allowed = replace(entry, gang=asked, key=state.standing(entry.gang, entry.key))
                 state.drain = closed_domains.drain(state.search, allowed, state.held)
                 if state.drain is not None:
@@ -110,9 +119,16 @@ class Service:
             state.queue.unblock(state.snapshot.free_gpus)  # others may have been refused only because of it
         state.drain = None
         if first is not None:
-            asked = state.asked(state.ledger.startable(first.gang))
+            asked = self._kept_for(first)
             first = replace(first, key=state.standing(first.gang, first.key))
             state.drain = kept_nodes.keep(state.search, first, asked, self._ends(), self.now)
+
+    def _kept_for(self, entry: queues.Waiting) -> gangs.Gang:
+        """Return the pods for which nodes are kept: leaders do not start without room for their followers."""
+        state = self.state
+        asked = state.asked(state.ledger.startable(entry.gang))
+        whole = state.config.edition > 5 and entry.gang.minimum == entry.gang.size
+        return followed_gangs.with_followers(asked, state.scoring.topology) if whole else asked
 
     def _ends(self) -> Iterator[kept_nodes.End]:
         """Yield when each gang that holds devices is expected to end, and what it gives back then."""
@@ -214,7 +230,7 @@ class Service:
     def _may_regain_quota(self, entry: queues.Waiting) -> bool:
         """Return whether less important gangs of its tenant may leave for a gang that the quota holds back."""
         config = self.state.config
-        able = config.preempt and config.edition > 4 and not (entry.gone or self.state.ledger.allows(entry.gang))
+        able = config.preempt and config.edition > 5 and not (entry.gone or self.state.ledger.allows(entry.gang))
         return able and not self._leaves_quota(entry)
 
     def _leaves_quota(self, entry: queues.Waiting) -> bool:
@@ -265,7 +281,7 @@ class Service:
         state, shape = self.state, entry.shape
         if not shape.lasts_s or state.followed or gone:
             return state.place(entry, gone)
-        out = state.drain is not None and state.keeps_out(entry.gang, entry.key, shape.lasts_s)
+        out = state.drain is not None and state.is_kept_out(entry.gang, entry.key, shape.lasts_s)
         kept = state.drain.nodes if state.drain is not None and out else None
         alike = state.snapshot.version, kept, entry.gang.priority, *shape.key[:-1]
         if alike not in self.refused:

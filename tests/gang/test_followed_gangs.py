@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.gang import events
+from scheduler.gang import events, queue_config, serving
 from scheduler.model import gangs
 from tests.gang.test_even_domains import where
 from tests.gang.test_machine_live import core, gang
@@ -99,4 +99,36 @@ def test_new_leaders_stay_beside_followers_that_run(new: int) -> None:
     machine.handle(events.GangChanged(led("first", 2), (0, 1)[: 2 - new] + (-1,) * new), 2)
     assert machine.held["first"].placement.grants == before
     assert "first" not in machine.followed
+    machine.check_invariants()
+
+
+@pytest.mark.parametrize("mode", ["skip", "quick"])
+def test_nodes_are_kept_for_the_followers_of_a_leader_that_has_waited_too_long(mode: str) -> None:
+    machine = core(mode=mode, patience_s=5)
+    for rack in ("r0", "r1"):
+        machine.handle(events.GangSubmitted(gang(rack, 1, 1, within=f"b0/{rack}")), 0)
+    machine.handle(events.GangSubmitted(led("first", 1)), 1)
+    machine.handle(events.GangSubmitted(gang("later", 4)), 10)
+    assert machine.drain is not None and len(machine.drain.nodes) == 3
+    assert "later" not in machine.held
+
+
+def test_a_pass_ends_though_nodes_are_kept_in_vain_again_and_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each time all refusals are forgotten, and quota is kept anew for a gang that has no room."""
+    quotas = queue_config.Quota("ml", 12), queue_config.Quota("web", 21), queue_config.Quota("ops", 2)
+    machine = core(patience_s=5, quotas=quotas, edition=5)  # which keeps nodes for the leader alone
+    serve, turns = serving.Service._serve, iter(range(50))
+
+    def counted(service: serving.Service) -> None:
+        assert next(turns, None) is not None, "the pass does not end"
+        serve(service)
+
+    monkeypatch.setattr(serving.Service, "_serve", counted)
+    for rack in ("r0", "r1"):
+        machine.handle(events.GangSubmitted(gang(rack, 1, 1, within=f"b0/{rack}", tenant="ops")), 0)
+    machine.handle(events.GangSubmitted(replace(led("first", 1), tenant="ml")), 1)
+    machine.handle(events.GangSubmitted(gang("large", 5, tenant="web")), 2)
+    for number in range(2):
+        machine.handle(events.GangSubmitted(gang(f"small-{number}", 1, 1, tenant="web")), 10)
+    assert {"small-0", "small-1"} <= {holding.gang.name for holding in machine.held}
     machine.check_invariants()

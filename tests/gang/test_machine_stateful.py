@@ -385,7 +385,8 @@ class Fleet(RuleBasedStateMachine):
     def kept_from(self, entry: queues.Waiting) -> frozenset[str]:
         """Return the nodes that are kept for a gang ahead, which has waited too long."""
         drain = self.core.drain
-        return drain.nodes if drain and self.core.keeps_out(entry.gang, entry.key, entry.shape.lasts_s) else frozenset()
+        out = self.core.is_kept_out(entry.gang, entry.key, entry.shape.lasts_s)
+        return drain.nodes if drain and out else frozenset()
 
     def open_to(self, request: requests.PodRequest, kept: Collection[str]) -> snapshots.Snapshot:
         """Return the snapshot without the nodes that the solver, which reads no labels and taints, must not use."""

@@ -185,7 +185,7 @@ def test_a_quota_that_is_used_up_is_taken_from_less_important_gangs_of_the_tenan
     machine.check_invariants()
 
 
-@pytest.mark.parametrize("edition", [4, 5])
+@pytest.mark.parametrize("edition", [4, 5, 6])
 def test_quota_and_devices_get_free_together(edition: int) -> None:
     """Of ours a gang leaves for its quota, and what others have borrowed goes back for the devices."""
     quotas = queue_config.Quota("ours", 16), queue_config.Quota("theirs", 8, 16)
@@ -195,7 +195,7 @@ def test_quota_and_devices_get_free_together(edition: int) -> None:
     assert len(machine.held) == 3
     answer = machine.handle(events.GangSubmitted(gang("high", 4, priority=5, tenant="ours")), 1)
     why = {each.gang.name: each.reason for each in answer if isinstance(each, effects.Evict)}
-    if edition == 4:
+    if edition < 6:
         assert not why
     else:
         assert why.pop("mine") is effects.Eviction.PREEMPTED and list(why.values()) == [effects.Eviction.RECLAIMED]
