@@ -4,6 +4,8 @@ CPU, memory and the pod slot are held by a pod, devices by a claim, each under i
 share is held once, and one whose pod is not bound yet is held all the same.
 """
 
+import functools
+import operator
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -14,7 +16,7 @@ from scheduler.gang import events
 from scheduler.kube.cluster import fleet
 from scheduler.kube.objects import claims, node_devices, pods
 from scheduler.model import node_admission, nodes
-from scheduler.model.claims import AllocatedHolding, Allocation
+from scheduler.model.claims import AllocatedHolding, Allocation, partitions_of
 from scheduler.model.devices import WHOLE_GPU_MILLI
 from scheduler.model.resource_slices import extended_resources
 from scheduler.snapshot import snapshots
@@ -22,6 +24,12 @@ from scheduler.snapshot import snapshots
 log = structlog.get_logger()
 
 Taints = tuple[node_admission.Taint, ...]
+
+PARTITION = "-mig-"
+"""In the name of a partition, after that of its GPU."""
+
+NO_ROOM = ("Insufficient ", "Too many pods")
+"""How kube-scheduler says that a node has too little of a resource for a pod."""
 
 
 @dataclass(slots=True, eq=False)
@@ -54,7 +62,7 @@ class ForeignUsage:
         no other pod has: which ones it has is known to its kubelet alone.
         """
         name = f"pod/{pod.uid}"
-        node = pod.node or pod.nominated  # others have left that node for it
+        node = pod.node or pod.nominated or _awaiting(pod)  # others have left a nominated node for it
         if ours or not node or pod.finished:
             yield from self._gone(name)
             return
@@ -71,11 +79,18 @@ class ForeignUsage:
         """Yield what changed about a claim, pool by pool."""
         pools = {} if ours or claim.rows is None else by_pool(claim.rows)
         prefix, had = f"claim/{claim.uid}/", self.pools.pop(claim.uid, frozenset())
-        for pool in sorted(had - pools.keys()):
+        unknown = {
+            f"{pool}/{gpu}": (pool, use)
+            for pool, rows in pools.items()
+            for gpu, use in unpublished(live.machine(pool), rows)
+        }
+        for name, (pool, use) in unknown.items():
+            yield from self._there(prefix + name, pool, use)
+        for pool in sorted(had - pools.keys() - unknown.keys()):
             yield from self._gone(prefix + pool)
         self.users.pop(claim.uid, None)
         if pools:
-            self.pools[claim.uid] = frozenset(pools)
+            self.pools[claim.uid] = frozenset((*pools, *unknown))
             made_for = (claim.owner.uid,) if claim.owner.kind == "Pod" else ()
             self.users[claim.uid] = frozenset(claim.reserved or ((claim.uid,) if claim.deleting else made_for))
         for pool, part in pools.items():
@@ -175,6 +190,17 @@ class ForeignUsage:
             yield events.Vacated(called)
 
 
+def _awaiting(pod: pods.Pod) -> str:
+    """Return the node for which a DaemonSet has made a pod that can still get it, "" for other pods.
+
+    Such a pod can run nowhere else, and on a new node gangs that have waited would be quicker. One for which the room did not
+    suffice keeps none: it may never fit. One with claims is planned as any other.
+    """
+    if pod.owner.kind != "DaemonSet" or pod.claims or pod.gates or pod.deleting:
+        return ""
+    return "" if any(words in pod.unbound for words in NO_ROOM) else pod.pinned
+
+
 def is_plugged(pod: pods.Pod, live: fleet.Fleet) -> bool:
     """Return whether a pod has GPUs of a device plugin, which may have left the node: the pod runs on.
 
@@ -205,6 +231,26 @@ def devices(machine: node_devices.NodeDevices, rows: Iterable[Allocation]) -> sn
     if not (held.gpus or held.partitions or held.nic_mask or held.accelerators):
         return None
     return grant(machine.topology, held)
+
+
+def unpublished(
+    machine: node_devices.NodeDevices | None, rows: Iterable[Allocation]
+) -> Iterator[tuple[str, snapshots.Grant]]:
+    """Yield by its name all that a GPU has to give, of which a partition is allocated that is published no more.
+
+    Only the published device told which part of the GPU it is, so any other may overlap it.
+    """
+    if machine is None:
+        return
+    cut = {row.device for row in rows if row.driver == machine.driver and PARTITION in row.device}
+    parents = {name.partition(PARTITION)[0] for name in cut - machine.devices().keys()} if cut else set()
+    for gpu in (gpu for gpu in machine.topology.gpus if gpu.name in parents):
+        slices = functools.reduce(operator.or_, (part.slices for part in partitions_of(gpu)), 0)
+        use = snapshots.Grant(0, mask=1 << gpu.index, pods=0)
+        yield (
+            gpu.name,
+            replace(use, partitions=((gpu.index, slices),)) if slices else replace(use, milli=WHOLE_GPU_MILLI),
+        )
 
 
 def grant(machine: nodes.NodeTopology, held: AllocatedHolding) -> snapshots.Grant:

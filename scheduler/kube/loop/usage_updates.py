@@ -170,11 +170,12 @@ class UsageUpdates:
         plugged = {pod.node for pod in there if not pod.finished and foreign_usage.is_plugged(pod, live)}
         for name in sorted(changed & (self.known.on_pool.keys() | plugged)):
             others = [claim for claim in self.known.on_pool.get(name, {}).values() if claim.uid not in planned]
-            used = {row.device for claim in others for row in claim.rows or () if row.pool == name}
+            rows = [row for claim in others for row in claim.rows or () if row.pool == name]
+            used = {row.device for row in rows}
             machine, index = after.nodes[after.row[name]], before.row.get(name)
             had = before.nodes[index] if index is not None else None
             new = claims.published(machine).keys() - (claims.published(had) if had is not None else {})
-            if used & new or (new and name in plugged):
+            if used & new or (new and (name in plugged or any(foreign_usage.unpublished(live.machine(name), rows)))):
                 returned.append(machine)
         return returned
 

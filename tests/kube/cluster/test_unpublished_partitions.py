@@ -1,0 +1,72 @@
+"""A driver may stop publishing a partition that a pod still has; what may overlap it is given to nobody."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.apiserver import paths
+from tests.kube import live
+from tests.kube.cluster.test_pods_beside_others import SLICES, nodes, notes
+
+DRIVER = "gpu.nvidia.com"
+PROFILES = {"1g.10gb": (19, 1), "2g.20gb": (14, 2)}
+
+
+def partition(gpu: int, profile: str, start: int) -> dict[str, Any]:
+    """Return a partition as NVIDIA's driver publishes it."""
+    number, width = PROFILES[profile]
+    name = f"gpu-{gpu}-mig-{profile.replace('.', '')}-{number}-{start}"
+    entry = whole(gpu, type="mig", profile=profile, parentUUID=f"GPU-{gpu}", uuid=f"MIG-{name}")
+    slices = {f"memorySlice{index}": {"value": "1"} for index in range(start, start + width)}
+    return entry | {"name": name, "capacity": {"memory": {"value": "9728Mi"}, **slices}}
+
+
+def whole(gpu: int, **texts: str) -> dict[str, Any]:
+    texts = {"type": "gpu", "uuid": f"GPU-{gpu}", "productName": "NVIDIA H100 80GB HBM3", "profile": "", **texts}
+    attributes = {key: {"string": value} for key, value in texts.items()}
+    return {"name": f"gpu-{gpu}", "attributes": attributes, "capacity": {"memory": {"value": "80Gi"}}}
+
+
+@pytest.mark.parametrize("late", [False, True], ids=["published before the leader came", "after"])
+@pytest.mark.parametrize("profile", ["1g.10gb", ""], ids=["other partitions", "whole GPUs"])
+async def test_a_new_leader_keeps_off_the_gpu_of_a_partition_that_is_published_no_more(
+    tmp_path: Path, profile: str, late: bool
+) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        [node] = await nodes(home)
+        for item in (await home.api.list(SLICES))[0]:
+            await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
+
+        async def publish(*devices: dict[str, Any]) -> None:
+            pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
+            spec = {"driver": DRIVER, "nodeName": node, "pool": pool, "devices": list(devices)}
+            item = {"apiVersion": paths.RESOURCE, "kind": "ResourceSlice", "metadata": {"name": node}, "spec": spec}
+            await home.api.create(SLICES, item)
+
+        theirs = live.device_class(DRIVER)
+        theirs["spec"]["selectors"] = [{"cel": {"expression": f"device.driver == '{DRIVER}'"}}]
+        await home.api.create(paths.of(paths.RESOURCE, "deviceclasses"), theirs)
+        for name, wanted in (("old", "2g.20gb"), ("new", profile)):
+            text = f"device.attributes['{DRIVER}'].profile == '{wanted}'"
+            await home.create(live.template(name, 1, DRIVER, selectors=[{"cel": {"expression": text}}]))
+        await publish(partition(0, "2g.20gb", 0))
+        await home.start()
+        await home.create(live.pod("old", claim="old"))
+        await home.bound("old")
+        await home.stop()
+        await home.api.delete(f"{SLICES}/{node}")
+        await home.create(live.pod("new-0", claim="new"))
+        devices = [partition(gpu, profile, 0) if profile else whole(gpu) for gpu in range(2)]
+        if late:
+            await home.start()
+            await home.until(lambda: notes(home, "new-0"))
+        await publish(*devices)
+        if not late:
+            await home.start()
+        await home.bound("new-0")
+        assert (await home.claims())["new-0"] == [f"{node}/{devices[1]['name']}"]
+        await home.create(live.pod("new-1", claim="new"))
+        assert "GangWaiting" in " ".join(await home.until(lambda: notes(home, "new-1")))
+        await home.api.delete(paths.of("v1", "pods", "default", "old"), grace_s=0)
+        await home.bound("new-1")
