@@ -179,6 +179,8 @@ class Fleet:
         """Take a new or changed node, slice, taint rule or Kueue Topology."""
         match value:
             case nodes.Node(name=name):
+                if self._parts.get("") and name in self._nodes and self._nodes[name].labels != value.labels:
+                    self._forget_catalog()  # slices of no node select their nodes by labels
                 self._nodes[name] = value
                 self.dirty.add(name)
             case resource_slices.ResourceSlice(name=name, node=owner):
@@ -296,7 +298,8 @@ class Fleet:
         if self._catalog is None:
             drivers = self.options.drivers
             others = (part for parts in self._parts.values() for part in parts.values() if part.driver not in drivers)
-            self._catalog = device_catalog.of(self.machines(), drivers, others)
+            labels = {name: dict(node.labels) for name, node in self._nodes.items()} if self._parts.get("") else None
+            self._catalog = device_catalog.of(self.machines(), drivers, others, labels)
         return self._catalog
 
     def _forget_catalog(self) -> None:
@@ -309,11 +312,11 @@ class Fleet:
         self._moved, (kinds, places) = False, self._published
         machines, drivers = list(self.machines()), self.options.drivers
         others = (part for parts in self._parts.values() for part in parts.values() if part.driver not in drivers)
+        reached = [group.nodes for group in self.catalog().foreign if group.remote] if self._parts.get("") else []
+        published = ((part.node, part.content, part.reach) for part in others)
         self._published = (
             frozenset(machine.contents or machine.topology.gpus for machine in machines),
-            frozenset(
-                (*((part.node, part.content) for part in others), *(machine.topology.name for machine in machines))
-            ),
+            frozenset((*published, tuple(reached), *(machine.topology.name for machine in machines))),
         )
         if self._published != (kinds, places):
             self.notify(self._published[0] != kinds)

@@ -134,6 +134,8 @@ class World:
         them, or those that the machine does not know.
     roomy : dict of (storage class, MiB) to node names
         Where volumes can be made, as far as that was asked since a node changed, or the free storage.
+    unregistered : dict of storage driver to node names
+        Where it is missing, as far as that was asked since a node or its drivers changed.
     planned : Mapping of pod UID to node
         What the plans in force say, also before it is written.
     holders : Mapping of pod UID to str
@@ -160,6 +162,7 @@ class World:
     mounting: dict[mirror.Key, set[mirror.Key]] = field(default_factory=dict)
     matching: dict[tuple[pod_spreading.AffinityTerm, bool], Counter[str]] = field(default_factory=dict)
     roomy: dict[tuple[str, int], tuple[str, ...]] = field(default_factory=dict)
+    unregistered: dict[str, tuple[str, ...]] = field(default_factory=dict)
     planned: Mapping[str, str] = field(default_factory=dict)
     holders: Mapping[str, str] = field(default_factory=dict)
     leaving: dict[str, observed_gangs.Identity] = field(default_factory=dict)
@@ -271,7 +274,9 @@ class World:
             self.mounting.setdefault((change.key[0], volume.claim), set()).add(change.key)
 
     def _allocated(self, change: mirror.Change) -> None:
-        """Keep the claims of each pool."""
+        """Keep the claims of each pool, and the labels by which an allocation selects its nodes."""
+        if change.after is not None and change.after.reach:
+            self.look_for(node_admission.Admission(terms=change.after.reach))
         for row in change.before.rows or () if change.before else ():
             self.on_pool.get(row.pool, {}).pop(change.key, None)
             self.moved_pools.add(row.pool)
@@ -281,6 +286,8 @@ class World:
 
     def _fleet(self, change: mirror.Change) -> None:
         self.fleet_changed = True
+        if change.kind in ("nodes", "csinodes"):
+            self.unregistered.clear()
         if change.kind == "csinodes":
             self.gangs.mark_sensitive()
         if change.kind == "nodes":

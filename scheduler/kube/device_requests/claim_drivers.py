@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from scheduler.kube.device_requests import cel, cel_device, device_catalog, needs
 from scheduler.kube.objects import claims, device_classes
-from scheduler.model import requests
+from scheduler.model import node_admission, requests
 
 Specs = Mapping[str, claims.Spec]
 Classes = Mapping[str, device_classes.DeviceClass]
@@ -62,15 +62,15 @@ class Limits:
 
     Attributes
     ----------
-    closed : frozenset of str
-        Nodes that lack such devices.
+    closed : tuple of Requirement
+        Nodes that lack such devices, by their class.
     most : int
         How many pods of its kind every other node can have, 0 for any.
     resources : tuple of (str, int)
         The devices that it takes where all nodes have equally many: so many are left to the pods of other gangs. Sorted.
     """
 
-    closed: frozenset[str] = frozenset()
+    closed: tuple[node_admission.Requirement, ...] = ()
     most: int = 0
     resources: tuple[tuple[str, int], ...] = ()
 
@@ -78,32 +78,32 @@ class Limits:
 def limits(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> Limits:
     """Return where a pod finds what its claims ask of other drivers.
 
-    Devices that belong to no node, or can be shared, limit nothing.
+    Devices that belong to no node, or can be shared, suffice for any number of pods on the nodes that can use them.
     """
     wanted: Counter[tuple[str, tuple[str, ...], bool]] = Counter()
     for request in (request for spec in specs.values() for request in spec.requests):
         if not (request.alternatives or request.admin):
             wanted[request.device_class, request.selectors, request.mode == "All"] += request.count
-    closed: frozenset[str] = frozenset()
+    closed: list[node_admission.Requirement] = []
     most, resources = 0, Counter[str]()
     for (name, selectors, every), number in wanted.items():
         counts = dict(_counts(name, selectors, classes, catalog))
-        if not any(counts.values()):
-            continue
         count = 1 if every else number
-        closed |= {node for node, devices in counts.items() if devices < count}
-        rooms = {_room(devices, count, every) for devices in counts.values() if devices >= count}
+        if lacking := tuple(sorted(node for node, devices in counts.items() if devices < count)):
+            why = f"too few devices of class {name} are published for the node"
+            closed.append(node_admission.Requirement(node_admission.NAME, "NotIn", lacking, field=True, passing=why))
+        rooms = {_room(devices, count, every) for devices in counts.values() if count <= devices < device_catalog.MANY}
         most = min(rooms | {most or device_catalog.MANY}) if rooms else most
         numbers = {devices for devices in counts.values() if devices}
         if len(numbers) == 1 and (each := numbers.pop()) < device_catalog.MANY:
             called = " with ".join((name, *selectors))
             resources[requests.devices_of_class(called, each)] += each if every else number
-    return Limits(closed, most, tuple(sorted(resources.items())))
+    return Limits(tuple(closed), most, tuple(sorted(resources.items())))
 
 
 def _room(devices: int, count: int, every: bool) -> int:
     """Return how many pods some devices are for; one that asks for all of a node leaves none to others."""
-    return 1 if every and devices < device_catalog.MANY else devices // count
+    return 1 if every else devices // count
 
 
 def _counts(
@@ -112,18 +112,22 @@ def _counts(
     """Yield every node with the number of other drivers' devices on it that suit a class and a request's own selectors."""
     device_class = classes.get(name)
     selectors = (*(device_class.selectors if device_class else ()), *own)
-    count_by_node = dict.fromkeys(catalog.nodes, 0)
+    count_by_node, unclear = dict.fromkeys(catalog.nodes, 0), False
     for group in catalog.foreign:
-        suiting = [device for device in group.devices if _suits(selectors, device)]
-        count = device_catalog.MANY if any(device.multiple for device in suiting) else len(suiting)
+        answers = [_suits(selectors, device) for device in group.devices]
+        unclear |= None in answers
+        suiting = [device for device, suits in zip(group.devices, answers, strict=True) if suits]
+        shared = any(group.remote or device.multiple for device in suiting)
+        count = device_catalog.MANY if shared else len(suiting)
         for node in group.nodes:
             count_by_node[node] = count_by_node.get(node, 0) + count
-    yield from count_by_node.items()
+    if any(count_by_node.values()) or not unclear:  # else it is kube-scheduler's to judge
+        yield from count_by_node.items()
 
 
-def _suits(selectors: tuple[str, ...], device: cel_device.Device) -> bool:
-    """Return whether a device suits; what can't be evaluated here is kube-scheduler's to judge."""
+def _suits(selectors: tuple[str, ...], device: cel_device.Device) -> bool | None:
+    """Return whether a device suits, None where that can't be evaluated here."""
     try:
         return all(cel.compile_expression(text).holds(device) for text in selectors)
     except cel_device.CelError:
-        return False
+        return None

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 
 from scheduler.kube.device_requests import cel, cel_device
-from scheduler.kube.objects import node_devices, resource_slices
+from scheduler.kube.objects import node_devices, node_selection, resource_slices
 from scheduler.model import claims, devices
 
 Key = tuple[object, ...]
@@ -85,10 +85,17 @@ class Shape:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ForeignDevices:
-    """Devices of a driver that Muster does not plan, with the nodes that publish just these."""
+    """Devices of a driver that Muster does not plan, with the nodes that publish just these.
+
+    Attributes
+    ----------
+    remote : bool
+        They belong to no node, and all of `nodes` can use them.
+    """
 
     devices: tuple[cel_device.Device, ...]
     nodes: tuple[str, ...]
+    remote: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,6 +220,7 @@ def of(
     machines: Iterable[node_devices.NodeDevices],
     drivers: tuple[str, ...] = (claims.DRIVER,),
     slices: Iterable[resource_slices.ResourceSlice] = (),
+    labels: Mapping[str, Mapping[str, str]] | None = None,
 ) -> Catalog:
     """Return the catalog of a fleet's machines.
 
@@ -220,8 +228,10 @@ def of(
     ----------
     slices : iterable of ResourceSlice
         Of other drivers.
+    labels : mapping of node to mapping
+        All labels of each node, where some of these slices are not of one node.
     """
-    machines = tuple(machines)
+    machines, slices = tuple(machines), tuple(slices)
     grouped: dict[Key, list[node_devices.NodeDevices]] = {}
     plugged: set[str] = set()
     for node in machines:
@@ -236,7 +246,7 @@ def of(
         machines=tuple(map(tuple, grouped.values())),
         plugged=tuple(sorted(plugged)),
         drivers=drivers,
-        foreign=tuple(_foreign(slices)),
+        foreign=(*_foreign(slices), *_remote(slices, labels or {})),
         nodes=tuple(machine.topology.name for machine in machines),
         _row=rows,
     )
@@ -251,6 +261,20 @@ def _foreign(slices: Iterable[resource_slices.ResourceSlice]) -> Iterator[Foreig
     for (driver, content), names in nodes.items():
         devices = tuple(cel_device.device(driver, entry) for entry in content.entries())
         yield ForeignDevices(devices, tuple(sorted(names)))
+
+
+def _remote(
+    slices: Iterable[resource_slices.ResourceSlice], labels: Mapping[str, Mapping[str, str]]
+) -> Iterator[ForeignDevices]:
+    """Yield the devices of slices that are not of one node, together where the same nodes can use them."""
+    reached: dict[tuple[str, node_selection.Terms], list[cel_device.Device]] = {}
+    for part in (part for part in slices if not part.node):
+        for entry in part.content.entries():
+            where = entry.get("nodeName") or "", node_selection.terms(entry.get("nodeSelector")) or part.reach
+            reached.setdefault(where, []).append(cel_device.device(part.driver, entry))
+    for (only, terms), several in reached.items():
+        names = [only] if only else [name for name, own in labels.items() if node_selection.selects(terms, name, own)]
+        yield ForeignDevices(tuple(several), tuple(sorted(names)), remote=not only)
 
 
 def _key(machine: node_devices.NodeDevices) -> Key:

@@ -129,13 +129,13 @@ def choices(
 
 def _bounded(pod: pods.Pod, limits: claim_drivers.Limits) -> pods.Pod:
     """Return a pod that keeps to what nodes have of other drivers' devices."""
-    closed = tuple(sorted({*pod.nodes.closed, *limits.closed}))
+    selector = tuple(sorted({*pod.nodes.selector, *limits.closed}))
     caps = dict(pod.caps)
     if limits.most:
         caps[levels.HOSTNAME] = min(limits.most, caps.get(levels.HOSTNAME, limits.most))
     return replace(
         pod,
-        nodes=replace(pod.nodes, closed=closed) if limits.closed else pod.nodes,
+        nodes=replace(pod.nodes, selector=selector) if limits.closed else pod.nodes,
         caps=tuple(sorted(caps.items())),
         resources=tuple(sorted((*pod.resources, *limits.resources))),
     )

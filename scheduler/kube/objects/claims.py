@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from scheduler.apiserver.json_objects import JsonObject
-from scheduler.kube.objects import attachments, pods
+from scheduler.kube.objects import attachments, node_selection, pods
 from scheduler.model import claims, quantities
 
 
@@ -58,6 +58,8 @@ class Claim:
         Allocated devices in order; None while nothing is allocated.
     node : str
         The node that the allocation ties it to, "" for none.
+    reach : Terms
+        The nodes that can use an allocation which is not tied to one; none for all nodes.
     reserved : tuple of str
         UIDs of the pods in ``status.reservedFor``; whatever else is there as ``resource/UID``.
     unattached : tuple of Attachment
@@ -78,6 +80,7 @@ class Claim:
     allocated_at: str = ""
     annotations: Mapping[str, str] | None = None
     unattached: tuple[attachments.Attachment, ...] = ()
+    reach: node_selection.Terms = ()
 
     @property
     def key(self) -> str:
@@ -89,6 +92,7 @@ def read(item: JsonObject) -> Claim:
     """Project a ResourceClaim of the API."""
     metadata, status = item["metadata"], item.get("status") or {}
     allocation = status.get("allocation")
+    node = "" if allocation is None else _node(allocation)
     return Claim(
         namespace=metadata.get("namespace", ""),
         name=metadata["name"],
@@ -99,7 +103,8 @@ def read(item: JsonObject) -> Claim:
         finalizers=tuple(metadata.get("finalizers") or ()),
         deleting="deletionTimestamp" in metadata,
         rows=None if allocation is None else _rows(allocation),
-        node="" if allocation is None else _node(allocation),
+        node=node,
+        reach=() if allocation is None or node else node_selection.terms(allocation.get("nodeSelector")),
         reserved=tuple(map(_consumer, status.get("reservedFor") or ())),
         allocated_at="" if allocation is None else allocation.get("allocationTimestamp") or "",
         annotations=metadata.get("annotations"),

@@ -7,6 +7,8 @@ from typing import Any
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.model import node_admission
 
+Terms = tuple[tuple[node_admission.Requirement, ...], ...]
+
 LIFECYCLE = node_admission.LIFECYCLE
 """Nothing new is planned on a node with such a taint, but for pods that name it. The API server makes all pods tolerate the
 effect NoExecute of some of them for a while, so that running ones are not deleted at once: that does not count."""
@@ -36,6 +38,18 @@ def read(spec: JsonObject, pinned: bool = False) -> node_admission.Admission:
         tuple(sorted(set(terms))),
         tolerations(spec.get("tolerations") or ()),
         preferred=tuple(sorted((term["weight"], tuple(_term(term["preference"], False))) for term in preferred)),
+    )
+
+
+def terms(node_selector: JsonObject | None) -> Terms:
+    """Return the terms of a NodeSelector of the API, of which a node has to fulfil one; none for all nodes."""
+    return tuple(sorted(tuple(_term(term, False)) for term in (node_selector or {}).get("nodeSelectorTerms") or ()))
+
+
+def selects(several: Terms, name: str, labels: Mapping[str, str]) -> bool:
+    """Return whether a node is among those of some `terms`."""
+    return not several or any(
+        term and all(each.holds(name if each.field else labels.get(each.key)) for each in term) for term in several
     )
 
 

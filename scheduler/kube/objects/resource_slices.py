@@ -13,6 +13,7 @@ from typing import Any
 import orjson
 
 from scheduler.apiserver.json_objects import JsonObject
+from scheduler.kube.objects import node_selection
 from scheduler.model.resource_slices import fields, muster_reader
 
 IDENTITIES = ("uuid", "parentUUID", "nvlinkDomain")
@@ -84,6 +85,8 @@ class ResourceSlice:
         Effects NoSchedule and NoExecute only.
     problem : str
         Why the slice can't be read; "" for none.
+    reach : Terms
+        The nodes that can use the devices of a slice which is not of one node; none for all, or where each device says it.
     """
 
     name: str
@@ -97,6 +100,7 @@ class ResourceSlice:
     taints: tuple[tuple[str, DeviceTaint], ...] = ()
     problem: str = ""
     version: str = field(default="", compare=False)
+    reach: node_selection.Terms = ()
 
 
 def read(item: JsonObject) -> ResourceSlice:
@@ -203,7 +207,8 @@ def _filled(bare: ResourceSlice, item: JsonObject) -> ResourceSlice:
     data = orjson.dumps([str(annotations.get(muster_reader.ANNOTATION, "")), entries])
     if len(data) > MAX_BYTES:
         raise ValueError(f"{len(data)} bytes of devices, at most {MAX_BYTES} are read")
-    return replace(bare, content=_content(data), identities=tuple(identities), taints=tuple(taints))
+    reach = node_selection.terms(item["spec"].get("nodeSelector"))
+    return replace(bare, content=_content(data), identities=tuple(identities), taints=tuple(taints), reach=reach)
 
 
 def _text(name: str, key: str, value: JsonObject) -> str:

@@ -7,6 +7,7 @@ from typing import Any
 
 from scheduler.kube.cluster import fleet, foreign_usage, ownership, served_pools, shared_claims, world
 from scheduler.kube.cluster.node_choice import (
+    allocated_claims,
     attached_volumes,
     declared_features,
     local_disks,
@@ -149,6 +150,8 @@ class GangView:
         gang = self.known.gangs.gang_of((pod.namespace, pod.name))
         if gang is not None and len(specs) > 1:  # one of them may be for devices of another driver, which come later
             self.known.gangs.by_node.add(gang.key)
+        for name in allocated_claims.counted_with_others(pod, self.known) if len(specs) > 1 else ():
+            specs.pop(name, None)
         pod, *beside = map(self._counted, (pod, *shared_claims.followers(pod, self.known)))
         pod = shared_claims.together(pod, beside)
         request = pod_requests.of(pod, specs, self.classes(), self.known.live)
@@ -176,7 +179,7 @@ class GangView:
         """Return a pod that still needs a node with what its volumes and other pods leave of the nodes."""
         if pod.node or names.PLANNED_RANK in pod.annotations:
             return pod
-        nodes = volume_nodes.admission(pod, self.known)
+        nodes = allocated_claims.narrowed(volume_nodes.admission(pod, self.known), pod, self.known)
         beside = (*pod_affinity.requirements(pod, self.known), *declared_features.requirements(pod, self.known))
         if pod.volumes or pod.affinity or beside:
             gang = self.known.gangs.gang_of((pod.namespace, pod.name))
@@ -355,21 +358,27 @@ class GangView:
         return bool(gang.workload.members) and not self.obstacle(gang, compiled)
 
     def outdated(self, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled) -> bool:
-        """Return whether the places of a gang were chosen before another pod was planned that they depend on."""
+        """Return whether the places of a gang were chosen before another pod was planned that they depend on.
+
+        So they were on a node that has just come, of which the gang does not know yet what other drivers publish there.
+        """
         if gang.plan is not None or gang.placement is None:
             return False
         able: dict[node_admission.Admission, admissions.Mask] = {}
         for member, grant in zip(gang.workload.members, gang.placement.grants, strict=False):
             identity = self.known.gangs.gang_of((member.pod.namespace, member.pod.name))
-            if identity is None or identity.key not in self.known.gangs.sensitive:
+            index = self.known.gangs
+            if identity is None or not (identity.key in index.sensitive or identity.key in index.by_node):
                 return False
             try:
-                nodes = self._asked(member.pod, compiled).nodes
+                asked = self._asked(member.pod, compiled)
             except ValueError:
                 return True
-            if nodes not in able:
-                able[nodes] = admissions.admitted(compiled.topology, nodes).both
-            if not able[nodes][grant.node]:
+            choices = [choice.nodes for choice in (asked, *asked.alternatives)]
+            able |= {
+                nodes: admissions.admitted(compiled.topology, nodes).both for nodes in choices if nodes not in able
+            }
+            if not any(able[nodes][grant.node] for nodes in choices):
                 return True
         return False
 

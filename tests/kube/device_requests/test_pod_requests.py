@@ -564,6 +564,11 @@ def with_channels(*nodes_with: str, count: int = 1) -> fleet.Fleet:
     return live
 
 
+def without_channels(*names: str) -> node_admission.Admission:
+    why = f"too few devices of class {CHANNELS} are published for the node"
+    return node_admission.Admission((node_admission.Requirement(node_admission.NAME, "NotIn", names, True, why),))
+
+
 def both(*wanted: Spec, of: fleet.Fleet) -> requests.PodRequest:
     theirs = "device.driver == 'compute-domain.nvidia.com'"
     own = device_classes.read(
@@ -581,10 +586,10 @@ def test_a_claim_of_another_driver_is_left_to_kube_scheduler_on_a_node_that_has_
     assert both(gpus, channel, of=with_channels("h1")) == expected(
         gpus=8,
         caps=((levels.HOSTNAME, 1),),
-        nodes=closed_to("h0"),
+        nodes=without_channels("h0"),
         resources=((requests.devices_of_class(CHANNELS, 1), 1),),
     )
-    assert both(gpus, channel, of=with_channels()) == expected(gpus=8)  # they may belong to no node
+    assert both(gpus, channel, of=with_channels()) == expected(gpus=8, nodes=without_channels("h0", "h1"))
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,8 @@
-"""Nodes that have the storage drivers of a pod's volumes, where a driver wants pods on no others.
+"""Nodes that have the storage drivers of a pod's volumes, where it matters that no pod comes before its driver.
 
-A new node registers its drivers some time after it is Ready. kube-scheduler asks for them only if the CSIDriver says so.
+A new node registers its drivers some time after it is Ready. kube-scheduler asks for them only if the CSIDriver says so. It
+matters too where a driver limits its volumes: until the node has said its limit, it would get any number, and the pods above
+the limit would hold their devices and never start.
 """
 
 from collections.abc import Iterator
@@ -15,7 +17,18 @@ def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.R
     """Yield on which nodes the storage drivers of a pod are there."""
     for driver in sorted({driver for _, driver in attached_volumes.drivers(pod, known)}):
         storage = known.store["csidrivers"].get(("", driver))
+        why = f"the storage driver {driver} is not on the node"
         if storage is not None and storage.expected:
             able = sorted(name for (_, name), node in known.store["csinodes"].items() if driver in node.drivers)
-            why = f"the storage driver {driver} is not on the node"
             yield node_admission.Requirement(node_admission.NAME, "In", tuple(able), field=True, passing=why)
+        elif known.live.limited(driver) and (lacking := _lacking(driver, known)):
+            yield node_admission.Requirement(node_admission.NAME, "NotIn", lacking, field=True, passing=why)
+
+
+def _lacking(driver: str, known: world.World) -> tuple[str, ...]:
+    """Return the nodes that have not registered a driver, if others have; sorted. Mostly they are few, or none."""
+    if driver not in known.unregistered:
+        able = {name for (_, name), node in known.store["csinodes"].items() if driver in node.drivers}
+        others = (name for _, name in known.store["nodes"] if name not in able)
+        known.unregistered[driver] = tuple(sorted(others)) if able else ()
+    return known.unregistered[driver]

@@ -1,0 +1,108 @@
+"""A new node is Ready before all that belongs on it is there; pods that have waited for it leave room for that."""
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.apiserver import client, paths
+from tests.kube import live
+from tests.kube.cluster.test_pods_beside_others import disks, nodes, notes, storage
+from tests.kube.loop import test_members_and_bindings
+from tests.testbed.fleet import nodes as node_objects
+from tests.testbed.fleet import presets
+
+EBS = "ebs.csi.aws.com"
+CSI_NODES = paths.of("storage.k8s.io/v1", "csinodes")
+
+
+@pytest.fixture
+async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
+    async with live.cluster(tmp_path, "hgx-h100=2") as cluster:
+        yield cluster
+
+
+def with_cpus(pod: dict[str, Any], cpus: int) -> dict[str, Any]:
+    pod["spec"]["containers"][0]["resources"] = {"requests": {"cpu": str(cpus)}}
+    return pod
+
+
+async def daemon(home: live.Cluster, node: str) -> dict[str, Any]:
+    """Return a pod as the controller of DaemonSets makes it for a node; no scheduler binds it."""
+    pod = await test_members_and_bindings.owned(home, "daemon", gated=False)
+    pod["metadata"]["ownerReferences"][0] |= {"apiVersion": "apps/v1", "kind": "DaemonSet"}
+    del pod["spec"]["resourceClaims"]
+    term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
+    required = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}
+    pod["spec"]["affinity"] = {"nodeAffinity": required}
+    return with_cpus(pod, 4)
+
+
+@pytest.mark.parametrize("end", ["deleted", "1 Insufficient memory", "1 Too many pods"])
+async def test_room_is_left_for_the_pod_of_a_daemon_set_while_it_can_still_get_it(home: live.Cluster, end: str) -> None:
+    first, second = await nodes(home)
+    await home.create(await daemon(home, first))
+    await home.refuse("daemon", "0/2 nodes are available: 1 node(s) had untolerated taint(s)")
+    await home.start()
+    await home.create(with_cpus(live.pod("a"), 224))
+    assert await home.bound("a") == {"a": second}
+    await home.create(with_cpus(live.pod("b"), 224))
+    assert "lacks 4000 milli-CPU" in " ".join(await home.until(lambda: notes(home, "b")))
+    if end == "deleted":
+        await home.api.delete(paths.of("v1", "pods", "default", "daemon"), grace_s=0)
+    else:
+        await home.refuse("daemon", f"0/2 nodes are available: {end}")
+    assert await home.bound("b") == {"b": first}
+
+
+async def test_a_pod_of_a_daemon_set_is_not_in_its_own_way(home: live.Cluster) -> None:
+    _, second = await nodes(home)
+    pod = with_cpus(await daemon(home, second), 200)
+    del pod["spec"]["schedulerName"]
+    pod["spec"] |= {key: live.pod("daemon")["spec"][key] for key in ("resourceClaims", "schedulingGates")}
+    await home.start()
+    await home.create(pod)
+
+    async def allocated() -> list[str] | None:
+        return (await home.claims()).get("daemon")
+
+    assert (await home.until(allocated))[0].startswith(second)
+
+
+def registered(node: str) -> dict[str, Any]:
+    return {"drivers": [{"name": EBS, "nodeID": node, "allocatable": {"count": 1}}]}
+
+
+async def test_a_node_gets_volumes_once_it_has_said_how_many_it_attaches(home: live.Cluster) -> None:
+    first, second = await nodes(home)
+    await home.api.create(CSI_NODES, storage("CSINode", first, spec=registered(first)))
+    await home.api.create(CSI_NODES, storage("CSINode", second, spec={"drivers": []}))
+    pods = await disks(home)
+    await home.start()
+    await home.create(pods[0])
+    assert await home.bound("w-0") == {"w-0": first}
+    await home.create(pods[1])
+    assert f"{EBS} is not on the node" in " ".join(await home.until(lambda: notes(home, "w-1")))
+    await home.api.patch(f"{CSI_NODES}/{second}", {"spec": registered(second)}, client.MERGE)
+    assert await home.bound("w-1") == {"w-1": second}
+
+
+async def test_a_pod_that_waits_for_an_attachment_does_not_rush_to_a_node_that_comes(home: live.Cluster) -> None:
+    for node in await nodes(home):
+        await home.api.create(CSI_NODES, storage("CSINode", node, spec=registered(node)))
+    pods = await disks(home)
+    await home.start()
+    await home.create(*pods[:2])
+    await home.bound("w-0", "w-1")
+    await home.create(pods[2])
+    await home.until(lambda: notes(home, "w-2"))
+    *_, new = node_objects.bodies(presets.read("hgx-h100=3"))
+    await live.furnish(home.api, [new])
+    later = live.pod("later", claim="one")
+    later["spec"]["nodeSelector"] = {"kubernetes.io/hostname": new[0].name}
+    await home.create(later)
+    await home.bound("later")
+    assert "w-2" not in await home.claims()
+    await home.api.create(CSI_NODES, storage("CSINode", new[0].name, spec=registered(new[0].name)))
+    assert await home.bound("w-2") == {"w-2": new[0].name}
