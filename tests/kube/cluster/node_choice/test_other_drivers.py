@@ -8,11 +8,10 @@ import pytest
 
 from scheduler.apiserver import client, paths
 from tests.kube import live
+from tests.kube.cluster.node_choice import growth
 from tests.kube.cluster.test_pods_beside_others import SLICES, nodes, notes
 from tests.kube.cluster.test_refusals_foreseen import label
 from tests.testbed.embedded import controllers
-from tests.testbed.fleet import nodes as node_objects
-from tests.testbed.fleet import presets
 
 DRIVER = "fabric.example.com"
 SWITCH = "example.com/switch"
@@ -92,13 +91,12 @@ async def test_a_new_node_is_waited_for_until_it_has_the_other_devices_too(home:
     await home.bound("old-0", "old-1", "old-2")
     await home.create(with_port("w"))
     await home.until(lambda: notes(home, "w"))
-    *_, new = node_objects.bodies(presets.read("hgx-h100=4"))
-    await live.furnish(home.api, [new])
+    new = await growth.grow(home)
     await home.create(live.pod("later", claim="one"))
     await home.bound("later")
     assert "w" not in await home.claims()
-    await publish(home, new[0].name, nodeName=new[0].name)
-    assert await pinned(home, "w") == new[0].name
+    await publish(home, new, nodeName=new)
+    assert await pinned(home, "w") == new
 
 
 @pytest.mark.parametrize("local", [False, True], ids=["for some nodes", "of one node"])

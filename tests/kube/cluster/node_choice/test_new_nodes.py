@@ -8,10 +8,9 @@ import pytest
 
 from scheduler.apiserver import client, paths
 from tests.kube import live
+from tests.kube.cluster.node_choice import growth
 from tests.kube.cluster.test_pods_beside_others import disks, nodes, notes, storage
 from tests.kube.loop import test_members_and_bindings
-from tests.testbed.fleet import nodes as node_objects
-from tests.testbed.fleet import presets
 
 EBS = "ebs.csi.aws.com"
 CSI_NODES = paths.of("storage.k8s.io/v1", "csinodes")
@@ -97,12 +96,11 @@ async def test_a_pod_that_waits_for_an_attachment_does_not_rush_to_a_node_that_c
     await home.bound("w-0", "w-1")
     await home.create(pods[2])
     await home.until(lambda: notes(home, "w-2"))
-    *_, new = node_objects.bodies(presets.read("hgx-h100=3"))
-    await live.furnish(home.api, [new])
+    new = await growth.grow(home)
     later = live.pod("later", claim="one")
-    later["spec"]["nodeSelector"] = {"kubernetes.io/hostname": new[0].name}
+    later["spec"]["nodeSelector"] = {"kubernetes.io/hostname": new}
     await home.create(later)
     await home.bound("later")
     assert "w-2" not in await home.claims()
-    await home.api.create(CSI_NODES, storage("CSINode", new[0].name, spec=registered(new[0].name)))
-    assert await home.bound("w-2") == {"w-2": new[0].name}
+    await home.api.create(CSI_NODES, storage("CSINode", new, spec=registered(new)))
+    assert await home.bound("w-2") == {"w-2": new}
