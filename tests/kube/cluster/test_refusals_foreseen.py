@@ -120,6 +120,20 @@ async def test_each_pod_gets_a_local_disk_of_its_own(home: live.Cluster, togethe
     assert set((await home.bound("w-0", "w-1")).values()) == {names[1], names[3]}
 
 
+async def test_a_local_disk_is_kept_for_a_released_pod_until_its_claim_is_bound(home: live.Cluster) -> None:
+    """From then on the disk is not free any more, and the pod must not count a second time."""
+    await disks(home, 1, 1)
+    await home.start()
+    for name in ("w-0", "w-1"):
+        await home.create(await with_disk(home, live.pod(name, claim="one")))
+        await home.bound(name)
+        if name == "w-0":
+            path, bound = paths.of("v1", "persistentvolumeclaims", "default", "w-0-data"), {"volumeName": "disk-0"}
+            await home.api.patch(path, {"spec": bound}, client.MERGE)
+    await home.create(await with_disk(home, live.pod("w-2", claim="one")))
+    assert "GangWaiting" in " ".join(await home.until(lambda: notes(home, "w-2")))
+
+
 async def test_a_volume_does_not_change_over_which_zones_pods_are_spread(home: live.Cluster) -> None:
     """kube-scheduler counts all zones where a pod may be by its own selector, also those where its volume is not."""
     await label(home, ZONE, n0="a", n1="a", n2="b", n3="b")

@@ -14,8 +14,12 @@ from scheduler.model import fabrics, gangs, levels
 
 
 def limited(seen: observed_gangs.ObservedGang, known: world.World) -> observed_gangs.ObservedGang:
-    """Return a gang of which all pods need such disks, with the rule that it shares with others that need them."""
-    waiting = [member.pod for member in seen.members if not (member.pod.node or member.pod.released)]
+    """Return a gang of which all pods need such disks, with the rule that it shares with others that need them.
+
+    Pods that are released count until their claims are bound: their disks look free for so long.
+    """
+    members = (member.pod for member in seen.members)
+    waiting = [pod for pod in members if not (pod.node or pod.released) or any(_wanted(pod, known))]
     if seen.gang is None or not any(pod.volumes for pod in waiting):
         return seen
     needs = [Counter(storage for storage, _ in _wanted(pod, known)) for pod in waiting]
