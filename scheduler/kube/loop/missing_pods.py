@@ -6,7 +6,7 @@ From then on pods that are there do not wait for missing ones: an autoscaler may
 from dataclasses import dataclass, replace
 
 from scheduler.gang import events
-from scheduler.kube.gangs import identities, model_gangs, observed_gangs, recognition
+from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs, recognition
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.views import remade_gangs
@@ -61,7 +61,7 @@ class MissingPods:
     def check_places(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Give the devices of lost pods back when their successors could not have them for long: their node is closed, say."""
         there = {member.pod.uid for member in gang.workload.members if not (member.pod.gone or member.pod.deleting)}
-        kept_s = self._kept_s(gang)
+        kept_s = self._kept_s(gang) if self._any_left(gang) else patience.REMAKE_S
         if gang.plan is None or not gang.settled or not kept_s or {pod.uid for pod in gang.plan.pods} <= there:
             return
         kept_until = gang.misses_places(now) + kept_s
@@ -92,6 +92,11 @@ class MissingPods:
         self.core.room_appeared = True
         self.core.registry.look_again(gang)
 
+    def _any_left(self, gang: tracked_gangs.TrackedGang) -> bool:
+        """Return whether a pod of the plan still runs or ends: without one, the gang has no place that others depend on."""
+        namespace, planned = gang.workload.identity.namespace, gang.plan.pods if gang.plan else ()
+        return any(not pod.finished for entry in planned for _, pod in self.core.executor.seen_pods(namespace, entry))
+
     def _ends(self, identity: observed_gangs.Identity) -> bool:
         """Return whether the owner makes no pods now, as a suspended Job: nothing is kept for the next ones."""
         remade = identity.kind in model_gangs.REMADE
@@ -102,7 +107,7 @@ class MissingPods:
         if gang.placement is None or not gang.placement.gang.movable:
             return self.patience.missing_s
         workload = gang.workload
-        pauses = workload.identity.kind in model_gangs.REMADE or any(
+        pauses = workload.identity.kind in (marks.JOB, marks.JOBSET) or any(
             (member.pod.owner.kind, member.pod.owner.api_version) == identities.BATCH_JOB for member in workload.members
         )
         return patience.OWNER_S if pauses else min(patience.OWNER_S, self.patience.missing_s or patience.OWNER_S)

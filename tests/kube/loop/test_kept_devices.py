@@ -1,0 +1,84 @@
+"""For how long the devices of lost pods are kept from others."""
+
+from pathlib import Path
+from typing import Any
+
+import orjson
+import pytest
+
+from scheduler.apiserver import client, paths
+from scheduler.kube.gangs import marks
+from scheduler.kube.gangs.owners import leader_worker_sets
+from scheduler.kube.loop import patience
+from tests.demo import jobset
+from tests.kube import live
+from tests.kube.loop.test_members_and_bindings import status
+
+PODS = paths.of("v1", "pods", "default")
+
+
+async def define_sets(home: live.Cluster) -> None:
+    """Have the API server know LeaderWorkerSets."""
+    text = orjson.dumps(jobset.DEFINITION).decode().replace(jobset.VERSION, "v1")
+    text = text.replace("jobset", "leaderworkerset").replace("JobSet", marks.LWS)
+    await home.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), orjson.loads(text))
+
+
+async def created(home: live.Cluster, api: str, kind: str, spec: dict[str, Any], **notes: str) -> dict[str, Any]:
+    """Create an owner called "first", and return the reference to it."""
+    body = {"apiVersion": api, "kind": kind, "metadata": {"name": "first", "annotations": notes}, "spec": spec}
+    made = await home.api.create(paths.of(api, f"{kind.lower()}s", "default"), body)
+    return {"apiVersion": api, "kind": kind, "name": "first", "uid": made["metadata"]["uid"], "controller": True}
+
+
+def member(name: str, owner: dict[str, Any], labels: dict[str, str]) -> dict[str, Any]:
+    pod = live.pod(name)
+    pod["metadata"] |= {"labels": labels, "ownerReferences": [owner]}
+    return pod
+
+
+async def test_a_leader_worker_set_is_not_given_the_pause_of_a_job(tmp_path: Path) -> None:
+    """Its group is made anew only when the last pod is gone, which one on a dead node never is."""
+    async with live.cluster(tmp_path) as home:
+        await define_sets(home)
+        await home.start(reservation_s=2.0)
+        owner = await created(home, leader_worker_sets.API, marks.LWS, {"leaderWorkerTemplate": {"size": 4}})
+        names = [f"first-0-{index}" for index in range(4)]
+        for index, name in enumerate(names):
+            labels = {marks.LWS_NAME: "first", marks.LWS_GROUP: "0", marks.LWS_WORKER: str(index)}
+            await home.create(member(name, owner, labels))
+        await home.bound(*names)
+        for name in names:
+            await home.api.delete(f"{PODS}/{name}", grace_s=live.LONG_S if name == names[-1] else 0)
+        await home.create(live.pod("other"))
+        await home.bound("other")
+
+
+async def test_a_gang_of_which_no_pod_runs_waits_whole_and_holds_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its owner has made all pods anew, and there is no room for all of them any more."""
+    monkeypatch.setattr(patience, "REMAKE_S", 2.0)
+    async with live.cluster(tmp_path, "hgx-h100=2") as home:
+        await home.start()
+        template = {"spec": live.pod("x", gated=False)["spec"]}
+        spec = {"parallelism": 2, "completions": 2, "completionMode": "Indexed", "template": template}
+        owner = await created(home, "batch/v1", "Job", spec)
+        await home.create(*(member(f"old-{i}", owner, {marks.COMPLETION_INDEX: str(i)}) for i in range(2)))
+        closed = f"/api/v1/nodes/{(await home.bound('old-0', 'old-1'))['old-0']}"
+        await home.api.patch(closed, {"spec": {"unschedulable": True}}, client.MERGE)
+        for i in range(2):
+            await home.api.delete(f"{PODS}/old-{i}", grace_s=0)
+        await home.create(*(member(f"new-{i}", owner, {marks.COMPLETION_INDEX: str(i)}) for i in range(2)))
+        await home.create(live.pod("other"))
+        await home.bound("other")
+
+        async def waits() -> bool:
+            record = await home.placement("job-first")
+            return record is not None and record["status"]["phase"] == "Waiting" and not record["spec"].get("plan")
+
+        await home.until(waits)
+        await home.until(status(home, "job-first", "InsufficientGPUs"))
+        await home.api.delete(f"{PODS}/other", grace_s=0)
+        await home.api.patch(closed, {"spec": {"unschedulable": False}}, client.MERGE)
+        await home.bound("new-0", "new-1")
