@@ -252,6 +252,8 @@ class ControlLoop:
             patience.Patience(settings.bind_s, PATIENCE_S, RESPAWN_S, self.machine.config.reservation_s),
         )
         self._reservations = reservation_requests.ReservationRequests(self.core, self._gangs, self._asked)
+        if self.leads:
+            self.known.listeners.append(self._reservations.changed)
 
     def _mark(self, identity: observed_gangs.Identity) -> None:
         self.known.gangs.dirty.setdefault(identity.key, identity)

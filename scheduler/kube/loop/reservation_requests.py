@@ -3,8 +3,9 @@
 from dataclasses import dataclass, field
 
 from scheduler.gang import events, replacements
+from scheduler.kube.cluster import mirror
 from scheduler.kube.gangs import observed_gangs
-from scheduler.kube.loop import decisions, gang_updates
+from scheduler.kube.loop import decisions, gang_updates, patience
 from scheduler.kube.objects import kueue
 from scheduler.kube.reports import reservation_answer
 from scheduler.kube.tracking import tracked_gangs
@@ -13,11 +14,29 @@ from scheduler.model import reasons
 
 @dataclass(slots=True, eq=False)
 class ReservationRequests:
-    """What was asked since the last turn, in order: Kueue may cancel a request and repeat it at once."""
+    """What was asked since the last turn, in order: Kueue may cancel a request and repeat it at once.
+
+    Attributes
+    ----------
+    _untold : dict of gang key to float
+        When it is to be said that devices are kept for a gang.
+    _ended : set of str
+        UIDs of the Workloads that have come to ask for nothing any more since the last turn.
+    """
 
     core: decisions.Decisions
     updates: gang_updates.GangUpdates
     asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
+    _untold: dict[str, float] = field(default_factory=dict)
+    _ended: set[str] = field(default_factory=set)
+
+    def changed(self, change: mirror.Change) -> None:
+        """Take note of Workloads that will not ask again."""
+        if change.kind != kueue.WORKLOADS or change.before is None:
+            return
+        if change.after is None or change.after.uid != change.before.uid or _has_ended(change.after):
+            self._ended.add(change.before.uid)
+            self.core.known.wake.set()
 
     def take(self, now: float) -> None:
         """Handle the requests for gangs without pods, and their ends."""
@@ -43,17 +62,38 @@ class ReservationRequests:
                 if isinstance(answer, reservation_answer.Wait):
                     self.core.declined[key] = gang.reserver, gang
                 self._withdraw(gang, now, keep_record=True)
-        if answers:
-            present = {workload.uid for workload in self.core.known.store[kueue.WORKLOADS].values()}
-            self.core.declined = {key: pair for key, pair in self.core.declined.items() if pair[0] in present}
+        self._forget_ended()
+        self._say_kept(now)
         if self.core.answers:  # what was given back started some, and was too little for others
             self.core.known.wake.set()
+
+    def _forget_ended(self) -> None:
+        """Delete the records that say why Workloads wait which do not any more: their owners may stay for long."""
+        ended, self._ended = self._ended, set()
+        for key, (reserver, gang) in list(self.core.declined.items()) if ended else ():
+            if reserver in ended:
+                del self.core.declined[key]
+                if key not in self.core.registry.gangs:
+                    self.core.executor.finished(gang)
+
+    def _say_kept(self, now: float) -> None:
+        """Say that devices are kept for pods which Kueue does not let start yet: another check may take minutes."""
+        for key, due in list(self._untold.items()):
+            gang = self.core.registry.gangs.get(key)
+            if gang is None or not gang.reserver or gang.plan is not None:
+                del self._untold[key]
+            elif now < due:
+                self.core.registry.look_at(gang, due)
+            elif gang.placement is not None:
+                del self._untold[key]
+                self.core.executor.say_reserved(gang, "its pods have still to be started by Kueue")
 
     def _reserve(self, workload: observed_gangs.ObservedGang, reserver: str, now: float) -> None:
         """Ask for devices for a gang without pods."""
         self.updates.catch_up(workload, now)
         gang = self.updates.track(workload)
-        self.core.declined.pop(gang.key, None)
+        waited = self.core.declined.pop(gang.key, None) is not None  # its record says that there is no room
+        self._untold[gang.key] = now if waited else now + patience.SAY_S
         more = self._more(gang, workload)
         if more:
             refusal = self._no_room_to_grow(gang, workload)
@@ -111,3 +151,7 @@ class ReservationRequests:
             gang.reopen()
             self.core.decide(events.GangCancelled(gang.key), now)
         self.core.registry.look_again(gang)
+
+
+def _has_ended(workload: kueue.Workload) -> bool:
+    return workload.deleting or not workload.active or "Finished" in workload.true

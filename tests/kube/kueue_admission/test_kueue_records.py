@@ -1,0 +1,84 @@
+"""The GangPlacement of a Workload without pods says what holds now, and goes when nothing waits any more."""
+
+from typing import Any
+
+import pytest
+
+from scheduler.apiserver import client
+from scheduler.kube.loop import patience
+from tests.kube import live
+from tests.kube.kueue_admission.test_kueue_whole import admit, come, evict, forgotten, home, job, state, workload_path
+from tests.kube.loop.test_members_and_bindings import status
+
+__all__ = ["home"]
+
+KEPT = "devices are kept for it, but its pods have still to be started by Kueue"
+
+
+async def declined(home: live.Cluster) -> dict[str, Any]:
+    """Have a Workload sent away for lack of room, and return its Job."""
+    await home.start()
+    await home.create(live.pod("other"))
+    await home.bound("other")
+    owner = await job(home, "ring", 4)
+    await admit(home, "ring", 4)
+    await state(home, "ring", "Retry")
+    await home.until(status(home, "job-ring", "lacks 8 GPUs"))
+    await evict(home, "ring")
+    await forgotten(home, "ring")
+    return owner
+
+
+async def test_a_gang_that_had_no_room_says_so_no_longer_when_it_has(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(patience, "SAY_S", live.LONG_S)
+    owner = await declined(home)
+    await home.api.delete("/api/v1/namespaces/default/pods/other", grace_s=0)
+    await home.only()
+    await admit(home, "ring", 4)
+    await state(home, "ring", "Ready")
+    await home.until(status(home, "job-ring", KEPT))
+    await come(home, owner, 4)
+    await home.bound(*(f"ring-{index}" for index in range(4)))
+
+    async def runs() -> bool:
+        record = await home.placement("job-ring")
+        return record is not None and (record["status"]["phase"], record["status"].get("message", "")) == (
+            "Running",
+            "",
+        )
+
+    await home.until(runs)
+
+
+async def test_devices_that_are_kept_for_long_are_told_of(home: live.Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Another check may be pending for minutes."""
+    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    await home.start()
+    await job(home, "ring", 2)
+    await admit(home, "ring", 2)
+    await home.until(status(home, "job-ring", KEPT))
+    await evict(home, "ring")
+    await no_record(home)
+
+
+@pytest.mark.parametrize("end", ["deleted", "deactivated", "finished"])
+async def test_nothing_is_said_to_wait_whose_workload_has_ended(home: live.Cluster, end: str) -> None:
+    """The owner of the record stays: a LeaderWorkerSet that needs its surge replica no longer, say."""
+    await declined(home)
+    if end == "deleted":
+        await home.api.delete(workload_path("ring"))
+    elif end == "deactivated":
+        await home.api.patch(workload_path("ring"), {"spec": {"active": False}}, client.MERGE)
+    else:
+        finished = {"conditions": [{"type": "Finished", "status": "True"}]}
+        await home.api.patch(workload_path("ring", "status"), {"status": finished}, client.MERGE)
+    await no_record(home)
+
+
+async def no_record(home: live.Cluster) -> None:
+    async def gone() -> bool:
+        return await home.placement("job-ring") is None
+
+    await home.until(gone)
