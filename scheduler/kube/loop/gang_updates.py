@@ -221,9 +221,13 @@ class GangUpdates:
     def _gang(self, workload: observed_gangs.ObservedGang, now: float) -> None:
         """Compare what a gang is with what the machine knows of it."""
         alive = any(not member.pod.gone for member in workload.members)
-        if not alive and workload.identity.key not in self.core.registry.gangs:
-            return
         before = self.core.registry.gangs.get(workload.identity.key)
+        renewed = before is not None and before.has_namesake(workload)
+        if before is not None and renewed and not before.runs_in(workload):
+            self.end(before, now)  # other work under the same name, which has to wait for its turn
+            before, renewed = None, False
+        if not alive and before is None:
+            return
         if before is not None:
             self.refused.learn_rejected(before, now)
         workload = self.refused.apply(self.priorities.apply(workload), now)
@@ -233,6 +237,8 @@ class GangUpdates:
             self.core.registry.look_at(gang, self.refused.opens_at(workload))
         gang.see(workload)
         gang.avoids(*self.refused.avoided(workload, now))
+        if renewed:
+            self.core.executor.record_again(gang)
         if workload.complete and alive:
             self.core.executor.arrived(gang)
             self.core.executor.observer.completed(gang)

@@ -119,6 +119,12 @@ class GangReports:
         if gang.says(""):
             self._remark(gang, "", "")
 
+    def record_again(self, gang: tracked_gangs.TrackedGang) -> None:
+        """The pods run on under another owner: the record goes with the one before."""
+        if gang.recorded:
+            plan = gang.plan
+            self._until_written(f"record {gang.key}", lambda: self._restore(gang, ""), lambda: gang.plan is plan)
+
     def say_short(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
         """The gang runs without some of its pods."""
         self._say(gang, kubernetes_events.Reason.GANG_INCOMPLETE, "Incomplete", text)
@@ -211,11 +217,22 @@ class GangReports:
             begun = gang.state is tracked_gangs.State.WRITING
             phase = gang_placement.Phase.ALLOCATING if begun else gang_placement.Phase.RUNNING
             plan = gang.plan
-            self._until_written(
-                f"say {gang.key}",
-                lambda: self.writer.records.remark(gang.workload.identity, phase, word, text),
-                lambda: gang.said == text and gang.plan is plan,
-            )
+
+            def holds() -> bool:
+                return gang.said == text and gang.plan is plan
+
+            async def remark() -> None:
+                if not await self.writer.records.remark(gang.workload.identity, phase, word, text) and holds():
+                    await self._restore(gang, word)
+
+            self._until_written(f"say {gang.key}", remark, holds)
+
+    async def _restore(self, gang: tracked_gangs.TrackedGang, word: str) -> None:
+        """Write the record of a gang that runs, which has gone with its owner; a plan that is being written brings its own."""
+        if gang.plan is None or gang.state is not tracked_gangs.State.RUNNING or not gang.runs_in(gang.workload):
+            return
+        text, record = gang.said, await self.writer.records.write(gang.workload, gang.plan)
+        await self.writer.records.update_status(record, gang_placement.Phase.RUNNING, word if text else "", text)
 
     def _record(self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, text: str) -> None:
         """Record an Event on the owner, on the first pods, and on the inference pools that these serve.

@@ -7,10 +7,11 @@ import asyncio
 import contextlib
 import math
 from collections.abc import Container, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 
 from scheduler.kube.gangs import observed_gangs, plans
+from scheduler.kube.gangs.owners import namesakes
 from scheduler.placement import placements
 
 
@@ -102,6 +103,8 @@ class TrackedGang:
         Whether devices that the machine chose for new pods could not be written: they are asked for again.
     task : Task or None
         Writes its plan.
+    owners : Owners
+        Those for whose pods it has its devices; kept when they are gone.
     """
 
     workload: observed_gangs.ObservedGang
@@ -135,6 +138,7 @@ class TrackedGang:
     unwritten: bool = False
     avoided: str = ""
     tried_at: float = 0.0
+    owners: namesakes.Owners = field(default_factory=dict)
 
     @property
     def key(self) -> str:
@@ -188,6 +192,7 @@ class TrackedGang:
         What was said of pods that are all gone is said again of the next ones.
         """
         asked, self.workload = self.workload.gang, workload
+        self.owners = {**(self.owners if self.plan is not None else {}), **namesakes.owners(workload)}
         if workload.members:
             self.lone = workload.lone
             self.renamed = workload.renamed
@@ -201,6 +206,15 @@ class TrackedGang:
             self.incomplete_since = None
         if not workload.problem:
             self.unserved_since = None
+
+    def has_namesake(self, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether it has devices, and an owner was deleted and made again since it was last seen."""
+        return self.plan is not None and namesakes.differ(self.owners, namesakes.owners(workload))
+
+    def runs_in(self, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether a pod that has devices of this gang stays, as a member of what is seen."""
+        staying = {member.pod.uid for member in workload.members if not (member.pod.gone or member.pod.deleting)}
+        return not staying.isdisjoint(self.ranked)
 
     def avoids(self, nodes: str, tried_at: float) -> None:
         """Take note of nodes that are not tried for it."""

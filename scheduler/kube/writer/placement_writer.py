@@ -91,12 +91,13 @@ class PlacementWriter:
 
     async def remark(
         self, identity: observed_gangs.Identity, phase: gang_placement.Phase, reason: str, text: str
-    ) -> None:
-        """Say something about a gang whose plan stands."""
+    ) -> bool:
+        """Say something about a gang whose plan stands; return whether it has a record."""
         async with self._turn(identity):
             record = await self.read(identity)
             if record is not None:
                 await self.update_status(record, phase, reason, text)
+        return record is not None
 
     async def expect(self, identity: observed_gangs.Identity, times: JsonDict) -> None:
         """Write when a gang is expected to start, unless it has a plan by now."""

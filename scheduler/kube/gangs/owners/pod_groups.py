@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from scheduler import bad_input
 from scheduler.kube.gangs import marks, observed_gangs, outlines, ranks
-from scheduler.kube.gangs.owners import composite_pod_groups
+from scheduler.kube.gangs.owners import composite_pod_groups, namesakes
 from scheduler.kube.objects import pods
 from scheduler.model import names
 
@@ -25,6 +25,7 @@ def native(
     where, spec = f"PodGroup {identity.namespace}/{identity.owner}", item.get("spec") or {}
     composite_pod_groups.check_alone(identity, item, objects)
     least = outlines.amount(outlines.gang_rule(item).get("minCount"), 0, where, MIN_COUNT) or 1
+    members = namesakes.without_former(members, item)
     # kube-scheduler counts no pod that has ended, and binds none below the minimum.
     waits = any(not (member.node or member.gone) for member in members)
     whole = _grown(identity, members, where, least, keeps=waits)
@@ -47,7 +48,7 @@ def sigs(
     where = f"PodGroup {identity.namespace}/{identity.owner}"
     least = outlines.amount((item.get("spec") or {}).get("minMember"), 1, where, "spec.minMember") or 1
     owner = outlines.owner_of(item, "scheduling.x-k8s.io/v1alpha1", "PodGroup")
-    edited = item["metadata"].get("generation") != 1
+    edited, members = item["metadata"].get("generation") != 1, namesakes.without_former(members, item)
     return (replace(_grown(identity, members, where, least, edited=edited), owner=owner, item=item),)
 
 
@@ -71,7 +72,7 @@ def annotated(
     where = f"gang {identity.namespace}/{identity.owner}"
     for member in members:
         _same_name(member)
-    members = _latest_run(members, lambda pod: _written_size(pod, names.GANG_SIZE))
+    members = _latest_run(namesakes.without_former(members), lambda pod: _written_size(pod, names.GANG_SIZE))
     size = _size(members, names.GANG_SIZE, where) - sum(map(outlines.has_succeeded, members))
     seated = tuple(outlines.IndexedPod(None, member) for member in members)
     living = sum(not member.gone and not member.deleting for member in members)
