@@ -122,8 +122,8 @@ def _free(snapshot: snapshots.Snapshot, sums: _Sums) -> bool:
         sums.once
         and snapshot.up[rows].all()
         and (snapshot.pods_free[rows] >= sums.pods).all()
-        and (snapshot.cpu_free[rows] >= sums.cpu).all()
-        and (snapshot.memory_free[rows] >= sums.memory).all()
+        and (np.maximum(snapshot.cpu_free[rows], 0) >= sums.cpu).all()
+        and (np.maximum(snapshot.memory_free[rows], 0) >= sums.memory).all()
         and not (sums.gpus & ~snapshot.free_mask[rows]).any()
         and not (sums.nics & ~snapshot.nic_mask[rows]).any()
     )

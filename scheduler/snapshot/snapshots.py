@@ -221,10 +221,11 @@ class Snapshot:
         self._refresh(node)
 
     def _check_free(self, grant: Grant) -> None:
+        """Refuse what is not free; a pod that asks for no CPU or memory fits also where others have more than there is."""
         n = grant.node
         free = (
-            self.cpu_free[n] >= grant.cpu_milli
-            and self.memory_free[n] >= grant.memory_mib
+            (self.cpu_free[n] >= grant.cpu_milli or not grant.cpu_milli)
+            and (self.memory_free[n] >= grant.memory_mib or not grant.memory_mib)
             and self.pods_free[n] >= grant.pods
             and all(self.resource_free(name)[n] >= amount for name, amount in grant.resources)
             and self._devices_free(grant)

@@ -10,8 +10,11 @@ from scheduler.snapshot import demands, snapshots
 
 def feasible(s: snapshots.Snapshot, w: demands.Demand, nodes: NDArray[np.int64]) -> NDArray[np.bool_]:
     """Return for each of `nodes` whether one pod fits there now, devices and all, shape (n,)."""
-    ok = s.up[nodes] & (s.pods_free[nodes] >= 1) & (s.cpu_free[nodes] >= w.cpu_milli)
-    ok &= s.memory_free[nodes] >= w.memory_mib
+    ok = s.up[nodes] & (s.pods_free[nodes] >= 1)
+    if w.cpu_milli:  # what is free is negative where pods were resized beyond their node
+        ok &= s.cpu_free[nodes] >= w.cpu_milli
+    if w.memory_mib:
+        ok &= s.memory_free[nodes] >= w.memory_mib
     if w.nics:
         ok &= np.bitwise_count(w.suiting_nics(s.nic_mask, nodes)) >= w.nics
     for kind, count in w.request.accelerators:
