@@ -292,7 +292,7 @@ class World:
             self.gangs.mark_sensitive()
         if change.kind == "nodes":
             self.roomy.clear()
-            if change.before and change.after and change.before.features != change.after.features:
+            if change.after and change.after.features != (change.before.features if change.before else ()):
                 self.gangs.mark_sensitive()
         self.devices_changed |= change.kind in ("slices", "taintrules", "classes")
         before, after, limited = change.before, change.after, self.live.limited_drivers

@@ -8,10 +8,11 @@ from scheduler.model import node_admission
 
 
 def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.Requirement]:
-    """Yield which nodes are left out. Where no node declares anything, kube-scheduler does not ask for it either."""
-    declared = {node.name: node.features for node in known.store["nodes"].values()} if pod.features else {}
-    for feature in pod.features if any(declared.values()) else ():
-        unable = tuple(sorted(name for name, features in declared.items() if feature not in features))
-        if unable:
-            why = f"its kubelet does not declare {feature}"
-            yield node_admission.Requirement(node_admission.NAME, "NotIn", unable, field=True, passing=why)
+    """Yield which nodes declare them: one that joins is left out until it is known to.
+
+    An API server takes the fields that need a feature only where kube-scheduler asks for it, also if no node declares any.
+    """
+    for feature in pod.features:
+        able = tuple(sorted(node.name for node in known.store["nodes"].values() if feature in node.features))
+        why = f"its kubelet does not declare {feature}"
+        yield node_admission.Requirement(node_admission.NAME, "In", able, field=True, passing=why)
