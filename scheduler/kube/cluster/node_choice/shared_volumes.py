@@ -34,18 +34,21 @@ def in_one_domain(gang: gangs.Gang, roles: set[str], level: str, tree: trees.Com
     """Return a gang of which some roles share one domain of a level, or of a finer one that they ask for themselves."""
 
     def finer(constraint: gangs.TopologyConstraint) -> gangs.TopologyConstraint:
-        own = tree.level_index(constraint.required) if constraint.required else -1
+        has = tree.level_index(constraint.required) if constraint.required else -1
         asked = tree.level_index(level)
-        return constraint if own is None or asked is None or own >= asked else replace(constraint, required=level)
+        return constraint if has is None or asked is None or has >= asked else replace(constraint, required=level)
 
-    if len(roles) > 1 or len(gang.roles) == 1:
+    own = {role.name: finer(role.constraint) for role in gang.roles if role.name in roles}
+    if len(roles) > 1:
+        group = " and ".join(sorted(roles))
+        # A role is in one group at most, and a group has the coarsest level of its roles. Else all roles share the domain.
+        joined = {constraint.together for constraint in own.values()}
+        able = joined == {group} or (joined == {""} and any(each.required == level for each in own.values()))
+        own = {name: replace(constraint, together=group) for name, constraint in own.items()} if able else {}
+    if len(own) in (0, len(gang.roles)):
         return replace(gang, constraint=finer(gang.constraint))
-    return replace(
-        gang,
-        roles=tuple(
-            replace(role, constraint=finer(role.constraint)) if role.name in roles else role for role in gang.roles
-        ),
-    )
+    parts = (replace(role, constraint=own.get(role.name, role.constraint)) for role in gang.roles)
+    return replace(gang, roles=tuple(parts))
 
 
 def beside(pod: pods.Pod, claim: str, known: world.World) -> volumes.Terms:
