@@ -59,6 +59,8 @@ class VolumeClaim:
         It wants a block device, and no file system.
     labels : tuple of Requirement
         What it asks of the labels of a volume that exists.
+    attributes : str
+        Its VolumeAttributesClass, "" for none: a volume has to have the same.
     """
 
     volume: str = ""
@@ -70,6 +72,7 @@ class VolumeClaim:
     bound: bool = True
     raw: bool = False
     labels: tuple[node_admission.Requirement, ...] = ()
+    attributes: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,12 +131,16 @@ class Volume:
     driver: str = ""
     raw: bool = False
     labels: tuple[tuple[str, str], ...] = ()
+    attributes: str = ""
 
     def suits(self, key: str, claim: VolumeClaim, storage_class: str) -> bool:
-        """Return whether a claim of a class can be bound to it; one that it is meant for may ask for other labels."""
-        fits = self.mib >= claim.mib and claim.modes <= self.modes and self.raw == claim.raw
-        chosen = self.meant_for == key if self.meant_for else _holds(claim.labels, dict(self.labels))
-        return self.free and fits and chosen and self.storage_class == storage_class
+        """Return whether a claim of a class can be bound to it; of one that it is meant for, class and labels don't count."""
+        fits = self.mib >= claim.mib and (self.raw, self.attributes) == (claim.raw, claim.attributes)
+        if not (self.free and fits and claim.modes <= self.modes):
+            return False
+        if self.meant_for:
+            return self.meant_for == key
+        return self.storage_class == storage_class and _holds(claim.labels, dict(self.labels))
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,6 +197,7 @@ def read_claim(item: JsonObject) -> VolumeClaim:
         bound,
         raw=spec.get("volumeMode") == "Block",
         labels=tuple(node_selection.label_requirements(spec.get("selector") or {})),
+        attributes=spec.get("volumeAttributesClassName") or "",
     )
 
 
@@ -208,6 +216,7 @@ def read_volume(item: JsonObject) -> Volume:
         driver=(spec.get("csi") or {}).get("driver") or migrated,
         raw=spec.get("volumeMode") == "Block",
         labels=tuple(sorted((item["metadata"].get("labels") or {}).items())),
+        attributes=spec.get("volumeAttributesClassName") or "",
     )
 
 

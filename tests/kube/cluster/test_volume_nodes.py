@@ -81,3 +81,30 @@ def test_disks_of_storage_that_was_built_in_count_for_the_driver_that_attaches_t
     ]
     pod = pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": {"containers": [], "volumes": mounted}})
     assert attached_volumes.counted(pod, there).resources == (("volumes of ebs.csi.aws.com", 2),)
+
+
+@pytest.mark.parametrize("provisioner", [volumes.NO_PROVISIONER, "disks.example.com"])
+def test_a_volume_that_is_meant_for_a_claim_is_the_only_one_for_it(provisioner: str) -> None:
+    """Kubernetes binds the two whatever their classes are, and whatever else is free."""
+
+    def disk(name: str, **spec: Any) -> dict[str, Any]:
+        term = {"matchExpressions": [{"key": ZONE, "operator": "In", "values": [name]}]}
+        return {
+            "metadata": {"name": name},
+            "spec": {"nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}, **spec},
+        }
+
+    there = known(
+        storageclasses={
+            "metadata": {"name": "x"},
+            "provisioner": provisioner,
+            "volumeBindingMode": "WaitForFirstConsumer",
+        },
+        volumeclaims={"metadata": {"namespace": "ml", "name": "home"}, "spec": {"storageClassName": "x"}},
+        volumes=disk("a", storageClassName="x"),
+    )
+    [kind] = [kind for kind in world.KINDS if kind.name == "volumes"]
+    there.store._put(kind, ("", "b"), disk("b", claimRef={"namespace": "ml", "name": "home"}))
+    mounted = [{"name": "home", "persistentVolumeClaim": {"claimName": "home"}}]
+    pod = pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": {"containers": [], "volumes": mounted}})
+    assert [each.values for each in volume_nodes.admission(pod, there).selector] == [("b",)]

@@ -62,3 +62,10 @@ def test_a_claim_gets_a_volume_with_the_labels_and_the_mode_that_it_asks_for(
     former = {"metadata": {"annotations": {volumes.FORMER_CLASS: "x"}}, "spec": claim}
     wanted = volumes.read_claim(former)
     assert wanted.storage_class == "x" and disk.suits("ml/data", wanted, "x") == suits
+
+
+@pytest.mark.parametrize(("has", "wants"), [("gold", "gold"), ("gold", None), (None, "gold"), ("", None)])
+def test_a_claim_gets_a_volume_of_its_own_class_of_attributes(has: str | None, wants: str | None) -> None:
+    disk = volumes.read_volume({"metadata": {"name": "v"}, "spec": {"volumeAttributesClassName": has}})
+    wanted = volumes.read_claim({"metadata": {}, "spec": {"volumeAttributesClassName": wants}})
+    assert disk.suits("ml/data", wanted, "") is ((has or None) == wants)

@@ -6,6 +6,7 @@ bound before a plan is made: kube-scheduler refuses its pods on every node.
 """
 
 from dataclasses import replace
+from typing import cast
 
 from scheduler.kube.cluster import world
 from scheduler.kube.cluster.node_choice import (
@@ -67,6 +68,9 @@ def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.Worl
         return storage.nodes if storage is not None else ()
     if storage is None or not storage.waits:
         raise outlines.NotYet(f"PersistentVolumeClaim {key} to be bound to a volume")
+    for meant in known.store["volumes"].values():
+        if meant.meant_for == key and meant.suits(key, claim, name):  # the two are bound before any other is looked at
+            return cast(volumes.Terms, meant.nodes)
     if claim.selected:
         why = f"its volume is being made for node {claim.selected}"  # until its driver gives that up
         return ((node_admission.Requirement(node_admission.NAME, "In", (claim.selected,), field=True, passing=why),),)
