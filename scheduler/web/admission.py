@@ -58,8 +58,11 @@ class ClusterLookup(Protocol):
             The pod can't be read; it comes ungated, as the webhook's failure policy says.
         """
 
-    def tenant(self, namespace: str, named: str = "") -> str:
-        """Return the tenant of a pod that names one, or "" for none."""
+    def tenant(self, namespace: str) -> str:
+        """Return the tenant of pods that name none: the namespace's, or else the namespace's name.
+
+        A lookup may have `only_tenant` too: the tenant of all pods of a namespace whatever they name, "" for none.
+        """
 
     def decision_id(self, pod: JsonObject, gang: str) -> str:
         """Return the decision id of the pod's owner or gang where there is one, else a new one."""
@@ -241,7 +244,7 @@ def judged(
                 "metadata": {**metadata, "annotations": {**(metadata.get("annotations") or {}), **group}},
             }
         stamp = _stamp(known, where, pod.metadata, entire, trace)
-        stamps = _stamps(known.tenant, namespace, pod.metadata, stamp, group)
+        stamps = _stamps(_tenant(known, namespace, pod.metadata), pod.metadata, stamp, group)
         patch = (*_freed(before, entire), *_gate(pod.spec), *_spreads(entire["spec"]), *stamps)
     except Contradiction as error:
         return AdmissionVerdict(denied=str(error))
@@ -309,12 +312,12 @@ def _gate(spec: review.Spec) -> Iterator[Operation]:
 
 def _freed(before: JsonObject, after: JsonObject) -> Iterator[Operation]:
     """Yield what takes a former place off a pod."""
-    if names.PLANNED_RANK not in (before["metadata"].get("annotations") or {}):
-        return
+    notes = before["metadata"].get("annotations") or {}
     for key in former_places.PLANNED:
-        if key in before["metadata"]["annotations"]:
+        if key in notes and key not in after["metadata"]["annotations"]:
             yield {"op": "remove", "path": _pointer(("metadata", "annotations", key))}
-    yield _add(("spec", "affinity"), after["spec"]["affinity"])
+    if names.PLANNED_RANK in notes:
+        yield _add(("spec", "affinity"), after["spec"]["affinity"])
 
 
 def _spreads(spec: JsonObject) -> Iterator[Operation]:
@@ -332,9 +335,14 @@ def _stamp(
     return GangMembership(where, gang, decision_id, trace(decision_id, given) or given)
 
 
+def _tenant(known: ClusterLookup, namespace: str, metadata: review.Metadata) -> str:
+    """Return whose a pod is; the lookups that programs wrote for release 0.1.0 know of no only tenant."""
+    only = known.only_tenant(namespace) if hasattr(known, "only_tenant") else ""
+    return only or (metadata.labels or {}).get(names.TENANT) or known.tenant(namespace)
+
+
 def _stamps(
-    tenant: Callable[[str, str], str],
-    namespace: str,
+    tenant: str,
     metadata: review.Metadata,
     stamp: GangMembership,
     group: Mapping[str, str],
@@ -345,7 +353,7 @@ def _stamps(
     """
     labels = metadata.labels or {}
     wanted = {names.GANG: stamp.gang} if stamp.gang else {}
-    wanted[names.TENANT] = tenant(namespace, labels.get(names.TENANT, ""))
+    wanted[names.TENANT] = tenant
     if not stamp.gang and names.GANG in labels:
         yield {"op": "remove", "path": _pointer(("metadata", "labels", names.GANG))}
     yield from _entries("labels", metadata.labels, wanted)

@@ -58,8 +58,8 @@ class Cluster:
         self.called.append(pod)
         return self.gangs
 
-    def tenant(self, namespace: str, named: str = "") -> str:
-        return named or f"tenant-of-{namespace}"
+    def tenant(self, namespace: str) -> str:
+        return f"tenant-of-{namespace}"
 
     def decision_id(self, pod: Mapping[str, Any], gang: str) -> str:
         self.given.append(f"d-{len(self.given)}")
@@ -124,6 +124,31 @@ def test_a_pod_that_is_restored_from_a_backup_is_planned_anew(wish: dict[str, An
     assert made["spec"]["schedulingGates"] == [{"name": names.GATE}]
     assert made["spec"]["affinity"].get("nodeAffinity") == (wish or {}).get("nodeAffinity", {})
     assert made["metadata"]["annotations"] == {"mine": "1", names.DECISION: "d-0"}
+
+
+@pytest.mark.parametrize("more", [{}, {names.PLANNED_RANK: "0"}])
+def test_a_new_pod_bears_no_stamp_of_a_leader(more: dict[str, str]) -> None:
+    """That of another cluster may be of a later term: each leader that read it would step down."""
+    made = patched(Cluster({"gpu": True}), pod(annotations={names.TERM: "99", **more}))
+    assert made["metadata"]["annotations"] == {names.DECISION: "d-0"}
+
+
+def test_a_copy_of_a_pod_that_had_no_pin_still_keeps_off_the_nodes_that_it_names() -> None:
+    copied = pod(annotations={names.PLANNED_RANK: "0"})
+    term = {"matchFields": [{"key": "metadata.name", "operator": "NotIn", "values": ["broken"]}]}
+    wish = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}}
+    copied["spec"]["affinity"] = copy.deepcopy(wish)
+    assert patched(Cluster({"gpu": True}), copied)["spec"]["affinity"] == wish
+
+
+def test_the_only_tenant_of_a_namespace_goes_before_that_of_a_pod() -> None:
+    class OneTenant(Cluster):
+        def only_tenant(self, namespace: str) -> str:
+            return "ours"
+
+    for cluster, tenant in ((Cluster, "theirs"), (OneTenant, "ours")):
+        made = patched(cluster({"gpu": True}), pod(labels={names.TENANT: "theirs"}))
+        assert made["metadata"]["labels"][names.TENANT] == tenant
 
 
 def test_a_pod_with_our_claim_gets_gate_labels_and_decision_id() -> None:

@@ -10,6 +10,7 @@ from scheduler.kube.cluster import ownership, world
 from scheduler.kube.gangs import identities, marks
 from scheduler.kube.gangs.owners import composite_pod_groups
 from scheduler.kube.objects import claims, pods
+from scheduler.model import names
 
 CLAIM = "ResourceClaim"
 
@@ -69,6 +70,12 @@ class WebhookLookup:
         """Return the tenant of a pod that names one, or none, in a namespace."""
         known = self.known()
         return named or namespace if known is None else known.tenant(namespace, named)
+
+    def only_tenant(self, namespace: str) -> str:
+        """Return the tenant of all pods of a namespace, whatever they name; "" for none."""
+        known = self.known()
+        labels = known.store["namespaces"].get(("", namespace)) if known is not None else None
+        return str((labels or {}).get(names.ONLY_TENANT, ""))
 
     def decision_id(self, pod: Mapping[str, Any], gang: str) -> str:
         """Return the id that all pods of a gang get, from whichever replica, or a new one for a lone pod.

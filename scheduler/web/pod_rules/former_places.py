@@ -6,32 +6,32 @@ from scheduler.apiserver.json_objects import JsonObject
 from scheduler.model import names
 
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
-PLANNED = (names.PLANNED_RANK, names.PLANNED_SIZE, names.PLANNED_DEVICES)
+PLANNED = (names.PLANNED_RANK, names.PLANNED_SIZE, names.PLANNED_DEVICES, names.TERM)
+"""The stamp too: that of another cluster may be of a later term, and each leader that read it would step down."""
 
 
 def without(pod: JsonObject) -> JsonObject:
     """Return a pod without the node and the devices that a plan gave it; as it is, if it never had a plan."""
     annotations = pod["metadata"].get("annotations") or {}
-    if names.PLANNED_RANK not in annotations:
+    if names.PLANNED_RANK not in annotations and names.TERM not in annotations:
         return pod
     kept = {key: value for key, value in annotations.items() if key not in PLANNED}
+    pod = {**pod, "metadata": {**pod["metadata"], "annotations": kept}}
+    if names.PLANNED_RANK not in annotations:
+        return pod
     spec, affinity = pod["spec"], pod["spec"].get("affinity") or {}
     nodes = affinity.get("nodeAffinity") or {}
     terms = list(_unpinned((nodes.get(REQUIRED) or {}).get("nodeSelectorTerms") or ()))
     others = {key: value for key, value in nodes.items() if key != REQUIRED}
     # An empty term stands for one that only the plan has made; the API server would have it match no node.
     nodes = others | ({REQUIRED: {"nodeSelectorTerms": terms}} if terms and all(terms) else {})
-    return {
-        **pod,
-        "metadata": {**pod["metadata"], "annotations": kept},
-        "spec": {**spec, "affinity": {**affinity, "nodeAffinity": nodes}},
-    }
+    return {**pod, "spec": {**spec, "affinity": {**affinity, "nodeAffinity": nodes}}}
 
 
 def _unpinned(terms: Iterable[JsonObject]) -> Iterator[JsonObject]:
     """Yield terms without the last field that names a node: the plan has added it to each."""
     for term in terms:
         fields = list(term.get("matchFields") or ())
-        if fields and fields[-1].get("key") == "metadata.name":
+        if fields and (fields[-1].get("key"), fields[-1].get("operator")) == ("metadata.name", "In"):
             fields.pop()
         yield {key: value for key, value in {**term, "matchFields": fields}.items() if value}
