@@ -1,14 +1,16 @@
 """Functions of release 0.1.0 whose many parameters became a `Search` and others: they take what they took.
 
-And pauses that a `Backoff` holds today.
+And pauses that a `Backoff` holds today, and functions that others have replaced since.
 """
 
+from collections.abc import Container, Iterator
 from types import SimpleNamespace
 from typing import Any
 
 from scheduler.apiserver import timestamps
-from scheduler.gang import quotas, room_search
-from scheduler.kube.device_requests import device_assignment
+from scheduler.gang import events, quotas, room_search
+from scheduler.kube.cluster import foreign_usage
+from scheduler.kube.device_requests import claim_drivers, device_assignment, device_catalog
 from scheduler.kube.kueue_admission import check_controller
 from scheduler.kube.writer import event_recorder, evictors, fenced_client
 from scheduler.placement import bandwidths, searches
@@ -92,3 +94,17 @@ def assign_devices(*given: Any, **named: Any) -> Any:
     call = dict(zip(["specs", "found", "catalog", "own", "grant", "share_ids", "taken"], given, strict=False)) | named
     granted = device_assignment.Granted(call["grant"], call["share_ids"], call.get("taken", ()))
     return device_assignment.assign(call["specs"], call["found"], call["catalog"], call["own"], granted)
+
+
+def nodes_without(
+    specs: claim_drivers.Specs, classes: claim_drivers.Classes, catalog: device_catalog.Catalog
+) -> tuple[frozenset[str], int]:
+    """Return the closed nodes and the number of pods that `claim_drivers.limits` has."""
+    limits = claim_drivers.limits(specs, classes, catalog)
+    return frozenset(node for lacking in limits.closed for node in lacking.values), limits.most
+
+
+def overdue(usage: foreign_usage.ForeignUsage, uids: Container[str]) -> Iterator[events.Event]:
+    """Do what `ForeignUsage.not_ending` does, for all that some pods hold."""
+    users = {holder: usage.users_of(holder) for holder in usage.reported.keys() - usage.stuck}
+    return usage.not_ending([holder for holder, own in users.items() if own and all(uid in uids for uid in own)])

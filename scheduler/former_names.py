@@ -340,6 +340,7 @@ NAMES: dict[str, dict[str, str]] = {
         "Occupants": "ForeignUsage",
         "by_pool(found)": "rows",
         "devices(found)": "rows",
+        "ForeignUsage.overdue": "scheduler.former_calls.overdue",
         "ForeignUsage.told": "ForeignUsage.reported",
         "ForeignUsage(told)": "reported",
     },
@@ -367,6 +368,7 @@ NAMES: dict[str, dict[str, str]] = {
         "Optional.found": "Optional.content",
         "Optional(found)": "content",
     },
+    "scheduler.kube.device_requests.claim_drivers": {"nodes_without": "scheduler.former_calls.nodes_without"},
     "scheduler.kube.device_requests.device_assignment": {"of": "scheduler.former_calls.assign_devices"},
     "scheduler.kube.device_requests.device_catalog": {
         "Published": "PublishedDevice",

@@ -124,12 +124,12 @@ class ForeignUsage:
     def users_of(self, holder: str) -> frozenset[str]:
         """Return the pods by UID that have to go before a holder gives back what it holds."""
         kind, uid, *_ = holder.split("/")
-        return frozenset((uid,)) if kind == "pod" else self.users[uid]
+        return frozenset((uid,)) if kind == "pod" else self.users.get(uid, frozenset())
 
-    def overdue(self, holders: Iterable[str]) -> Iterator[events.Event]:
+    def not_ending(self, holders: Iterable[str]) -> Iterator[events.Event]:
         """Yield that what some holders have is not about to be free after all."""
         for holder in sorted(holders):
-            del self.ending[holder]
+            self.ending.pop(holder, None)
             before = self.reported[holder]
             self.stuck.add(holder)
             self.reported[holder] = replace(before, holder=self._called(holder))

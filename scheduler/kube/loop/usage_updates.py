@@ -132,7 +132,7 @@ class UsageUpdates:
                 self.next_due = min(self.next_due, now + left_s)
             else:
                 late.append(holder)
-        for event in self.foreign.overdue(late):
+        for event in self.foreign.not_ending(late):
             self.core.decide(event, now)
 
     def _leaves(self, uid: str) -> bool:

@@ -126,7 +126,6 @@ class Pod:
     spread: tuple[pod_spreading.AffinityTerm, ...] = ()
     affinity: tuple[pod_spreading.AffinityTerm, ...] = ()
     volumes: tuple[pod_resources.ClaimedVolume, ...] = ()
-    features: tuple[str, ...] = ()
     preempts: bool = True
     created: str = ""
     started: str = ""
@@ -137,6 +136,7 @@ class Pod:
     ready: bool = True
     unbound: str = ""
     rejected: bool = False
+    features: tuple[str, ...] = ()
 
     @property
     def key(self) -> str:

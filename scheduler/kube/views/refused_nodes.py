@@ -18,7 +18,8 @@ from scheduler.model import gangs, requests
 
 FORGET_S = 1800.0
 
-REJECTED = backoffs.Backoff(60.0, FORGET_S)
+REJECTED_S = 60.0
+REJECTED = backoffs.Backoff(REJECTED_S, FORGET_S)
 """The same for a node whose kubelet did not admit a pod: what it lacks may come back soon. If not, the pauses grow, since
 each try leaves a failed pod.
 """
@@ -39,15 +40,18 @@ class ClosedNode:
         By the loop's clock.
     beside : frozenset of str
         UIDs of the pods that were on the node.
-    rejections : int
-        How often in a row its kubelet did not admit a pod.
+    rejected : bool
+        Whether its kubelet did not admit a pod.
+    again : bool
+        It had not admitted the pod before that one either.
     reopens : str
         When `until` is, for people.
     """
 
     until: float
     beside: frozenset[str]
-    rejections: int = 0
+    rejected: bool = False
+    again: bool = False
     reopens: str = ""
 
 
@@ -69,37 +73,37 @@ class RefusedNodes:
         uids = {pod.uid for pod in map(self.known.pod, keys) if pod is not None and pod.rejected} - self._rejected
         if uids:
             self._rejected = uids | {uid for uid in self._rejected if uid in self.known.by_uid}
-            self.learn(gang, uids, now, rejected=True)
+            self.learn(gang, uids, now, REJECTED_S)
 
     def learn(
         self,
         gang: tracked_gangs.TrackedGang,
         unbound: Iterable[str],
         now: float,
-        rejected: bool = False,
+        for_s: float = FORGET_S,
         faulty: bool = False,
     ) -> None:
         """Remember the planned nodes of some pods, by UID, that were not bound.
 
         Parameters
         ----------
-        rejected : bool
-            They were bound, and their kubelets did not admit them.
+        for_s : float
+            `REJECTED_S` where they were bound, and their kubelets did not admit them.
         faulty : bool
             No pod was in another's way.
         """
-        key, late = _key(gang.workload), set(unbound)
+        key, late, rejected = _key(gang.workload), set(unbound), for_s == REJECTED_S
         planned = gang.plan.pods if gang.plan else ()
         for pod in planned:
             if pod.uid not in late or not pod.node:
                 continue
             if not faulty and key not in self._apart and sum(other.node == pod.node for other in planned) > 1:
-                self._apart[key] = now + (REJECTED.first_s if rejected else FORGET_S)
+                self._apart[key] = now + for_s
             else:
                 count = self._rejected_again(key, pod.node, now) if rejected else 0
-                for_s = REJECTED.pause_s(count) if rejected else FORGET_S
-                reopens = timestamps.timestamp(time.time() + for_s)
-                node = ClosedNode(now + for_s, self._pods_on(pod.node) - late, count, reopens)
+                closed_s = REJECTED.pause_s(count) if rejected else for_s
+                reopens = timestamps.timestamp(time.time() + closed_s)
+                node = ClosedNode(now + closed_s, self._pods_on(pod.node) - late, rejected, count > 1, reopens)
                 self._closed_nodes.setdefault(key, {})[pod.node] = node
 
     def _rejected_again(self, key: str, node: Node, now: float) -> int:
@@ -148,11 +152,9 @@ class RefusedNodes:
         whys = (("the kubelet refused a pod", True), ("a pod was not bound there", False))
         said = ""
         for why, by_kubelet in whys:
-            until = [
-                f"{name} until {node.reopens}" for name, node in nodes.items() if bool(node.rejections) is by_kubelet
-            ]
+            until = [f"{name} until {node.reopens}" for name, node in nodes.items() if node.rejected is by_kubelet]
             said += f"; not tried, since {why}: {', '.join(until)}" if until else ""
-        return said, min((node.until for node in nodes.values() if node.rejections == 1), default=0.0)
+        return said, min((node.until for node in nodes.values() if node.rejected and not node.again), default=0.0)
 
     def opens_at(self, workload: observed_gangs.ObservedGang) -> float:
         """Return when the next node is open to a gang again; infinite for never."""

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from scheduler.model import gangs, node_admission
 
@@ -139,6 +139,8 @@ class PodSet:
         So many pods are enough; `count` where all are needed.
     requests : tuple of (str, int)
         Of one pod, sorted by resource.
+    group : str
+        Pod sets of one group get the same flavors and one domain; "" for a group of its own.
     levels : tuple of str or None
         Levels of a Topology that the pods ask for; None if they leave the nodes to kube-scheduler.
     """
@@ -146,17 +148,17 @@ class PodSet:
     role: gangs.Role
     least: int
     requests: tuple[tuple[str, int], ...]
+    group: str = ""
     levels: tuple[str, ...] | None = None
+
+    def __post_init__(self) -> None:
+        constraint = replace(self.role.constraint, together=self.group)  # where the engine reads it
+        object.__setattr__(self, "role", replace(self.role, constraint=constraint))
 
     @property
     def count(self) -> int:
         """Return the number of pods."""
         return self.role.count
-
-    @property
-    def group(self) -> str:
-        """Return the name that pod sets with the same flavors and domain have in common; "" for a group of its own."""
-        return self.role.constraint.together
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,12 +30,12 @@ def pod_set(item: Item, counted: configurations.CountedResources) -> objects.Pod
     spec, count = item["template"]["spec"], int(item.get("count", 1))
     role = kubernetes.role(str(item.get("name") or "main"), count, spec)
     topology = item.get("topologyRequest") or {}
-    asked = (str(topology.get(name) or "") for name in ("required", "preferred", "podSetGroupName"))
-    constraint = gangs.TopologyConstraint(*asked)
+    constraint = gangs.TopologyConstraint(str(topology.get("required") or ""), str(topology.get("preferred") or ""))
     request = replace(role.request, nodes=_nodes(spec))
     role = replace(role, request=request, constraint=constraint, segment=_segment(topology))
-    each = tuple(sorted(counted.of(requests(spec)).items()))
-    return objects.PodSet(role, int(item.get("minCount") or count), each, _levels(topology))
+    asked = tuple(sorted(counted.of(requests(spec)).items()))
+    group = str(topology.get("podSetGroupName") or "")
+    return objects.PodSet(role, int(item.get("minCount") or count), asked, group, _levels(topology))
 
 
 def topology_request(template: Item) -> dict[str, Any]:

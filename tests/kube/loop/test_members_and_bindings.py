@@ -279,7 +279,7 @@ def test_a_node_that_rejects_each_pod_is_tried_less_and_less_often() -> None:
     known: Any = SimpleNamespace(store={"pods": {}})
     refused, now, pauses = refused_nodes.RefusedNodes(known), 0.0, []
     for _ in range(7):
-        refused.learn(SimpleNamespace(workload=workload, plan=plan), ["w"], now, rejected=True)  # type: ignore[arg-type]
+        refused.learn(SimpleNamespace(workload=workload, plan=plan), ["w"], now, refused_nodes.REJECTED_S)  # type: ignore[arg-type]
         pauses.append(refused.opens_at(workload) - now)  # type: ignore[arg-type]
         said, tried_at = refused.avoided(workload, now)  # type: ignore[arg-type]
         assert "n until 20" in said and bool(tried_at) is (len(pauses) == 1)

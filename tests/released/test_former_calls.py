@@ -1,0 +1,52 @@
+"""Calls that programs made between two releases, by position and by name."""
+
+import dataclasses
+from typing import Any, cast
+
+import pytest
+
+from scheduler.gang import events
+from scheduler.kube.cluster import foreign_usage
+from scheduler.kube.device_requests import claim_drivers, device_catalog
+from scheduler.kube.objects import pods
+from scheduler.kube.views import refused_nodes
+from scheduler.model import gangs, requests
+from simulator.planning.kueue import objects
+from tests.gang.test_machine_live import core
+
+POD = pods.read({"metadata": {"namespace": "ml", "name": "w", "uid": "u"}, "spec": {"containers": []}})
+
+pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
+
+
+@pytest.mark.parametrize(
+    ("kind", "before", "field"),
+    [
+        (pods.Pod, "volumes", "preempts"),
+        (refused_nodes.ClosedNode, "beside", "rejected"),
+        (objects.PodSet, "requests", "group"),
+    ],
+)
+def test_fields_keep_their_positions(kind: Any, before: str, field: str) -> None:
+    order = [each.name for each in dataclasses.fields(kind)]
+    assert order[order.index(before) + 1] == field
+
+
+def test_nodes_keep_a_place_in_the_queue_out() -> None:
+    assert not core().keeps_out(key=(0, 0.0, 1), lasts_s=None)
+
+
+def test_pods_are_overdue_by_their_uids() -> None:
+    usage: Any = foreign_usage.ForeignUsage()
+    list(usage.pod(dataclasses.replace(POD, node="n", deleting=True), False))
+    assert [type(event) for event in usage.overdue(uids={"u"})] == [events.Occupied, events.Vacated]
+    assert not list(usage.overdue({"u"}))
+
+
+def test_no_claims_close_no_nodes() -> None:
+    assert cast(Any, claim_drivers).nodes_without({}, {}, cast(device_catalog.Catalog, None)) == (frozenset(), 0)
+
+
+def test_a_pod_set_that_is_given_a_group_shares_its_domain() -> None:
+    pod_set = objects.PodSet(gangs.Role("main", 1, requests.PodRequest()), 1, (), "ring", ("rack",))
+    assert (pod_set.group, pod_set.role.constraint.together, pod_set.levels) == ("ring", "ring", ("rack",))
