@@ -83,7 +83,7 @@ def test_the_reason_of_a_refusal_is_true(snapshot: snapshots.Snapshot, gang: gan
         level = tree.levels[tree.level[tree.names.index(answer.nearest)]]
         if level != (answer.level or "cluster"):
             assert level == "node"
-            _lacks_exactly(snapshot, role.request, answer)
+            _lacks_exactly(state_refused, role.request, answer)
 
 
 FREE = {"milli-CPU": "cpu_free", "MiB of memory": "memory_free"}
@@ -207,6 +207,14 @@ def test_a_gang_above_the_fleet_is_refused_for_good() -> None:
     assert isinstance(answer, reasons.Rejection)
     assert (answer.reason, answer.missing, answer.resource) == (reasons.Reason.TOO_LARGE, 1, "GPUs")
     assert answer.permanent and answer.nearest == "cluster"
+
+
+def test_a_gang_of_several_roles_is_refused_where_no_node_is_in_a_domain_of_its_level() -> None:
+    fleet = fleets.fleet({"n": ("b0", "")}, {"n": fleets.machine("n", 4, 16)})
+    roles = gangs.Role("leader", 1, requests.PodRequest(cpu_milli=1000)), fleets.workers(1, gpus=1).roles[0]
+    gang = gangs.Gang("g", roles, constraint=gangs.TopologyConstraint("rack"))
+    answer = engine.place(snapshots.empty(fleet), gang, fleets.compiled(fleet))
+    assert isinstance(answer, reasons.Rejection) and answer.permanent
 
 
 def test_what_a_gang_of_several_roles_lacks_is_told_of_all_its_pods() -> None:

@@ -260,7 +260,7 @@ def _sum_block(
     end, top = int(fabric_tree.end[within]), int(fabric_tree.level[within])
     level = fabric_tree.level_index(gang.constraint.required) if gang.constraint.required else 0
     vertices = np.flatnonzero(fabric_tree.level[within:end] == max(level or 0, top)) + within
-    for reason, unit, free, need in sums(snapshot, wanted, counts):
+    for reason, unit, free, need in sums(snapshot, wanted, counts) if len(vertices) else ():
         best = int(vertices[np.argmax(free[vertices])])
         lacking = need - int(free[best])
         if lacking > 0:
