@@ -211,7 +211,8 @@ def test_a_gang_above_the_fleet_is_refused_for_good() -> None:
 
 def test_a_gang_of_several_roles_is_refused_where_no_node_is_in_a_domain_of_its_level() -> None:
     fleet = fleets.fleet({"n": ("b0", "")}, {"n": fleets.machine("n", 4, 16)})
-    roles = gangs.Role("leader", 1, requests.PodRequest(cpu_milli=1000)), fleets.workers(1, gpus=1).roles[0]
+    apart = gangs.Spread("node", 1)  # roles without rules of their own are counted as one
+    roles = tuple(gangs.Role(name, 1, requests.PodRequest(gpus=1), spread=apart) for name in "ab")
     gang = gangs.Gang("g", roles, constraint=gangs.TopologyConstraint("rack"))
     answer = engine.place(snapshots.empty(fleet), gang, fleets.compiled(fleet))
     assert isinstance(answer, reasons.Rejection) and answer.permanent

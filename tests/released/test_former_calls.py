@@ -6,7 +6,7 @@ from typing import Any, cast
 import pytest
 
 from scheduler.gang import events
-from scheduler.kube.cluster import foreign_usage
+from scheduler.kube.cluster import foreign_usage, world
 from scheduler.kube.device_requests import claim_drivers, device_catalog
 from scheduler.kube.objects import pods
 from scheduler.kube.views import refused_nodes
@@ -24,6 +24,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
     [
         (pods.Pod, "volumes", "preempts"),
         (refused_nodes.ClosedNode, "beside", "rejected"),
+        (world.World, "roomy", "planned"),
         (objects.PodSet, "requests", "group"),
     ],
 )

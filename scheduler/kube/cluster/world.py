@@ -162,7 +162,6 @@ class World:
     mounting: dict[mirror.Key, set[mirror.Key]] = field(default_factory=dict)
     matching: dict[tuple[pod_spreading.AffinityTerm, bool], Counter[str]] = field(default_factory=dict)
     roomy: dict[tuple[str, int], tuple[str, ...]] = field(default_factory=dict)
-    unregistered: dict[str, tuple[str, ...]] = field(default_factory=dict)
     planned: Mapping[str, str] = field(default_factory=dict)
     holders: Mapping[str, str] = field(default_factory=dict)
     leaving: dict[str, observed_gangs.Identity] = field(default_factory=dict)
@@ -172,6 +171,7 @@ class World:
     store: mirror.Mirror = field(init=False)
     live: fleet.Fleet = field(init=False)
     gangs: gang_index.GangIndex = field(default_factory=gang_index.GangIndex)
+    unregistered: dict[str, tuple[str, ...]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.live = fleet.Fleet(self.options, self.gangs.mark_waiting)
