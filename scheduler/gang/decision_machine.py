@@ -5,6 +5,7 @@ snapshot, the queue, the gangs that hold devices and the tenants' ledger. The li
 same object; races, lost acknowledgements and restarts are orders of events.
 """
 
+import bisect
 import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
@@ -13,6 +14,7 @@ from scheduler.gang import effects, events, holdings, machine_state, replacement
 from scheduler.gang.node_choice import followed_gangs, short_gangs
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, scorings
+from scheduler.placement.evictions import victim_search
 from scheduler.snapshot import bulk, snapshots, topologies
 
 RETRY_S = 1.0
@@ -417,9 +419,27 @@ class Machine(machine_state.MachineState):
                 room, asked = self.open_to(event.gang, victim.grants), self.asked(event.gang, gone=gone)
                 answer = self._fill_in(room, asked, kept)
                 if isinstance(answer, placements.Placement):
-                    self.evict(self.held[victim.gang.name], reason, now)
+                    holding, pods = self.held[victim.gang.name], self._may_keep(victim, event.gang, kept, now)
+                    if pods:
+                        self.shrink(holding, pods, reason, now)
+                    else:
+                        self.evict(holding, reason, now)
                     return True
         return False
+
+    def _may_keep(
+        self, victim: victim_search.Running, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], now: float
+    ) -> int:
+        """Return how many pods an elastic victim can keep beside those that another gang lacks; 0 if it has to leave whole."""
+        elastic = self.holders(now).elastic(victim) if self.config.shrink else None
+        sizes = elastic.sizes if elastic else ()
+
+        def is_too_many(pods: int) -> bool:
+            room = self.open_to(gang, victim.grants[pods:])
+            return isinstance(self._fill_in(room, self.asked(gang), kept), reasons.Rejection)
+
+        able = bisect.bisect(sizes, False, key=is_too_many)
+        return sizes[able - 1] if able else 0
 
     def _fits_elsewhere(self, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant]) -> bool:
         """Return whether a gang has room as a whole when it gives back what it keeps."""

@@ -92,6 +92,8 @@ class Refill:
         The pods that are new.
     keeps : tuple of int
         Where others have lost their devices and get none: the ranks that the pods of the gang had until now. Else ().
+    shrunk : Eviction or None
+        Why those others have to be stopped, where another gang gets their devices.
     """
 
     gang: gangs.Gang
@@ -100,6 +102,7 @@ class Refill:
     decision: int
     because: str
     keeps: tuple[int, ...] = ()
+    shrunk: Eviction | None = None
 
 
 @dataclass(frozen=True, slots=True)

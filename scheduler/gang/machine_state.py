@@ -633,6 +633,17 @@ class MachineState:
         self.release(holding.gang.name)
         self.requeue(holding, why, now, lost_gpu_s, spared if lost_gpu_s else "")
 
+    def shrink(self, holding: holdings.Holding, pods: int, why: effects.Eviction, now: float) -> None:
+        """Take the devices of a gang's last pods away; it runs on as if it had started with so many."""
+        gang, before = holding.gang, holding.placement
+        rest = replacements.located(self.snapshot.topology, gang, before.grants[:pods], self.scoring, self.tiers)
+        rest = replace(rest, choices=before.choices[:pods])
+        self.forget_holding(gang.name)
+        self.give_back(before.grants[pods:])
+        self.decisions += 1
+        self.keep(replace(holding, placement=rest), confirmed=True)
+        self._out.append(effects.Refill(gang, rest, (), self.decisions, self._because, tuple(range(pods)), why))
+
     def requeue(
         self, holding: holdings.Holding, why: effects.Eviction, now: float, lost_gpu_s: int = 0, spared: str = ""
     ) -> None:

@@ -49,6 +49,9 @@ class QueueConfig:
         Empty for no quotas at all; otherwise a tenant that is not named has none and waits.
     preempt : bool
         Gangs of higher priority may evict gangs of lower priority, and tenants may reclaim what others borrowed.
+    shrink : bool
+        Elastic gangs give up pods above their minimum where that suffices, instead of leaving whole. For programs that can stop
+        single pods, and ask for them again.
     defragment : bool
         Gangs of the same or a lower priority may be put elsewhere where that makes room.
     offers : tuple of str
@@ -97,6 +100,7 @@ class QueueConfig:
     patience_s: float = 0.0
     least_bandwidth: int = 0
     edition: int = EDITION
+    shrink: bool = False
 
     def __post_init__(self) -> None:
         if self.mode not in get_args(Mode):

@@ -9,7 +9,8 @@ from scheduler.gang import effects, holdings, queue_config, quotas, shared_budge
 from scheduler.gang.node_choice import leaving_gangs, pool_replicas
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
-from scheduler.placement.evictions import defragmentation, least_loss, preemption, victim_search
+from scheduler.placement.evictions import defragmentation, least_loss, preemption, spare_pods, victim_search
+from scheduler.placement.feasibility import refusals
 
 MOST_MOVED = 16
 """No more gangs than that move for one."""
@@ -25,6 +26,9 @@ IMPORTANT = 1 << 20
 
 BUDGET_TRIES = 3
 """Other victims that are looked for where the first ones break a budget together."""
+
+MOST_SHRUNK = 32
+"""Elastic gangs beside the victims that are asked for pods in their place, the least important first."""
 
 SEARCH_REST_S = 30.0
 """A gang for which no moves were found is not searched for again before."""
@@ -105,6 +109,21 @@ class Holders:
         if self.held_back is None or gang.tenant != self.held_back.tenant:
             return 0
         return self.ledger.need(self.held[gang.name].counted(self.edition))
+
+    def elastic(self, victim: victim_search.Running) -> spare_pods.Elastic | None:
+        """Return how a possible victim can run on with fewer pods, None if it can't.
+
+        One whose devices have changed just now, or are only reserved, has no pods on all of them that could be told apart.
+        """
+        holding = self.held[victim.gang.name]
+        gang, pods = holding.gang, len(holding.placement.grants)
+        if pods <= gang.minimum or holding.since >= self.now or holding.expires < math.inf:
+            return None
+        if any(role.followers for role in gang.roles):
+            return None
+        sizes = tuple(size for size in map(sum, refusals.parts(gang)) if gang.minimum <= size < pods)
+        back = tuple(victim.quota and victim.quota - self.ledger.need(gangs.first(gang, size)) for size in sizes)
+        return spare_pods.Elastic(victim, sizes, back) if sizes else None
 
     def lacking(self, weaker: Sequence[victim_search.Running]) -> int:
         """Return the quota that victims have to give back; who takes devices back from other tenants borrows nothing."""
@@ -253,6 +272,34 @@ def _excess(plan: preemption.Preemption | reasons.Rejection, shared: shared_budg
     if isinstance(plan, reasons.Rejection):
         return math.inf
     return shared.excess(victim.gang.name for victim in plan.victims)
+
+
+def lessened(
+    search: searches.Search,
+    gang: gangs.Gang,
+    plan: preemption.Preemption,
+    weaker: Sequence[victim_search.Running],
+    holders: Holders,
+) -> preemption.Preemption:
+    """Return a plan in which elastic gangs give up only pods above their minimum, where that makes enough room.
+
+    Beside the victims those are asked that are no more important than these, and that no disruption budget protects. Nobody
+    is for a gang whose places depend on which pods stay.
+    """
+    if not plan.victims or gang.balances or gang.roles_apart:
+        return plan
+    priority = {victim.gang.name: holders.held[victim.gang.name].gang.priority for victim in weaker}
+    chosen = [victim.gang.name for victim in plan.victims]
+    highest = max(priority[name] for name in chosen)
+    able: list[spare_pods.Elastic] = []
+    for victim in sorted(weaker, key=lambda each: (priority[each.gang.name], each.burden, each.gang.name)):
+        name, elastic = victim.gang.name, holders.elastic(victim)
+        if elastic is None or priority[name] > highest:
+            continue
+        asked = {name, *(each.whole.gang.name for each in able)}
+        if name in chosen or not (victim.broken or len(able) >= MOST_SHRUNK or holders.shared.excess(asked)):
+            able.append(elastic)
+    return spare_pods.lessen(search, gang, plan, able[::-1], holders.lacking(weaker)) if able else plan
 
 
 def spared(victim: str, leaving: Collection[str], weaker: Sequence[victim_search.Running], holders: Holders) -> str:

@@ -339,14 +339,12 @@ class Service:
             plan = self._with_nodes_opened(entry, weaker, holders, plan)
             if not isinstance(plan, preemption.Preemption):
                 continue
+            if state.config.shrink:
+                plan = room_search.lessened(state.search_for(gang), gang, plan, weaker, holders)
             soon = not followed and self._is_free_soon(entry, plan)
             if soon or self._stands(entry, plan):
                 contested = followed or (bool(state.foreign.short) and not soon)
-                names = [victim.gang.name for victim in plan.victims]
-                why = {name: room_search.spared(name, names, weaker, holders) for name in names}
-                for name in names:
-                    own = holders.held_back is not None and state.held[name].gang.tenant == gang.tenant
-                    state.evict(state.held[name], effects.Eviction.PREEMPTED if own else reason, self.now, why[name])
+                names = self._clear(plan, reason, weaker, holders)
                 if followed or (contested and state.config.edition > 2):
                     state.queue.unblock(state.snapshot.free_gpus)
                 # Foreign pods may have had a right to what is free now, and followers take nothing yet.
@@ -358,6 +356,28 @@ class Service:
             return False
         moved = state.config.defragment and not (followed or holders.held_back) and self._move(entry)
         return moved or (state.config.preempt and state.press(gang, everywhere=True) and self._make_room(entry, True))
+
+    def _clear(
+        self,
+        plan: preemption.Preemption,
+        reason: effects.Eviction,
+        weaker: Sequence[victim_search.Running],
+        holders: room_search.Holders,
+    ) -> list[str]:
+        """Take from the victims what they lose; return those that leave whole."""
+        state, waits = self.state, holders.held_back
+        left = {
+            each.gang.name: len(state.held[each.gang.name].placement.grants) - len(each.grants) for each in plan.victims
+        }
+        why = {name: room_search.spared(name, left, weaker, holders) for name in left}
+        for name, pods in left.items():
+            holding = state.held[name]
+            cause = effects.Eviction.PREEMPTED if waits is not None and holding.gang.tenant == waits.tenant else reason
+            if pods:
+                state.shrink(holding, pods, cause, self.now)
+            else:
+                state.evict(holding, cause, self.now, why[name])
+        return [name for name, pods in left.items() if not pods]
 
     def _is_free_soon(self, entry: queues.Waiting, plan: preemption.Preemption) -> bool:
         """Return whether a gang can have its places once pods are gone that end now, for which those that leave waited too."""

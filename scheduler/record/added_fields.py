@@ -36,7 +36,7 @@ ADDED: dict[type, tuple[str, ...]] = {
     snapshots.Grant: ("resources",),
     placements.Placement: ("choices", "wish"),
     effects.Evict: ("lost_gpu_s", "spared"),
-    effects.Refill: ("keeps",),
+    effects.Refill: ("keeps", "shrunk"),
     events.Adopted: ("ran_s",),
     events.BudgetsChanged: ("cover",),
     events.DeviceFailed: ("evict",),
@@ -44,7 +44,7 @@ ADDED: dict[type, tuple[str, ...]] = {
     events.GangSubmitted: ("waited_s",),
     events.NodeCordoned: ("entrance",),
     events.Occupied: ("device_taints", "waits", "yields"),
-    queue_config.QueueConfig: ("patience_s", "least_bandwidth"),
+    queue_config.QueueConfig: ("patience_s", "least_bandwidth", "shrink"),
 }
 """By class; each has a default, and no other class has a field of that name whose default means something."""
 

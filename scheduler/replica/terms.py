@@ -168,6 +168,7 @@ class Term:
                 quotas=self._quotas(),
                 mode=self.config.queue,
                 preempt=self.config.preempt == "execute",
+                shrink=True,
                 defragment=self.config.defragment == "execute",
                 offers=self.config.offers,
                 move_after_s=self.config.move_after_s,

@@ -242,7 +242,7 @@ class Decisions:
             gang.waits()
             self.decide(events.Reconsidered(gang.key), now)
         else:
-            left = tuple(gang.ranked[rank] for rank in effect.keeps)
+            left, unwritten = tuple(gang.ranked[rank] for rank in effect.keeps), gang.unwritten
             gang.placed(effect.placement, effect.decision, effect.because)
             self._replace_lost_pods(gang)
             plan = replace(before, pods=tuple(pod for pod in before.pods if pod.uid in left))
@@ -250,8 +250,22 @@ class Decisions:
             gang.ranks(left)
             self.executor.forget(before)
             self.executor.remember(plan, gang.key)
-            self.recount(before.identity.namespace, [pod for pod in before.pods if pod.uid not in left])
+            others = [pod for pod in before.pods if pod.uid not in left]
+            self.recount(before.identity.namespace, others)
+            if effect.shrunk is not None:
+                self._shrink(gang, others, effect.shrunk, unwritten)
         self.registry.look_again(gang)
+
+    def _shrink(
+        self, gang: tracked_gangs.TrackedGang, others: list[plans.PlannedPod], reason: effects.Eviction, unwritten: bool
+    ) -> None:
+        """Have the pods deleted whose devices another gang gets, and those that share them."""
+        space = gang.workload.identity.namespace
+        spare = [pod for planned in others for _, pod in self.executor.seen_pods(space, planned) if not pod.finished]
+        gang.shrinks(frozenset(pod.uid for pod in spare), unwritten)
+        if spare:
+            self.evicted += spare
+            self.executor.shrink(gang, spare, reason)
 
     def _choose_again(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Give the devices of a gang back whose places don't do any more, and look at it again."""

@@ -20,6 +20,9 @@ from scheduler.kube.tracking import messages, observers, tracked_gangs
 from scheduler.kube.writer import devices_free, evictors, fenced_client, kubernetes_events, plan_writer
 from scheduler.model import names
 
+NAMED = 3
+"""Pods that an Event names."""
+
 
 @dataclass(frozen=True, slots=True)
 class WriteResult:
@@ -266,6 +269,13 @@ class Executor(gang_reports.GangReports):
         self._record(gang, kubernetes_events.Reason.PODS_REPLACED, text)
         reason = effects.Eviction.NODE_REMOVED.value
         self._later(f"replace pods of {gang.key}", self.evictor.evict(lost, reason, evictors.ALONE))
+
+    def shrink(self, gang: tracked_gangs.TrackedGang, spare: Sequence[pods.Pod], reason: effects.Eviction) -> None:
+        """Have pods deleted that a gang gives up for another one; the others run on."""
+        some = ", ".join(pod.name for pod in spare[:NAMED]) + (", ..." if len(spare) > NAMED else "")
+        text = f"pods above the minimum are deleted ({some}): {messages.shrunk(reason, len(gang.ranked))}"
+        self._record(gang, kubernetes_events.Reason.GANG_SHRUNK, text)
+        self._later(f"shrink {gang.key}", self.evictor.evict(spare, reason.value, evictors.SPARE))
 
     def give_up(self, gang: tracked_gangs.TrackedGang, members: list[pods.Pod], problem: str) -> None:
         """Have pods deleted that kube-scheduler does not bind."""

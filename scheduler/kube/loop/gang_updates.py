@@ -228,6 +228,8 @@ class GangUpdates:
             before, renewed = None, False
         if not alive and before is None:
             return
+        if before is not None and before.sheds(workload):
+            return  # it would ask for other devices for them; it is looked at again when they are deleted
         if before is not None:
             self.refused.learn_rejected(before, now)
         workload = self.refused.apply(self.priorities.apply(workload), now)
@@ -410,7 +412,7 @@ class GangUpdates:
 
     def _grow_partly(self, gang: tracked_gangs.TrackedGang, seen: observed_gangs.ObservedGang, now: float) -> None:
         """Let those new pods join for which there is room; the next are looked at when these are written."""
-        part = partial_growths.find(self.core.machine, gang, seen)
+        part = None if gang.sheds(seen) else partial_growths.find(self.core.machine, gang, seen)
         if part is not None and part.gang is not None:
             with gang.seen_as(part):
                 self.core.decide(events.GangChanged(part.gang, gang.stays(gang.uids)), now)

@@ -63,7 +63,7 @@ class History(observers.Listener):
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], seconds: float) -> None:
         """Remember the effects of an event."""
         for effect in follows:
-            if isinstance(effect, effects.Refill) and not effect.ranks:
+            if isinstance(effect, effects.Refill) and not (effect.ranks or effect.shrunk):
                 continue  # pods have ended, and the others keep what they have
             self._note(effect.gang.name, Entry(self.now(), type(effect).__name__, text(effect), effect.because))
 
@@ -111,6 +111,8 @@ def text(effect: effects.Effect) -> str:
     match effect:
         case effects.Start(_, placement):
             return messages.placed(placement)
+        case effects.Refill(_, placement, shrunk=effects.Eviction() as reason):
+            return messages.shrunk(reason, len(placement.grants))
         case effects.Refill(_, placement, ranks):
             return f"{len(ranks)} more {'pod' if len(ranks) == 1 else 'pods'}; now {messages.placed(placement)}"
         case effects.Wait(_, rejection) | effects.Reject(_, rejection):

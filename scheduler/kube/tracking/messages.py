@@ -229,6 +229,11 @@ def evicted(gang: tracked_gangs.TrackedGang, reason: effects.Eviction, lost_gpu_
     return f"the pods are deleted: {why_evicted(reason, lost_gpu_s, spared)}; {follows}"
 
 
+def shrunk(reason: effects.Eviction, pods: int) -> str:
+    """Say why a gang gives up pods, and with how many it runs on."""
+    return f"{EVICTIONS[reason]}; the gang runs on with {pods} {'pod' if pods == 1 else 'pods'}, and grows again when it can"
+
+
 def why_evicted(reason: effects.Eviction, lost_gpu_s: int, spared: str = "") -> str:
     """Say why a gang has to leave, and why this one."""
     if not lost_gpu_s:

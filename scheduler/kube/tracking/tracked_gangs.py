@@ -103,6 +103,8 @@ class TrackedGang:
         Whether devices that the machine chose for new pods could not be written: they are asked for again.
     task : Task or None
         Writes its plan.
+    given_up : frozenset of str
+        UIDs of the pods whose devices another gang has got, while the others run on.
     owners : Owners
         Those for whose pods it has its devices; kept when they are gone.
     """
@@ -138,6 +140,7 @@ class TrackedGang:
     unwritten: bool = False
     avoided: str = ""
     tried_at: float = 0.0
+    given_up: frozenset[str] = frozenset()
     owners: namesakes.Owners = field(default_factory=dict)
 
     @property
@@ -343,6 +346,16 @@ class TrackedGang:
         self.evicted_at = now
         self.waits()
         return plan
+
+    def shrinks(self, uids: frozenset[str], unwritten: bool) -> None:
+        """Give up some pods; `unwritten` if the devices of others that stay have still to be written."""
+        self.given_up = self.given_up & set(self.uids) | uids
+        self.unwritten = unwritten
+
+    def sheds(self, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether pods that it has given up still look as if they stayed."""
+        members = (member.pod for member in workload.members) if self.given_up else ()
+        return any(pod.uid in self.given_up and not (pod.deleting or pod.gone) for pod in members)
 
     # What was written.
 

@@ -27,6 +27,9 @@ WHOLE = f"{names.EVICTED_BY}the gang of this pod has to leave its devices"
 ALONE = "the node of this pod left the cluster; Muster keeps its gang going"
 """Takes the pod alone."""
 
+SPARE = "another gang needs the devices of this pod; its own gang runs on with fewer pods"
+"""Takes the pod alone too."""
+
 MISSED = "Muster's webhook was not asked when this pod was made; the next one gets its devices"
 """Takes the pod alone too."""
 

@@ -1,0 +1,116 @@
+"""Elastic gangs give up pods above their minimum before any gang leaves whole."""
+
+from dataclasses import replace
+from typing import Any
+
+from hypothesis import given, strategies
+
+from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.model import gangs
+from tests.gang.test_machine_live import core, gang
+
+PREEMPTED, RECLAIMED = effects.Eviction.PREEMPTED, effects.Eviction.RECLAIMED
+
+
+def running(*several: gangs.Gang, **fields: Any) -> decision_machine.Machine:
+    """Return a machine of six nodes, each with room for one pod, on which some gangs run."""
+    machine = core(**{"preempt": True, "shrink": True, **fields})
+    for each in several:
+        machine.handle(events.GangSubmitted(each), 0)
+    return machine
+
+
+def after(machine: decision_machine.Machine, event: events.Event) -> tuple[dict[str, int], list[object]]:
+    """Return how many pods each gang has after an event, and why some gave up pods."""
+    answer = machine.handle(event, 10)
+    machine.check_invariants()
+    pods = {holding.gang.name: len(holding.placement.grants) for holding in machine.held}
+    return pods, [effect.shrunk for effect in answer if isinstance(effect, effects.Refill) and effect.shrunk]
+
+
+def high(pods: int, **fields: Any) -> events.GangSubmitted:
+    return events.GangSubmitted(gang("high", pods, priority=9, **fields))
+
+
+def test_only_as_many_pods_leave_as_are_needed_and_the_others_keep_their_devices() -> None:
+    machine = running(gang("low", 6, min_member=2))
+    before = machine.held["low"].placement.grants
+    assert after(machine, high(2)) == ({"low": 4, "high": 2}, [PREEMPTED])
+    assert machine.held["low"].placement.grants == before[:4]
+    assert machine.held["low"].ran_s(10) == 10
+
+
+def test_a_gang_leaves_whole_where_its_minimum_is_in_the_way() -> None:
+    assert after(running(gang("low", 6, min_member=2)), high(5)) == ({"high": 5}, [])
+
+
+def test_programs_that_stop_no_single_pods_have_gangs_evicted_as_before() -> None:
+    answer = running(gang("low", 6, min_member=2), shrink=False).handle(high(2), 10)
+    assert any(isinstance(effect, effects.Evict) for effect in answer)
+
+
+def test_spare_pods_leave_before_a_gang_that_is_as_important_and_not_before_a_less_important_one() -> None:
+    elastic, small = gang("elastic", 5, min_member=2, priority=1), gang("small", 1, priority=1)
+    assert after(running(elastic, small), high(1))[0] == {"elastic": 4, "small": 1, "high": 1}
+    assert after(running(elastic, replace(small, priority=0)), high(1))[0] == {"elastic": 5, "high": 1}
+
+
+def test_spare_pods_that_a_budget_protects_stay_where_another_gang_can_leave() -> None:
+    machine = running(gang("elastic", 5, min_member=2), gang("small", 1))
+    machine.handle(events.BudgetsChanged("elastic", 1), 1)
+    assert after(machine, high(1))[0] == {"elastic": 5, "high": 1}
+
+
+def test_several_gangs_give_up_pods_the_less_important_one_first() -> None:
+    machine = running(gang("a", 3, min_member=1, priority=1), gang("b", 3, min_member=1))
+    assert after(machine, high(4))[0] == {"a": 1, "b": 1, "high": 4}
+    machine = running(gang("a", 3, min_member=1, priority=1), gang("b", 3, min_member=2))
+    assert after(machine, high(4))[0] == {"a": 2, "high": 4}
+
+
+def test_segments_are_given_up_whole() -> None:
+    low = gang("low", 6, gpus=2, min_member=2)
+    low = replace(low, roles=(replace(low.roles[0], count=12, segment=gangs.Segment(size=2, level="node")),))
+    assert after(running(low), high(1, gpus=2))[0] == {"low": 10, "high": 1}
+
+
+def test_a_tenant_takes_back_only_what_it_needs() -> None:
+    quotas = queue_config.Quota("a", 8, 16), queue_config.Quota("b", 16)
+    machine = running(gang("low", 6, min_member=1, tenant="a"), quotas=quotas)
+    assert after(machine, high(3, tenant="b")) == ({"low": 3, "high": 3}, [RECLAIMED])
+    assert machine.ledger.used == {"a": 12000, "b": 12000}
+
+
+def test_pods_leave_for_the_quota_of_their_tenant_where_devices_are_free() -> None:
+    machine = running(gang("low", 4, min_member=1, tenant="a"), quotas=(queue_config.Quota("a", 16),))
+    assert after(machine, high(2, tenant="a")) == ({"low": 2, "high": 2}, [PREEMPTED])
+
+
+def test_pods_leave_for_those_that_a_gang_lacks() -> None:
+    machine = running(gang("high", 2, priority=9), gang("low", 4, min_member=1))
+    grown = events.GangChanged(gang("high", 3, priority=9), (0, 1, -1))
+    assert after(machine, grown) == ({"low": 3, "high": 3}, [PREEMPTED])
+
+
+@given(
+    strategies.lists(strategies.tuples(*(strategies.integers(1, 4),) * 4), min_size=1, max_size=6),
+    strategies.integers(1, 6),
+    strategies.sampled_from(["", "rack"]),
+)
+def test_a_gang_starts_wherever_it_would_by_whole_evictions_and_no_more_gangs_leave(
+    shapes: list[tuple[int, int, int, int]], pods: int, required: str
+) -> None:
+    several = [
+        gang(f"g{number}", size, gpus, min_member=min(least, size), priority=priority)
+        for number, (size, least, gpus, priority) in enumerate(shapes)
+    ]
+    outcomes = []
+    for shrink in (False, True):
+        machine = running(*several, shrink=shrink)
+        answer = machine.handle(high(pods, required=required), 10)
+        machine.check_invariants()
+        until_start = next((turn for turn, effect in enumerate(answer) if isinstance(effect, effects.Start)), 0)
+        evicted = {effect.gang.name for effect in answer[:until_start] if isinstance(effect, effects.Evict)}
+        outcomes.append(("high" in machine.held, evicted))
+    (started, whole), (starts, fewer) = outcomes
+    assert starts == started and fewer <= whole
