@@ -23,9 +23,22 @@ def place(
     Notes
     -----
     Where two roles get a domain that they may not share, it is closed to either one: every right placement keeps one of
-    them out of it. So no placement is missed, as long as the tries last.
+    them out of it. So no placement is missed, as long as the tries last. They do not where many domains could hold both
+    roles, which then move on together from one to the next: in a second search the first role stays where it is.
     """
-    others, ways = list(held), [gang]
+    others = list(held)
+    answer, exhausted = _search(search, gang, others, stays=False)
+    if exhausted:
+        second, _ = _search(search, gang, others, stays=True)
+        return second if isinstance(second, placements.Placement) else answer
+    return answer
+
+
+def _search(
+    search: searches.Search, gang: gangs.Gang, others: list[holdings.Holding], stays: bool
+) -> tuple[placements.Placement | reasons.Rejection, bool]:
+    """Return a placement or the first refusal, and whether ways were left untried."""
+    ways = [gang]
     refused: reasons.Rejection | None = None
     for _ in range(TRIES):
         way = ways.pop()
@@ -35,16 +48,32 @@ def place(
         else:
             shared = _shared(search.snapshot.topology, gang, answer)
             if shared is None:
-                return answer
+                return answer, False
             rule, domain = shared
             ways += [gangs.closed_to(way, (domain,), role) for role in rule.roles]
+            if stays:
+                ways.append(_staying(search.snapshot.topology, way, answer, rule))
             detail = f"its roles {' and '.join(rule.roles)} may not share one {rule.level}"
             uneven = reasons.Rejection(gang.name, reasons.Reason.SPREAD, rule.level, missing=1, detail=detail)
             refused = refused or uneven
         if not ways:
             break
     assert refused is not None
-    return refused
+    return refused, bool(ways)
+
+
+def _staying(
+    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, rule: gangs.RolesApart
+) -> gangs.Gang:
+    """Return a gang whose first role of a rule keeps to the domains that it has got, and whose second keeps off them."""
+    tree, (first, second) = fleet.tree, rule.roles
+    level = tree.level_index(rule.level)
+    assert level is not None
+    placed = zip(answer.gang.ranks(), answer.grants, strict=False)
+    own = {int(tree.ancestor[level][grant.node]) for (_, role, _), grant in placed if role.name == first}
+    every = [int(vertex) for vertex in tree.domains_at(level)]
+    gang = gangs.closed_to(gang, (tree.names[vertex] for vertex in every if vertex not in own), first)
+    return gangs.closed_to(gang, (tree.names[vertex] for vertex in every if vertex in own), second)
 
 
 def is_broken(

@@ -61,6 +61,8 @@ class RoleOutline:
         What the owner's own fields ask for.
     required : str
         Level that the owner's own fields ask these pods to share.
+    together : str
+        Parts that name the same here share one domain of their `required` level, whatever their templates ask for.
     followers : Followers or None
         Pods that the owner makes when those of this role have nodes.
     slice_size : int
@@ -85,6 +87,7 @@ class RoleOutline:
     followers: gangs.Followers | None = None
     required: str = ""
     least: int = 0
+    together: str = ""
 
     @property
     def annotations(self) -> Mapping[str, str]:
@@ -166,6 +169,15 @@ def annotations(item: JsonObject) -> Mapping[str, str]:
 def labels(item: JsonObject) -> Mapping[str, str]:
     """Return the labels of an object or template."""
     return (item.get("metadata") or {}).get("labels") or {}
+
+
+def asks_alike(later: JsonObject, first: JsonObject) -> bool:
+    """Return whether pods of one template ask for the devices that those of another ask for, and for no less besides."""
+    pod, other = (pods.read({"metadata": {"name": ""}, "spec": each.get("spec") or {}}) for each in (later, first))
+    devices, same = ([(ref.template, ref.claim) for ref in each.claims] for each in (pod, other))
+    shared = any(claim for _, claim in devices)
+    alike = (devices, pod.extended, pod.nodes) == (same, other.extended, other.nodes)
+    return alike and not shared and pod.cpu_milli >= other.cpu_milli and pod.memory_mib >= other.memory_mib
 
 
 def topology(spec: JsonObject, where: str) -> str:

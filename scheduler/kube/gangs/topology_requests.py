@@ -102,13 +102,15 @@ def of_role(pod_notes: Notes, owner: Notes, part: outlines.RoleOutline, count: i
         (_level(pod_notes, marks.KUEUE_PREFERRED, where), marks.KUEUE_PREFERRED),
         where,
     )
+    if part.together:
+        required = preferred = ""
     required = same((part.required, "the group's own topology"), (required, names.REQUIRED_LEVEL), where)
     above = annotations.read(owner, where, whole=False)
     return TopologyRequest(
         constraint=gangs.TopologyConstraint(required, preferred),
         segment=_segment(pod_notes, mine, above, part, count),
         spread=_spread(mine, above, part),
-        together=pod_notes.get(marks.KUEUE_SET_GROUP, ""),
+        together=part.together or pod_notes.get(marks.KUEUE_SET_GROUP, ""),
         wishes=mine,
     )
 

@@ -17,6 +17,7 @@ from scheduler.kube.gangs import (
     roles,
     templates,
 )
+from scheduler.kube.gangs.owners import leader_worker_sets
 from scheduler.kube.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.kube.views import gang_views
 from scheduler.model import annotations, gangs, names, requests
@@ -26,6 +27,9 @@ OWNERS = (marks.JOBSET, marks.JOB, marks.LWS)
 
 LATE = (("MPIJob", "launcher"), ("RayJob", "submitter"))
 """Pod sets, by the kind of their owner, whose pods may be made only when the others are ready."""
+
+POD_SETS = {leader_worker_sets.BESIDE: leader_worker_sets.WORKER}
+"""Pod sets of the roles that are called otherwise."""
 
 
 class NoGang(ValueError):
@@ -137,10 +141,11 @@ def _bound(
     assert workload.gang is not None
     sets = {podset.name: podset for podset in asked.podsets}
     only = asked.podsets[0] if len(asked.podsets) == 1 else None
+    named = {role.name: sets.get(POD_SETS.get(role.name, role.name), only) for role in workload.gang.roles}
     flavored, bound = [], list(workload.within)
     shared: dict[str, list[kueue_domains.RoleRanks]] = {}
     for role in workload.gang.roles:
-        podset = sets.get(role.name, only)
+        podset = named[role.name]
         if podset is not None:
             flavored.append(replace(role, request=_flavored(role.request, podset, view)))
             together = podset.count > 1 and roles.shares_devices(podset.template)
@@ -164,7 +169,6 @@ def _bound(
     if kept.problem:
         raise Outdated(kept.problem)
     pods = {name: replace(podset.template, namespace=asked.namespace) for name, podset in sets.items()}
-    named = {role.name: sets.get(role.name, only) for role in gang.roles}
     by_role = {role: pods[podset.name] for role, podset in named.items() if podset is not None}
     kept = member_affinity.gathered(kept, view.known, compiled, by_role)
     return served_pools.served(kept, view.known, pods.values())

@@ -200,7 +200,18 @@ def test_subgroups_are_segments_where_they_have_a_topology() -> None:
     assert gang.gang and [(role.name, role.segment) for role in gang.gang.roles] == [("pods", gangs.Segment(2, RACK))]
     uneven = bodies.lws(5, notes, subGroupPolicy={"subGroupSize": 2})
     gang = bodies.Cluster(uneven).gang(*bodies.lws_pods(0, range(5), 5))
-    assert "subGroupPolicy" in gang.problem and "LeaderExcluded" in gang.problem
+    assert bodies.counts(gang) == {"leader": 1, "worker-beside-leader": 2, "worker": 2}
+    assert gang.gang and [role.segment for role in gang.gang.roles] == [None, None, gangs.Segment(2, RACK)]
+    assert [[role.constraint.required for role in group] for group in gang.gang.groups] == [[RACK, RACK]]
+
+
+def test_the_level_of_the_workers_holds_for_those_beside_the_leader_too() -> None:
+    level = {"muster.dev/required-level": "block"}
+    workers = {**bodies.template(), "metadata": {"annotations": level}}
+    notes = {f"{LWS}subgroup-exclusive-topology": RACK}
+    item = bodies.lws(5, notes, subGroupPolicy={"subGroupSize": 2}, workerTemplate=workers)
+    gang = bodies.Cluster(item).gang(*bodies.lws_pods(0, range(5), 5, annotations=level))
+    assert gang.gang and gang.gang.constraint.required == "block"
 
 
 def test_an_old_size_and_an_old_revision_are_told_apart_by_the_leader() -> None:

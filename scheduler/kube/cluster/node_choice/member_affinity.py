@@ -9,7 +9,8 @@ from dataclasses import replace
 
 from scheduler.kube.cluster import fleet, world
 from scheduler.kube.cluster.node_choice import pod_affinity, shared_volumes
-from scheduler.kube.gangs import assigned_domains, observed_gangs
+from scheduler.kube.gangs import assigned_domains, marks, observed_gangs
+from scheduler.kube.gangs.owners import leader_worker_sets
 from scheduler.kube.objects import pods
 from scheduler.model import gangs
 
@@ -19,7 +20,7 @@ def separated(
 ) -> observed_gangs.ObservedGang:
     """Return a gang whose roles, and pods of one role, share no domain that their anti-affinity forbids them to share.
 
-    The pods of a role are alike: the first one speaks for them.
+    The pods of a role are alike: the first one speaks for them, unless a subgroup runs across two roles.
     """
     gang = seen.gang
     if gang is None or not any(term.apart for member in seen.members for term in member.pod.affinity):
@@ -28,6 +29,7 @@ def separated(
     rules = {
         gangs.RolesApart(level, (first, second))
         for first, second in itertools.combinations(by_role, 2)
+        if _subgroups(by_role[first]).isdisjoint(_subgroups(by_role[second]))
         for level in _levels(by_role[first][0], by_role[second][:1], known, compiled)
     }
     roles = tuple(_capped(role, by_role.get(role.name, ()), known, compiled) for role in gang.roles)
@@ -57,7 +59,7 @@ def gathered(
     by_role = {role: [pod] for role, pod in templates.items()} if templates else _by_role(seen)
     for role, members in by_role.items():
         pod = members[0]
-        terms = [term for term in pod.affinity if not term.apart]
+        terms = [term for term in pod.affinity if not (term.apart or leader_worker_sets.of_subgroup(term))]
         if not terms or pod_affinity.is_drawn(pod, known):
             continue
         near = {name: {pod_affinity.beside(pod, other, known) for other in others} for name, others in by_role.items()}
@@ -67,6 +69,10 @@ def gathered(
             if compiled.topology.tree.level_index(level) is not None:
                 gang = shared_volumes.in_one_domain(gang, {role, *roles}, level, compiled.topology.tree)
     return replace(seen, gang=gang)
+
+
+def _subgroups(members: Sequence[pods.Pod]) -> set[str]:
+    return {pod.labels[marks.LWS_SUBGROUP] for pod in members if marks.LWS_SUBGROUP in pod.labels}
 
 
 def _by_role(seen: observed_gangs.ObservedGang) -> dict[str, list[pods.Pod]]:

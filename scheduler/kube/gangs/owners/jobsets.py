@@ -79,22 +79,11 @@ def _followed(
         return first  # a pod of it is made again
     parts = []
     for part in first.parts:
-        alike = [each for each in coming if _asks_for(each, part)]
+        alike = [each for each in coming if outlines.asks_alike(each.template, part.template)]
         coming = [each for each in coming if each not in alike]
         count = sum(each.full for each in alike)
         parts.append(replace(part, followers=gangs.Followers("", count)) if count else part)
     return replace(first, parts=tuple(parts))
-
-
-def _asks_for(later: outlines.RoleOutline, first: outlines.RoleOutline) -> bool:
-    """Return whether pods of one template ask for the devices that those of another ask for, and for no less besides."""
-    pod, other = (
-        pods.read({"metadata": {"name": ""}, "spec": part.template.get("spec") or {}}) for part in (later, first)
-    )
-    devices, same = ([(ref.template, ref.claim) for ref in each.claims] for each in (pod, other))
-    shared = any(claim for _, claim in devices)
-    alike = (devices, pod.extended, pod.nodes) == (same, other.extended, other.nodes)
-    return alike and not shared and pod.cpu_milli >= other.cpu_milli and pod.memory_mib >= other.memory_mib
 
 
 def _current(members: Sequence[pods.Pod], uid: str) -> list[pods.Pod]:

@@ -3,19 +3,24 @@
 With ``startupPolicy: LeaderReady`` the controller makes the workers when the leader is ready, with ``exclusive-topology``
 when it has a node. A gang of the whole group would then wait for ever: the leader is a gang of its own, and the
 workers are a second one in the domain that the leader is in.
+
+Subgroups with a topology are segments of the workers. The first one may have the leader in it, which can ask for something
+else, or be one pod too many: its workers are then a role of their own that shares a domain with the leader.
 """
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
-from scheduler.kube.gangs import identities, marks, observed_gangs, outlines, ranks
-from scheduler.kube.objects import pods
+from scheduler.kube.gangs import identities, marks, observed_gangs, outlines, ranks, topology_requests
+from scheduler.kube.objects import pod_spreading, pods
 from scheduler.model import gangs, names
 
 API = "leaderworkerset.x-k8s.io/v1"
 WORKERS = "workers"
+WORKER, BESIDE = "worker", "worker-beside-leader"
+"""Roles; the first is also Kueue's pod set of both."""
+FIRST = "subgroup 0"
 CLUSTER = "cluster"
 """The level that each fleet has, with one domain."""
 
@@ -35,24 +40,8 @@ def read(
     apart = gangs.Apart(alone, f"LeaderWorkerSets of namespace {identity.namespace}") if alone else None
     whole = outlines.GangOutline(identity, owner, where, (), item, required=exclusive, apart=apart)
     if group.size < 2 or not (exclusive or spec.get("startupPolicy") == "LeaderReady"):
-        return (replace(whole, parts=_together(group, level)),)
-    sources = (item, group.template.get("workerTemplate") or {})
-    required = exclusive or next(
-        filter(None, (outlines.annotations(source).get(names.REQUIRED_LEVEL) for source in sources)), ""
-    )
-    alike = not group.template.get("leaderTemplate")
-    followers = gangs.Followers(required or CLUSTER, group.size - 1) if alike else None
-    node = ranks.node_of_leader(group.seated, 0)
-    return (
-        replace(whole, parts=(replace(_leader(group), followers=followers),), required=""),
-        replace(
-            whole,
-            identity=identities.staged(identity, WORKERS),
-            apart=None,  # they go where their leader is
-            parts=(replace(_workers(group, level), numbers=range(1, group.size)),),
-            within=(observed_gangs.AssignedDomain("worker", required, node=node),) if required else (),
-        ),
-    )
+        return (_together(whole, group, level),)
+    return _in_stages(whole, group, level)
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,17 +66,68 @@ def _group(template: JsonObject, where: str, members: Sequence[pods.Pod]) -> _Gr
         seated = tuple(seat for seat in seated if seat.pod.labels.get(marks.LWS_REVISION) == revision)
         field = f"metadata.annotations[{marks.LWS_SIZE}]"
         size = outlines.written(leader.annotations.get(marks.LWS_SIZE), f"pod {leader.key}", field) or size
-    return _Group(template, where, size, seated)
+    return _Group(template, where, size, tuple(replace(seat, pod=_undrawn(seat.pod, leader)) for seat in seated))
 
 
-def _together(group: _Group, level: str) -> tuple[outlines.RoleOutline, ...]:
-    """Return leader and workers; as one role where subgroups have to run across both."""
-    policy = group.template.get("subGroupPolicy") or {}
-    if level and policy and policy.get("subGroupPolicyType") != "LeaderExcluded":
-        return (_across(group, level),)
-    if group.size < 2:
-        return (_leader(group),)
-    return _leader(group), _workers(group, level)
+def of_subgroup(term: pod_spreading.AffinityTerm) -> bool:
+    """Return whether a term is one that the set's webhook writes for a subgroup."""
+    return any(label.key == marks.LWS_SUBGROUP for label in term.pods.labels)
+
+
+def _undrawn(pod: pods.Pod, leader: pods.Pod | None) -> pods.Pod:
+    """Return a pod of a subgroup without its affinity to the others, unless kube-scheduler has placed its leader.
+
+    Its segment takes a replacement to them. With the affinity it would ask for other nodes than they do, and be in none.
+    """
+    if not any(map(of_subgroup, pod.affinity)):
+        return pod
+    unplanned = leader.labels if leader and leader.node and names.PLANNED_RANK not in leader.annotations else {}
+    if unplanned.get(marks.LWS_SUBGROUP, "") == pod.labels.get(marks.LWS_SUBGROUP):
+        return pod
+    own = marks.LWS_SUBGROUP, marks.LWS_GROUP_KEY
+    left = (term for term in pod.affinity if term.apart or not any(label.key in own for label in term.pods.labels))
+    return replace(pod, affinity=tuple(left))
+
+
+def _together(whole: outlines.GangOutline, group: _Group, level: str) -> outlines.GangOutline:
+    """Return leader and workers as one gang; as one role where equal subgroups of equal pods run across both."""
+    segment, beside = _segment(group, level), _beside_leader(group, level)
+    if segment and _includes_leader(group) and not (group.template.get("leaderTemplate") or group.size % segment.size):
+        part = _part(group, "pods", range(group.size), group.template.get("workerTemplate") or {})
+        return replace(whole, parts=(_exclusively(part, segment),))
+    parts = (_leader(group), *_workers(group, level))
+    if not beside:
+        return replace(whole, parts=parts)
+    if beside == group.size - 1:
+        return replace(whole, parts=parts, required=level)
+    first = tuple(replace(part, required=level, together=FIRST) for part in parts[:2])
+    own = (whole.required, marks.LWS_EXCLUSIVE), (_level_of_workers(group), "the level of the workers")
+    return replace(whole, parts=(*first, *parts[2:]), required=topology_requests.same(*own, group.where))
+
+
+def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[outlines.GangOutline, ...]:
+    """Return the gang of the leader, and that of the workers, which are bound to its domains."""
+    sources = (whole.item, group.template.get("workerTemplate") or {})
+    required = whole.required or next(
+        filter(None, (outlines.annotations(source).get(names.REQUIRED_LEVEL) for source in sources)), ""
+    )
+    beside, node = _beside_leader(group, level), ranks.node_of_leader(group.seated, 0)
+    followers = None if group.template.get("leaderTemplate") else gangs.Followers(required or CLUSTER, group.size - 1)
+    if beside and not (required and followers):  # the leader can't be moved to a domain that holds its subgroup
+        followers = gangs.Followers(level, beside) if _asks_alike(group) else None
+    parts = tuple(replace(part, numbers=range(1, len(part.slots) + 1)) for part in _workers(group, level))
+    levels = {part.role: level if part.role == BESIDE else required for part in parts}
+    lone_leader = level and _includes_leader(group) and not (beside or whole.required)
+    return (
+        replace(whole, parts=(replace(_leader(group), followers=followers),), required=""),
+        replace(
+            whole,
+            identity=identities.staged(whole.identity, WORKERS),
+            apart=whole.apart if lone_leader else None,  # else they go where their leader is
+            parts=parts,
+            within=tuple(observed_gangs.AssignedDomain(role, at, node=node) for role, at in levels.items() if at),
+        ),
+    )
 
 
 def _leader(group: _Group) -> outlines.RoleOutline:
@@ -95,23 +135,39 @@ def _leader(group: _Group) -> outlines.RoleOutline:
     return _part(group, "leader", range(1), template)
 
 
-def _workers(group: _Group, level: str) -> outlines.RoleOutline:
-    part = _part(group, "worker", range(1, group.size), group.template.get("workerTemplate") or {})
-    return _exclusively(part, _segment(group, level))
+def _workers(group: _Group, level: str) -> tuple[outlines.RoleOutline, ...]:
+    """Return the workers of the leader's subgroup and the others, as far as there are any."""
+    template, border = group.template.get("workerTemplate") or {}, 1 + _beside_leader(group, level)
+    beside = replace(_part(group, WORKER, range(1, border), template), role=BESIDE)
+    others = _exclusively(_part(group, WORKER, range(border, group.size), template), _segment(group, level))
+    return tuple(part for part in (beside, others) if part.slots)
 
 
-def _across(group: _Group, level: str) -> outlines.RoleOutline:
-    """Return leader and workers as one role, which takes one template and whole subgroups."""
+def _includes_leader(group: _Group) -> bool:
+    policy = group.template.get("subGroupPolicy") or {}
+    return bool(policy) and policy.get("subGroupPolicyType") != "LeaderExcluded"
+
+
+def _beside_leader(group: _Group, level: str) -> int:
+    """Return how many workers share the domain of the leader's subgroup.
+
+    Where the subgroups do not divide the group, the leader is an extra pod in the first one.
+    """
     segment = _segment(group, level)
-    if group.template.get("leaderTemplate") or (segment and group.size % segment.size):
-        raise bad_input.BadInput(
-            "puts the leader into a subgroup of other pods, or of another size, than the rest",
-            file=group.where,
-            field="spec.leaderWorkerTemplate.subGroupPolicy",
-            remedy="write subGroupPolicyType: LeaderExcluded, or take the topology of subgroups away",
-        )
-    part = _part(group, "pods", range(group.size), group.template.get("workerTemplate") or {})
-    return _exclusively(part, segment)
+    if segment is None or not _includes_leader(group):
+        return 0
+    return min(group.size - 1, segment.size if group.size % segment.size else segment.size - 1)
+
+
+def _level_of_workers(group: _Group) -> str:
+    """Return the level that their template wants all workers to share, in whichever role they are; "" for none."""
+    notes = outlines.annotations(group.template.get("workerTemplate") or {})
+    return notes.get(names.REQUIRED_LEVEL) or notes.get(marks.KUEUE_REQUIRED) or ""
+
+
+def _asks_alike(group: _Group) -> bool:
+    """Return whether room for pods like the leader is what workers need."""
+    return outlines.asks_alike(group.template.get("workerTemplate") or {}, _leader(group).template)
 
 
 def _exclusively(part: outlines.RoleOutline, segment: gangs.Segment | None) -> outlines.RoleOutline:
