@@ -8,7 +8,9 @@ import pytest
 from scheduler.gang import events
 from scheduler.kube.cluster import foreign_usage, world
 from scheduler.kube.device_requests import claim_drivers, device_catalog
+from scheduler.kube.loop import executors
 from scheduler.kube.objects import pods
+from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.views import refused_nodes
 from scheduler.model import gangs, requests
 from simulator.planning.kueue import objects
@@ -23,6 +25,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
     ("kind", "before", "field"),
     [
         (pods.Pod, "volumes", "preempts"),
+        (tracked_gangs.TrackedGang, "lacks_nodes_since", "task"),
         (refused_nodes.ClosedNode, "beside", "rejected"),
         (world.World, "roomy", "planned"),
         (objects.PodSet, "requests", "group"),
@@ -46,6 +49,17 @@ def test_pods_are_overdue_by_their_uids() -> None:
 
 def test_no_claims_close_no_nodes() -> None:
     assert cast(Any, claim_drivers).nodes_without({}, {}, cast(device_catalog.Catalog, None)) == (frozenset(), 0)
+
+
+def test_pods_are_marked_with_a_reason_or_without() -> None:
+    class Shown(list[str]):
+        def _show(self, pod: pods.Pod, reason: str, text: str) -> None:
+            self.append(text)
+
+    shown: Any = Shown()
+    executors.Executor.mark_unschedulable(shown, [POD])
+    executors.Executor.mark_unschedulable(shown, [POD], why="No GPUs")
+    assert shown == [messages.NO_NODES, f"{messages.NO_NODES}. No GPUs"]
 
 
 def test_a_pod_set_that_is_given_a_group_shares_its_domain() -> None:

@@ -211,10 +211,10 @@ class Executor(gang_reports.GangReports):
 
         self._later(f"release {pod.key}", release())
 
-    def mark_unschedulable(self, waiting: Sequence[pods.Pod], text: str) -> None:
+    def mark_unschedulable(self, waiting: Sequence[pods.Pod], why: str = "") -> None:
         """Have gated pods look like those that kube-scheduler has no node for."""
         for pod in waiting:
-            self._show(pod, "Unschedulable", text)
+            self._show(pod, "Unschedulable", messages.no_nodes(why))
 
     def mark_gated(self, waiting: Sequence[pods.Pod]) -> None:
         """Have pods look as the API server made them."""

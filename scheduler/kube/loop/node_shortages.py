@@ -40,7 +40,7 @@ class NodeShortages:
             due = max(due, gang.shown_at + max(SHOW_S, RENEW_S * len(stale)))
         if stale and now >= due:
             gang.shows(now)
-            self.core.executor.mark_unschedulable(stale, text)
+            self.core.executor.mark_unschedulable(stale, gang.said)
         elif stale:
             self.core.registry.look_at(gang, due)
 

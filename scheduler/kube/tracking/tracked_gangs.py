@@ -135,13 +135,13 @@ class TrackedGang:
     gone_since: float | None = None
     released_at: float | None = None
     lacks_nodes_since: float | None = None
-    shown_at: float = -math.inf
     task: asyncio.Task[None] | None = None
     unwritten: bool = False
     avoided: str = ""
     tried_at: float = 0.0
     given_up: frozenset[str] = frozenset()
     owners: namesakes.Owners = field(default_factory=dict)
+    shown_at: float = -math.inf
 
     @property
     def key(self) -> str:
