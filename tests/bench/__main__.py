@@ -50,7 +50,7 @@ def run_gangs(traces: Path | None, check: bool) -> None:
 
 @bench.command("time")
 @click.option("--traces", type=click.Path(path_type=Path), help="Folder with elasticflow/ and gavel-philly/.")
-@click.option("--seeds", default=1, show_default=True, help="Draws of weeks of each trace at each load; 30 say most.")
+@click.option("--seeds", default=waits.SEEDS, show_default=True, help="Draws of weeks of each trace at each load.")
 @click.option("--jobs", default=0, show_default=True, help="Jobs of each draw; 0 for as many as the trace has.")
 @click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
 def run_time(traces: Path | None, seeds: int, jobs: int, check: bool) -> None:
