@@ -4,10 +4,10 @@ SHELL := /bin/bash
 
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/muster
 # Compiled code is kept for each state of its sources: numba does not notice that a function changed which another file calls.
-COMPILED := numba/$(shell cat simulator/kernel/*.py | cksum | cut -d ' ' -f 1)
+COMPILED := numba/$(shell cat simulator/kernel/*.py simulator/kernel/*/*.py | cksum | cut -d ' ' -f 1)
 export NUMBA_CACHE_DIR ?= $(shell mkdir -p $(CACHE)/$(COMPILED) 2>/dev/null && test -w $(CACHE)/$(COMPILED) && echo $(CACHE)/$(COMPILED) || echo $(CURDIR)/build/$(COMPILED))
-# numba files compiled code under its source's folder; this link lets all checkouts of the same sources share it.
-$(shell mkdir -p $(NUMBA_CACHE_DIR)/kernel && cd $(NUMBA_CACHE_DIR) && link=kernel_$$(printf %s $(CURDIR)/simulator/kernel | sha1sum | cut -c -40) && { test -e $$link || ln -s kernel $$link; })
+# numba files compiled code under its source's folder; these links let all checkouts of the same sources share it.
+$(foreach path,kernel kernel/quick,$(shell name=$(notdir $(path)) && mkdir -p $(NUMBA_CACHE_DIR)/$$name && cd $(NUMBA_CACHE_DIR) && link=$${name}_$$(printf %s $(CURDIR)/simulator/$(path) | sha1sum | cut -c -40) && { test -e $$link || ln -s $$name $$link; }))
 export PYTHONHASHSEED ?= random
 # Programs keep their compiled modules, also where the machine's settings forbid it: without them each start takes seconds.
 export PYTHONDONTWRITEBYTECODE :=

@@ -10,9 +10,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.gang import queue_config
+from scheduler.gang.forecasts import run_times
 from scheduler.model import reasons, requests
 from scheduler.model.gangs import Gang
-from scheduler.placement import bandwidths, engine, scorings, searches
+from scheduler.placement import bandwidths, engine, placements, scorings, searches
 from scheduler.placement.feasibility import domain_capacity, node_capacity
 from scheduler.placement.packing import gang_prices, model_prices
 from scheduler.snapshot import snapshots
@@ -21,13 +22,18 @@ from simulator.collectives import runtimes
 from simulator.trace import jobs
 
 if kernel.AVAILABLE:
-    from simulator.kernel import arrays, gangs, rows, tree
+    from simulator.kernel import arrays, gangs, rows, slowdowns, tree
+    from simulator.kernel.quick import queues, states
+    from simulator.kernel.quick import replays as quick_replays
+    from simulator.kernel.quick.run_times import RunTimes, new_run_times
     from simulator.kernel.replay import (
         DONE,
         HANDLED,
+        HEAP,
         INTERVAL,
         NEXT_SAMPLE,
         NOW,
+        PLACE,
         Classes,
         Jobs,
         advance,
@@ -48,17 +54,18 @@ def refusal(
     broken: faults.Faults = faults.Faults(),
     times: runtimes.RuntimeModel = runtimes.RecordedRuntimes(),
 ) -> str:
-    """Return why compiled code can't replay this, "" when it can."""
+    """Return why compiled code can't replay this, "" when it can; it can with every model of `times`."""
     if not kernel.AVAILABLE:
         return "numba is not installed (extra 'sim')"
-    if queue.patience_s or queue.least_bandwidth:
-        return "it lets gangs be overtaken for ever, and start with any bandwidth"
-    if queue.mode not in ("fifo", "skip") or queue.quotas or queue.preempt or queue.reservation_s:
-        return "it knows neither EASY back-fill and run times nor quotas, preemption and reservations"
+    if queue.mode == "easy" or queue.quotas or queue.preempt or queue.defragment or queue.reservation_s:
+        return "it knows neither EASY back-fill nor quotas, preemption, moves and reservations"
+    why = _quick_refusal(trace, scored, queue) if queue.mode == "quick" else ""
+    if why:
+        return why
+    if queue.mode != "quick" and (queue.patience_s or queue.least_bandwidth):
+        return "it keeps nodes for gangs, and lets them wait for better places, in the queue quick only"
     if broken.gpu_mtbf_s or broken.node_mtbf_s or broken.domain_mtbf_s or broken.maintenance:
         return "it knows no failures and no maintenance"
-    if not isinstance(times, runtimes.RecordedRuntimes):
-        return "it knows no run times that depend on the placement"
     if any(shape.gpus > 8 for shape in scored.topology.shapes):
         return "it knows no nodes with more than eight GPUs"
     empty = snapshots.empty(scored.topology)
@@ -67,6 +74,26 @@ def refusal(
         if why:
             return f"{shape.gang.name}: {why}"
     return ""
+
+
+def _quick_refusal(trace: jobs.Trace, scored: scorings.Scoring, queue: queue_config.QueueConfig) -> str:
+    """Return why the queue ``quick`` needs the machine, "" when it does not."""
+    if queue.edition != queue_config.EDITION:
+        return "it knows the latest rules of the queue only"
+    if scored.policy.spec.pods.rule == "random":
+        return "it draws no random nodes in the queue quick"
+    examples, _ = _likes(trace)
+    kinds = {kind for gang in examples for kind in run_times.other_kinds(gang)}
+    if len(kinds) > run_times.KINDS or any(gang.template for gang in examples):
+        return f"it learns run times by tenant and size only, of at most {run_times.KINDS} such kinds"
+    return ""
+
+
+def _likes(trace: jobs.Trace) -> tuple[list[Gang], Ints]:
+    """Return a gang for each tenant and shape that a trace has, and which of them each job is like."""
+    pairs = trace.tenant.astype(np.int64) * len(trace.shapes) + trace.shape
+    _, firsts, row = np.unique(pairs, return_index=True, return_inverse=True)
+    return [trace.gang(job) for job in firsts.tolist()], row.astype(np.int64)
 
 
 def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapshot) -> str:
@@ -82,8 +109,6 @@ def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapsho
         return f"the fleet has no level {unknown[0]}"
     if gang.size == 1:
         return "a lone pod has a required level" if gang.constraint.required or role.constraint.required else ""
-    if scored.policy.spec.gangs.domains != "opportunity-cost":
-        return "it places gangs by the opportunity-cost rule only"
     if int(node_capacity.pods_that_fit(empty, scored.demand(role.request)).max(initial=0)) > 1:
         return "a node can hold several pods of the gang"
     return ""
@@ -104,15 +129,19 @@ class Compiled:
         scored: scorings.Scoring,
         queue: queue_config.QueueConfig = queue_config.QueueConfig(),
         tiers: bandwidths.Tiers = bandwidths.DEFAULT,
+        times: runtimes.RuntimeModel = runtimes.RecordedRuntimes(),
     ) -> None:
         why = refusal(trace, scored, queue)
         if why:
             raise ValueError(f"compiled code can't replay this: {why}")
         fleet = scored.topology
         self.trace, self.scored, self.tiers = trace, scored, tiers
+        self.times, self.references = runtimes.on_fleet(times, fleet), replay.References(fleet, tiers)
+        recorded = isinstance(times, runtimes.RecordedRuntimes)
+        self.slowed = slowdowns.new_slowdowns(tree.NOTHING if recorded else trace.shape.astype(np.int64))
         self.strict = queue.mode == "fifo"
         self.refused = _refused(trace, scored, tiers)
-        self.classes, self.pods, self.ganged, kind = _classes(trace, scored, self.refused)
+        self.classes, self.pods, self.ganged, kind, examples = _classes(trace, scored, self.refused)
         self.jobs = _jobs(trace, kind, self.classes)
         self.nodes = arrays.nodes_of(snapshots.empty(fleet))
         self.rule = arrays.rule_of(scored)
@@ -121,11 +150,27 @@ class Compiled:
         changes = 2 * int(self.classes.size[kind].sum()) if len(trace) else 0
         self.rows = rows.new_rows(self.nodes, self.pods, changes)
         urgencies = len(np.unique(trace.priority)) if len(trace) else 1
-        self.run = new_run(self.jobs, self.classes, urgencies, replay.SAMPLES)
+        wakes = 2 * len(trace) + 1 if queue.least_bandwidth else 0  # an arrival or an end adds one at most
+        self.run = new_run(self.jobs, self.classes, urgencies, replay.SAMPLES, wakes)
+        self.quick = self._quick_parts(queue, examples) if queue.mode == "quick" else None
         if len(trace):
             self.run.time[INTERVAL] = replay.sample_interval(trace)
             self.run.time[NEXT_SAMPLE] = float(trace.submit_s[0])
         begin(self.run, self.nodes, self.rule, self.rows)
+
+    def _quick_parts(
+        self, queue: queue_config.QueueConfig, examples: list[Gang]
+    ) -> tuple["states.Rules", "queues.Queue", "RunTimes", "states.Plans"]:
+        """Return what only the queue ``quick`` needs, for classes of which these gangs are examples."""
+        empty = snapshots.empty(self.scored.topology)
+        answers = (engine.place(empty, gang, self.scored, self.tiers) for gang in examples)
+        best = [answer.bandwidth_mb_s if isinstance(answer, placements.Placement) else 0 for answer in answers]
+        return (
+            states.new_rules(queue, examples, best),
+            queues.new_queue(self.jobs.urgency, len(examples)),
+            new_run_times(self.trace.expected_s.astype(np.float64), *_likes(self.trace)),
+            states.new_plans(self.nodes, len(self.trace)),
+        )
 
     def advance(self, steps: int = CHUNK) -> bool:
         """Handle at most `steps` events; return whether there is more to come."""
@@ -134,22 +179,37 @@ class Compiled:
             grown = np.zeros((2 * room, self.run.samples.shape[1]))
             grown[: len(self.run.samples)] = self.run.samples
             self.run = self.run._replace(samples=grown)
-        return bool(
-            advance(
-                self.run,
-                self.jobs,
-                self.classes,
-                self.nodes,
-                self.pods,
-                self.rule,
-                self.rows,
-                self.fabric,
-                self.counts,
-                self.ganged,
-                self.strict,
-                steps,
-            )
+        until = int(self.run.totals[HANDLED]) + steps
+        while self._advance(until - int(self.run.totals[HANDLED])):
+            if self.run.totals[HANDLED] == until:
+                return True
+            self._learn_slowdown()
+        return False
+
+    def _learn_slowdown(self) -> None:
+        """Tell compiled code how long the job runs of which it could not say."""
+        job, place = int(self.run.heap_job[self.run.totals[HEAP]]), int(self.run.totals[PLACE])
+        bandwidth_mb_s, networked = divmod(place, 2)
+        number = int(self.trace.shape[job])
+        shape = self.trace.shapes[number]
+        reference = self.references.of(number, shape)
+        factor = self.times.seconds(
+            1.0,
+            shape,
+            bandwidth_mb_s,
+            reference.bandwidth_mb_s,
+            shape.gang.size * shape.gang.roles[0].request.gpus,
+            nodes=shape.gang.size if networked else 1,
+            reference_nodes=reference.nodes,
         )
+        self.slowed = slowdowns.with_factor(self.slowed, job, place, factor)
+
+    def _advance(self, steps: int) -> bool:
+        fleet = self.nodes, self.pods, self.rule, self.rows, self.fabric, self.counts, self.ganged
+        if self.quick is None:
+            return bool(advance(self.run, self.jobs, self.classes, *fleet, self.strict, steps, self.slowed))
+        state = states.State(self.run, self.jobs, self.classes, *fleet, *self.quick)
+        return bool(quick_replays.advance(state, steps, self.slowed))
 
     @property
     def done(self) -> int:
@@ -189,8 +249,7 @@ class Compiled:
         stopped = np.where(np.isnan(jobs.end), now, jobs.end)
         pending = jobs.state == outcomes.State.PENDING
         known = jobs.state != outcomes.State.ABSENT
-        reference = replay.References(self.scored.topology, self.tiers)
-        best = [reference.of(n, shape).bandwidth_mb_s for n, shape in enumerate(trace.shapes)]
+        best = [self.references.of(n, shape).bandwidth_mb_s for n, shape in enumerate(trace.shapes)]
         columns = outcomes.Jobs(
             state=jobs.state,
             start_s=jobs.start,
@@ -249,8 +308,8 @@ def _refused(trace: jobs.Trace, scored: scorings.Scoring, tiers: bandwidths.Tier
 
 def _classes(
     trace: jobs.Trace, scored: scorings.Scoring, refused: dict[int, reasons.Rejection]
-) -> tuple["Classes", "arrays.Pods", "gangs.Gangs", Ints]:
-    """Number what jobs ask for; jobs that the queue takes for equal have one class."""
+) -> tuple["Classes", "arrays.Pods", "gangs.Gangs", Ints, list[Gang]]:
+    """Number what jobs ask for; jobs that the queue takes for equal have one class. The last is a gang of each."""
     fleet = scored.topology
     keys: dict[tuple[object, ...], int] = {}
     of_shape = []
@@ -287,7 +346,7 @@ def _classes(
     )
     pods = arrays.pods_of(scored, wanted)
     kind = np.array(of_shape, dtype=np.int64)[trace.shape] if len(trace) else np.zeros(0, dtype=np.int64)
-    return classes, pods, ganged, kind
+    return classes, pods, ganged, kind, examples
 
 
 def _whole_gpus(gang: Gang) -> int:

@@ -159,7 +159,7 @@ def run_compiled(
     ValueError
         `compiled_refusal` has something to say.
     """
-    running = compiled.Compiled(made.trace, made.scored(), made.queue)
+    running = compiled.Compiled(made.trace, made.scored(), made.queue, times=made.runtime)
     empty = snapshots.empty(running.scored.topology)
     busiest = Busiest(empty, free=int(empty.gpu_free.sum()))
 

@@ -78,7 +78,7 @@ def is_compiled(made: scenario.Scenario, backend: str) -> bool:
         return False
     why = "--validate needs the engine" if made.validate else scenario.compiled_refusal(made)
     if why and backend == "compiled":
-        console.refuse(f"--backend compiled: {why}; use --backend numpy or --runtime none")
+        console.refuse(f"--backend compiled: {why}; use --backend numpy")
     if why:
         console.note([f"compiled code can't replay this ({why}); without it a million jobs take some minutes"])
     return not why

@@ -1,12 +1,19 @@
 """The engine's hot loops, compiled. Optional: without numba the same decisions come from the NumPy engine, slower.
 
-Every function here has a twin in ``scheduler.placement``, and tests hold the two to identical decisions. Nodes are
-numbered by their tie rank, so that the first of several equal costs is the one that the total order wants.
+Every function here has a twin in ``scheduler.placement`` or ``scheduler.gang``, and tests hold the two to identical
+decisions. Nodes are numbered by their tie rank, so that the first of several equal costs is the one that the total order
+wants.
 
 arrays         -- fleet, requests and target as flat arrays
 fragmentation  -- fragmentation of one node
 rules          -- cost of one pod on one node
 rows           -- cost rows with block minima
+tree           -- the fabric and its occupancy
+gangs          -- the default domain rule
+peer_rules     -- first fit, and Kueue's domain rules
+slowdowns      -- run times by place
+replay         -- the clock, and the queues ``fifo`` and ``skip``
+quick          -- the queue ``quick``
 inflate        -- the FGD study's protocol
 """
 

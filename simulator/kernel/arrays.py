@@ -141,7 +141,7 @@ def rule_of(scored: scorings.Scoring) -> Rule:
         popular=_target(fleet, tables.popular),
         full=_target(fleet, tables.whole),
         thresholds=tables.thresholds,
-        residual=tables.prices.residual,
+        residual=tables.prices.residual.copy(),  # numba compiles everything again for an array that is read-only
         kappa=tables.prices.kappa,
         pressure=tables.prices.pressure[order],
         peak=tables.rings.peak,

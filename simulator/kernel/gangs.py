@@ -12,6 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from simulator.kernel import jit, rules, tree
+from simulator.kernel.rows import is_lost, logged
 
 Ints = NDArray[np.int64]
 
@@ -90,13 +91,13 @@ def _alone(gangs, c):  # type: ignore[no-untyped-def]
 @jit.hot
 def refresh(gangs, fabric, nodes, pods, rows, c):  # type: ignore[no-untyped-def]
     """Bring the room of class c up to date, and that on the nodes of each GPU model."""
-    if gangs.seen[c] < 0:
+    if is_lost(rows, gangs.seen[c]):
         for row in range(len(nodes.cpu)):
             _count(gangs, fabric, nodes, pods, c, row)
     else:
         for i in range(gangs.seen[c], rows.length[0]):
-            if rows.last[rows.log[i]] == i:
-                _count(gangs, fabric, nodes, pods, c, rows.log[i])
+            if rows.last[logged(rows, i)] == i:
+                _count(gangs, fabric, nodes, pods, c, logged(rows, i))
     gangs.seen[c] = rows.length[0]
 
 
@@ -215,11 +216,11 @@ def _fill(gangs, fabric, counts, c, domain, out):  # type: ignore[no-untyped-def
             gangs.stack[2 * depth] = child
             gangs.stack[2 * depth + 1] = left if i == 0 else gangs.room[c, child]
             depth += 1
-    _ascend(out, count)
+    ascend(out, count)
 
 
 @jit.inner
-def _ascend(values, count):  # type: ignore[no-untyped-def]
+def ascend(values, count):  # type: ignore[no-untyped-def]
     """Sort the first values in place (Shell sort: nothing may be allocated here)."""
     gap = 1
     while gap < count // 3:
@@ -336,7 +337,7 @@ def mask_of(fabric, nodes, pods, p, node, count):  # type: ignore[no-untyped-def
 def _price(gangs, fabric, counts, nodes, pods, c, chosen):  # type: ignore[no-untyped-def]
     """Return price and bandwidth of a gang on these nodes; twin of ``gang_price.prices``."""
     p, need = gangs.pod[c], gangs.need[c]
-    speed = _bandwidth(gangs, fabric, nodes, pods, c, chosen)
+    speed = bandwidth(gangs, fabric, nodes, pods, c, chosen)
     whole = pods.kind[p] == rules.WHOLE
     k = pods.gpus[p] if whole else 0
     short = 0
@@ -383,7 +384,7 @@ def _models(fabric, need, chosen):  # type: ignore[no-untyped-def]
 
 
 @jit.inner
-def _bandwidth(gangs, fabric, nodes, pods, c, chosen):  # type: ignore[no-untyped-def]
+def bandwidth(gangs, fabric, nodes, pods, c, chosen):  # type: ignore[no-untyped-def]
     """Predict the bandwidth of a gang with one pod on each of some nodes; twin of ``bandwidth.predict``."""
     p, need = gangs.pod[c], gangs.need[c]
     if pods.kind[p] != rules.WHOLE or need * pods.gpus[p] < 2:

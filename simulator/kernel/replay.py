@@ -1,7 +1,7 @@
 """The queue and the clock, compiled: twin of ``gang.machine`` and ``simulator.replay`` for plain workloads.
 
 Plain means: lone pods, and gangs of which a node holds at most one pod; queue modes ``skip`` and ``fifo`` without quotas
-or preemption; nothing breaks; run times are the trace's. There it makes the same decisions at the same moments.
+or preemption; nothing breaks. There it makes the same decisions at the same moments.
 """
 
 from typing import NamedTuple
@@ -9,13 +9,18 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from simulator.kernel import gangs, jit, rows, rules, tree
+from simulator.kernel import gangs, jit, peer_rules, rows, rules, slowdowns, tree
 
 Ints = NDArray[np.int64]
 Floats = NDArray[np.float64]
 
-ARRIVED, HEAP, STARTS, FREE, WAITING, DONE, HANDLED, VERSION, USED = range(9)
-"""Places in ``Run.totals``."""
+ARRIVED, HEAP, STARTS, FREE, WAITING, DONE, HANDLED, VERSION, USED, BEGUN, PLACE, WAKES = range(12)
+"""Places in ``Run.totals``.
+
+`BEGUN` counts jobs that have started and whose ends are not in the heap yet; they stand behind it in ``Run.heap_job``. `PLACE` is
+that of the first of them, once `advance` has returned for want of its slowdown. `WAKES` counts the entries of the heap
+that are no ends.
+"""
 
 NOW, NEXT_SAMPLE, INTERVAL = range(3)
 """Places in ``Run.time``."""
@@ -24,6 +29,15 @@ PENDING, RUNNING, FINISHED, REJECTED = 1, 2, 3, 4
 """Twins of ``outcome.State``."""
 
 NOBODY = -1
+
+NO_ROOM = -1
+"""In the place of a bandwidth."""
+
+ARRIVAL, END, WAKE, NOTHING = range(4)
+"""What happens next."""
+
+LAST = 1 << 62
+"""Order in the heap that comes after all ends of the same moment."""
 
 
 class Classes(NamedTuple):
@@ -62,8 +76,8 @@ class Run(NamedTuple):
     """Everything that changes: queue, heap of ends, slots of running pods, totals.
 
     `head`, `tail` (class by urgency) and `next` (by job) are the queue; `blocked` marks refused classes. `heap_time`,
-    `heap_order` and `heap_job` are a binary heap by (time, start number). `slot_row` and `slot_mask` say what a running
-    pod holds: row of the node, and GPU mask or the index of the shared GPU.
+    `heap_order` and `heap_job` are a binary heap by (time, start number), with `NOBODY` for a wake-up. `slot_row` and
+    `slot_mask` say what a running pod holds: row of the node, and GPU mask or the index of the shared GPU.
     """
 
     head: Ints
@@ -83,8 +97,8 @@ class Run(NamedTuple):
     sampled: Ints
 
 
-def new_run(jobs: Jobs, classes: Classes, urgencies: int, samples: int) -> Run:
-    """Allocate a run that has not begun."""
+def new_run(jobs: Jobs, classes: Classes, urgencies: int, samples: int, wakes: int = 0) -> Run:
+    """Allocate a run that has not begun, and in which at most `wakes` wake-ups are pending."""
     total, kinds = len(jobs.submit), len(classes.pod)
     pods = int(classes.size[jobs.kind].sum()) if total else 0
     return Run(
@@ -92,14 +106,14 @@ def new_run(jobs: Jobs, classes: Classes, urgencies: int, samples: int) -> Run:
         tail=np.full((kinds, urgencies), NOBODY, dtype=np.int64),
         next=np.full(total, NOBODY, dtype=np.int64),
         blocked=np.zeros(kinds, dtype=np.bool_),
-        heap_time=np.zeros(total + 1),
-        heap_order=np.zeros(total + 1, dtype=np.int64),
-        heap_job=np.zeros(total + 1, dtype=np.int64),
+        heap_time=np.zeros(total + wakes + 1),
+        heap_order=np.zeros(total + wakes + 1, dtype=np.int64),
+        heap_job=np.zeros(total + wakes + 1, dtype=np.int64),
         slot_row=np.zeros(pods + 1, dtype=np.int32),
         slot_mask=np.zeros(pods + 1, dtype=np.int32),
         untouched=np.zeros(33, dtype=np.int64),
         prices=np.zeros(33, dtype=np.int64),
-        totals=np.zeros(9, dtype=np.int64),
+        totals=np.zeros(12, dtype=np.int64),
         time=np.zeros(3),
         samples=np.zeros((samples, 4)),
         sampled=np.zeros(1, dtype=np.int64),
@@ -118,54 +132,107 @@ def begin(run, nodes, rule, scored):  # type: ignore[no-untyped-def]
 
 
 @jit.outer
-def advance(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, ganged, strict, steps):  # type: ignore[no-untyped-def]
-    """Handle at most `steps` arrivals and ends; return whether there is more to come."""
+def advance(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, ganged, strict, steps, slowed=None):  # type: ignore[no-untyped-def]
+    """Handle at most `steps` arrivals and ends; return whether there is more to come.
+
+    It returns early where `slowed`, a table of `slowdowns`, lacks the place of a job that has begun.
+    """
     for _ in range(steps):
-        arrived = run.totals[ARRIVED]
-        more = arrived < len(jobs.submit)
-        if not more and run.totals[HEAP] == 0:
+        if not schedule_ends(run, jobs, nodes, fabric, slowed):
+            return True
+        happens, job = happening(run, jobs, classes, nodes, pods, rule, scored, fabric, counts)
+        if happens == NOTHING:
             return False
-        coming = jobs.submit[arrived] if more else run.heap_time[0]
-        if run.totals[HEAP]:
-            coming = min(coming, run.heap_time[0])
-        taken = run.samples[max(0, run.sampled[0] - 1), 0]
-        if run.sampled[0] and coming >= run.time[NEXT_SAMPLE] and taken < run.time[NOW] < coming:
-            _sample(run, nodes, rule)  # what lasts, as the engine does
-        room = True
-        if more and (run.totals[HEAP] == 0 or jobs.submit[arrived] < run.heap_time[0]):
-            room = False
-            run.time[NOW] = max(run.time[NOW], jobs.submit[arrived])
-            run.totals[ARRIVED] += 1
-            _submit(run, jobs, classes, arrived)
-        else:
-            run.time[NOW] = run.heap_time[0]
-            job = _pop(run)
-            jobs.state[job] = FINISHED
-            jobs.end[job] = run.time[NOW]
-            run.totals[DONE] += 1
-            _release(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, job)
-        run.totals[HANDLED] += 1
-        if room:
+        if happens == END:
             for c in range(len(run.blocked)):
                 if run.blocked[c] and classes.whole[c] <= counts.free_in[0]:
                     run.blocked[c] = False
+        elif jobs.state[job] == PENDING:
+            _enqueue(run, jobs, job)
         _serve(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, ganged, strict)
-        if run.time[NOW] >= run.time[NEXT_SAMPLE]:
-            run.time[NEXT_SAMPLE] = run.time[NOW] + run.time[INTERVAL]
-            _sample(run, nodes, rule)
+        sample_if_due(run, nodes, rule)
     return True
 
 
+@jit.hot
+def happening(run, jobs, classes, nodes, pods, rule, scored, fabric, counts):  # type: ignore[no-untyped-def]
+    """Go on to what happens next, and return it with its job: one that came is pending or rejected, one that ended is gone."""
+    arrived = run.totals[ARRIVED]
+    arrives = arrived < len(jobs.submit)
+    if not arrives and run.totals[HEAP] == run.totals[WAKES]:
+        return NOTHING, NOBODY
+    if arrives and run.totals[HEAP]:
+        submit = jobs.submit[arrived]
+        arrives = submit < run.heap_time[0] or (submit == run.heap_time[0] and run.heap_job[0] == NOBODY)
+    coming = jobs.submit[arrived] if arrives else run.heap_time[0]
+    taken = run.samples[max(0, run.sampled[0] - 1), 0]
+    if run.sampled[0] and coming >= run.time[NEXT_SAMPLE] and taken < run.time[NOW] < coming:
+        _sample(run, nodes, rule)  # what lasts, as the engine does
+    run.time[NOW] = max(run.time[NOW], coming)
+    run.totals[HANDLED] += 1
+    if arrives:
+        run.totals[ARRIVED] += 1
+        never = classes.never[jobs.kind[arrived]]
+        jobs.state[arrived] = REJECTED if never else PENDING
+        run.totals[DONE if never else WAITING] += 1
+        return ARRIVAL, arrived
+    job = _pop(run)
+    if job == NOBODY:
+        run.totals[WAKES] -= 1
+        return WAKE, job
+    jobs.state[job] = FINISHED
+    jobs.end[job] = run.time[NOW]
+    run.totals[DONE] += 1
+    hold(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, job, False)
+    return END, job
+
+
 @jit.inner
-def _submit(run, jobs, classes, job):  # type: ignore[no-untyped-def]
-    """Queue a job, or reject one that can never run."""
+def wake_at(run, time):  # type: ignore[no-untyped-def]
+    """Have a wake-up happen, after all else of its moment; the ends of all jobs that have begun must be in the heap."""
+    run.totals[WAKES] += 1
+    _push(run, time, LAST, NOBODY)
+
+
+@jit.hot
+def sample_if_due(run, nodes, rule):  # type: ignore[no-untyped-def]
+    """Add a row to the series where the last one is long enough ago."""
+    if run.time[NOW] >= run.time[NEXT_SAMPLE]:
+        run.time[NEXT_SAMPLE] = run.time[NOW] + run.time[INTERVAL]
+        _sample(run, nodes, rule)
+
+
+@jit.hot
+def schedule_ends(run, jobs, nodes, fabric, slowed):  # type: ignore[no-untyped-def]
+    """Put the ends of the jobs that have begun into the heap; return whether all of them are known."""
+    while run.totals[BEGUN]:
+        job = run.heap_job[run.totals[HEAP]]
+        factor = 1.0
+        if slowed is not None:
+            run.totals[PLACE] = 2 * jobs.bandwidth[job] + _is_networked(run, jobs, nodes, fabric, job)
+            factor = slowdowns.factor_of(slowed, job, run.totals[PLACE])
+        if factor == slowdowns.UNKNOWN:
+            return False
+        run.totals[BEGUN] -= 1
+        run.totals[STARTS] += 1
+        _push(run, jobs.start[job] + jobs.duration[job] * factor, run.totals[STARTS], job)
+    return True
+
+
+@jit.hot
+def _is_networked(run, jobs, nodes, fabric, job):  # type: ignore[no-untyped-def]
+    """Return whether a job has several nodes that no NVLink fabric spans."""
+    first = fabric.fabric[nodes.order[run.slot_row[jobs.slot[job]]]]
+    for i in range(1, jobs.nodes[job]):
+        if first < 0 or fabric.fabric[nodes.order[run.slot_row[jobs.slot[job] + i]]] != first:
+            return True
+    return False
+
+
+@jit.inner
+def _enqueue(run, jobs, job):  # type: ignore[no-untyped-def]
+    """Put a job behind those of its class and urgency."""
     c, q = jobs.kind[job], jobs.urgency[job]
-    if classes.never[c]:
-        jobs.state[job] = REJECTED
-        run.totals[DONE] += 1
-        return
-    jobs.state[job] = PENDING
-    run.totals[WAITING] += 1
     if run.head[c, q] == NOBODY:
         run.head[c, q] = job
     else:
@@ -181,9 +248,10 @@ def _serve(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, ganged
         if c < 0 or run.blocked[c]:
             return
         job = run.head[c, q]
-        if _start(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, ganged, job):
+        speed = find(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, ganged, job)
+        if speed != NO_ROOM:
+            start(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, job, speed)
             run.head[c, q] = run.next[job]
-            run.totals[WAITING] -= 1
         else:
             run.blocked[c] = True
             if strict:
@@ -209,41 +277,49 @@ def _first(run, jobs, strict):  # type: ignore[no-untyped-def]
 
 
 @jit.hot
-def _start(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, ganged, job):  # type: ignore[no-untyped-def]
-    """Place a job and take its devices; return whether it fits."""
-    c = jobs.kind[job]
+def find(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, ganged, job):  # type: ignore[no-untyped-def]
+    """Write a place for a job into its slots, and return the bandwidth there or `NO_ROOM`; nothing is taken."""
+    c, slot = jobs.kind[job], jobs.slot[job]
     p = classes.pod[c]
     gang = classes.gang[c]
     if gang >= 0:
         gangs.refresh(ganged, fabric, nodes, pods, scored, gang)
-        placed, speed = gangs.choose(ganged, fabric, counts, nodes, pods, gang)
-        if placed == 0:
-            return False
-        jobs.level[job] = gangs.common_level(fabric, ganged.chosen[0], ganged.chosen[placed - 1])
+        if fabric.rule == tree.OPPORTUNITY:
+            placed, speed = gangs.choose(ganged, fabric, counts, nodes, pods, gang)
+        else:
+            placed = peer_rules.choose(ganged, fabric, gang)
+            speed = gangs.bandwidth(ganged, fabric, nodes, pods, gang, ganged.chosen) if placed else 0
         for i in range(placed):
-            node = ganged.chosen[i]
-            mask = gangs.mask_of(fabric, nodes, pods, p, node, pods.gpus[p])
-            _take(run, nodes, pods, rule, scored, fabric, counts, jobs.slot[job] + i, fabric.row[node], p, mask)
-        jobs.nodes[job] = placed
-        jobs.bandwidth[job] = speed
-    else:
-        row = _lone(run, nodes, pods, rule, scored, p)
-        if row < 0:
-            return False
-        node = nodes.order[row]
-        held = scored.gpu[p, row]
-        if pods.kind[p] == rules.WHOLE:
-            held = gangs.mask_of(fabric, nodes, pods, p, node, pods.gpus[p])
-            if pods.gpus[p] > 1:
-                jobs.bandwidth[job] = fabric.ring[fabric.start[fabric.shape[node]] + held]
-        _take(run, nodes, pods, rule, scored, fabric, counts, jobs.slot[job], row, p, held)
-        jobs.nodes[job] = 1
-        jobs.level[job] = fabric.ancestor.shape[0] - 1
-    run.totals[STARTS] += 1
+            run.slot_row[slot + i] = fabric.row[ganged.chosen[i]]
+            run.slot_mask[slot + i] = gangs.mask_of(fabric, nodes, pods, p, ganged.chosen[i], pods.gpus[p])
+        return speed if placed else NO_ROOM
+    row = _lone(run, nodes, pods, rule, scored, p)
+    if row < 0:
+        return NO_ROOM
+    node = nodes.order[row]
+    run.slot_row[slot] = row
+    if pods.kind[p] != rules.WHOLE:
+        run.slot_mask[slot] = scored.gpu[p, row]
+        return 0
+    run.slot_mask[slot] = gangs.mask_of(fabric, nodes, pods, p, node, pods.gpus[p])
+    return fabric.ring[fabric.start[fabric.shape[node]] + run.slot_mask[slot]] if pods.gpus[p] > 1 else 0
+
+
+@jit.hot
+def start(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, job, speed):  # type: ignore[no-untyped-def]
+    """Let a job that waits begin on the place that was found for it."""
+    size, slot = classes.size[jobs.kind[job]], jobs.slot[job]
+    hold(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, job, True)
+    jobs.nodes[job] = size
+    jobs.bandwidth[job] = speed
+    jobs.level[job] = gangs.common_level(
+        fabric, nodes.order[run.slot_row[slot]], nodes.order[run.slot_row[slot + size - 1]]
+    )
     jobs.state[job] = RUNNING
     jobs.start[job] = run.time[NOW]
-    _push(run, run.time[NOW] + jobs.duration[job], run.totals[STARTS], job)
-    return True
+    run.totals[WAITING] -= 1
+    run.heap_job[run.totals[HEAP] + run.totals[BEGUN]] = job
+    run.totals[BEGUN] += 1
 
 
 @jit.hot
@@ -256,22 +332,13 @@ def _lone(run, nodes, pods, rule, scored, p):  # type: ignore[no-untyped-def]
     return rows.choose(scored, nodes, pods, p, run.prices, run.untouched)
 
 
-@jit.inner
-def _take(run, nodes, pods, rule, scored, fabric, counts, slot, row, p, held):  # type: ignore[no-untyped-def]
-    """Take a pod's resources and remember what it holds."""
-    run.slot_row[slot] = row
-    run.slot_mask[slot] = held
-    _change(run, nodes, pods, rule, scored, fabric, counts, row, p, held, -1)
-
-
-@jit.inner
-def _release(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, job):  # type: ignore[no-untyped-def]
-    """Give back everything that a job holds."""
+@jit.hot
+def hold(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, job, takes):  # type: ignore[no-untyped-def]
+    """Take what the slots of a job say, or give it back."""
     c = jobs.kind[job]
-    for i in range(classes.size[c]):
-        slot = jobs.slot[job] + i
+    for slot in range(jobs.slot[job], jobs.slot[job] + classes.size[c]):
         row, held = run.slot_row[slot], run.slot_mask[slot]
-        _change(run, nodes, pods, rule, scored, fabric, counts, row, classes.pod[c], held, +1)
+        _change(run, nodes, pods, rule, scored, fabric, counts, row, classes.pod[c], held, -1 if takes else 1)
 
 
 @jit.inner

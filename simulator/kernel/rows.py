@@ -22,8 +22,8 @@ class Rows(NamedTuple):
     """Cost of every request on every node.
 
     `seen` is the position in `log` up to which a row is right, -1 for a row never scored. `log` lists the nodes in the
-    order in which they changed, `last` the newest entry of each node. `before` is each node's fragmentation. `stale`
-    marks blocks whose minima are being renewed.
+    order in which they changed, as a ring whose size is a power of two; `last` is the newest entry of each node. `before` is
+    each node's fragmentation. `stale` marks blocks whose minima are being renewed.
     """
 
     cost: Ints
@@ -41,7 +41,7 @@ class Rows(NamedTuple):
 
 
 def new_rows(nodes: arrays.Nodes, pods: arrays.Pods, changes: int) -> Rows:
-    """Allocate rows for a run of at most `changes` changes of nodes."""
+    """Allocate rows that remember `changes` changes of nodes; a row that has missed more is scored anew."""
     requests, machines = len(pods.cpu), len(nodes.cpu)
     blocks = -(-machines // BLOCK)
     return Rows(
@@ -51,7 +51,7 @@ def new_rows(nodes: arrays.Nodes, pods: arrays.Pods, changes: int) -> Rows:
         untouched=np.full((requests, blocks), NONE, dtype=np.int64),
         opens=np.zeros(machines, dtype=np.bool_),
         seen=np.full(requests, -1, dtype=np.int64),
-        log=np.zeros(changes + 1, dtype=np.int64),
+        log=np.zeros(1 << changes.bit_length(), dtype=np.int64),
         last=np.full(machines, -1, dtype=np.int64),
         length=np.zeros(1, dtype=np.int64),
         stale=np.zeros(blocks, dtype=np.bool_),
@@ -71,9 +71,27 @@ def start(rows, nodes, rule):  # type: ignore[no-untyped-def]
 def changed(rows, nodes, rule, n):  # type: ignore[no-untyped-def]
     """Note that node n changed."""
     _read(rows, nodes, rule, n)
-    rows.log[rows.length[0]] = n
+    note(rows, n)
+
+
+@jit.hot
+def note(rows, n):  # type: ignore[no-untyped-def]
+    """Have node n scored again."""
+    rows.log[rows.length[0] & (len(rows.log) - 1)] = n
     rows.last[n] = rows.length[0]
     rows.length[0] += 1
+
+
+@jit.hot
+def is_lost(rows, seen):  # type: ignore[no-untyped-def]
+    """Return whether the log does not tell all that has changed since a position."""
+    return seen < 0 or rows.length[0] - seen > len(rows.log)
+
+
+@jit.hot
+def logged(rows, at):  # type: ignore[no-untyped-def]
+    """Return the node at a position of the log."""
+    return rows.log[at & (len(rows.log) - 1)]
 
 
 @jit.inner
@@ -98,10 +116,10 @@ def measure(nodes, target, n):  # type: ignore[no-untyped-def]
 @jit.hot
 def refresh(rows, nodes, pods, rule, p):  # type: ignore[no-untyped-def]
     """Bring row p up to date."""
-    first = rows.seen[p] < 0
+    first = is_lost(rows, rows.seen[p])
     for i in range(len(nodes.cpu) if first else rows.length[0] - rows.seen[p]):
         at = i if first else rows.seen[p] + i
-        n = i if first else rows.log[at]
+        n = i if first else logged(rows, at)
         if first or rows.last[n] == at:  # a node that changed several times is scored once
             _score(rows, nodes, pods, rule, p, n)
             rows.stale[n // BLOCK] = True

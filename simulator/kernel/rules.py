@@ -273,9 +273,13 @@ def _shortfall(rule, nodes, pods, n, p):  # type: ignore[no-untyped-def]
     for g in range(nodes.gpus[n]):
         if nodes.gpu[n, g] == FULL and (pods.eligible[p, n] >> g) & 1:
             free |= 1 << g
-    shape = nodes.shape[n]
-    speed = max(0, rule.peak[rule.peak_start[shape] + pods.gpus[p] * rule.peak_masks[shape] + free])
-    return 1000 - min(1000, 1000 * speed // pods.best[p])
+    return 1000 - min(1000, 1000 * ring(rule, nodes.shape[n], pods.gpus[p], free) // pods.best[p])
+
+
+@jit.hot
+def ring(rule, shape, gpus, free):  # type: ignore[no-untyped-def]
+    """Return the widest ring of so many GPUs among the free ones of a machine that has as many."""
+    return max(0, rule.peak[rule.peak_start[shape] + gpus * rule.peak_masks[shape] + free])
 
 
 @jit.hot

@@ -18,6 +18,15 @@ Ints = NDArray[np.int64]
 
 NOTHING: Ints = np.zeros(0, dtype=np.int64)
 
+OPPORTUNITY, FIRST_FIT, BEST_FIT, LEAST_FREE = range(4)
+RULES = {
+    "opportunity-cost": OPPORTUNITY,
+    "first-fit": FIRST_FIT,
+    "tas-best-fit": BEST_FIT,
+    "tas-least-free": LEAST_FREE,
+}
+"""Numbers of the domain rules."""
+
 
 class Tree(NamedTuple):
     """What does not change.
@@ -26,7 +35,8 @@ class Tree(NamedTuple):
     the vertices of all levels, those of level l from ``first_at[l]`` to ``first_at[l + 1]``. `row` is the kernel row of
     every node, `shape` its machine shape. `union`, `ring` and `nic` are the tables of ``bandwidth.Rates``, `worth_*`
     those of ``gang_price.Worth``, `factor` the per-mille oversubscription of every level. `pressure` and
-    `speed` say for every node what `model_prices` knows of its GPU model.
+    `speed` say for every node what `model_prices` knows of its GPU model. `rule` is the number of the domain rule,
+    `alphabet` the rank of every vertex by the names on its path.
     """
 
     level: Ints
@@ -55,6 +65,8 @@ class Tree(NamedTuple):
     weight: Ints
     pressure: Ints = NOTHING
     speed: Ints = NOTHING
+    rule: int = OPPORTUNITY
+    alphabet: Ints = NOTHING
 
 
 class Counts(NamedTuple):
@@ -107,6 +119,8 @@ def tree_of(
         weight=np.array([weights.get(name, 0) for name in (*gang_prices.TERMS, *model_prices.TERMS)], dtype=np.int64),
         pressure=pressure,
         speed=model_prices.speeds(fleet),
+        rule=RULES[gangs.domains],
+        alphabet=domain_capacity.family(compiled).alphabet,
     )
 
 
@@ -124,7 +138,7 @@ def recount(tree, counts, gpus, node, free):  # type: ignore[no-untyped-def]
         return
     opened = 0
     if gpus > 0:
-        opened = (free == gpus) - (counts.free[node] == gpus)
+        opened = np.int64(free == gpus) - np.int64(counts.free[node] == gpus)
     counts.free[node] = free
     for level in range(tree.ancestor.shape[0]):
         vertex = tree.ancestor[level, node]

@@ -126,7 +126,7 @@ class Ready:
         """Replay the demand of a seed; None if it was stopped."""
         case, trace = self.case, self.case.demand(seed)
         if self.fast:
-            running = compiled.Compiled(trace, self.scored, case.queue)
+            running = compiled.Compiled(trace, self.scored, case.queue, times=case.runtime)
             if pieces.drive(running, compiled.CHUNK, stopped=stopped):
                 return None
             own = running.jobs

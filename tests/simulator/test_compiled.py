@@ -1,5 +1,6 @@
 """The compiled twins decide as the engine and the machine do, job by job."""
 
+import json
 from dataclasses import replace
 from pathlib import Path
 
@@ -10,16 +11,19 @@ from scheduler import policies
 from scheduler.gang import queue_config
 from scheduler.model import devices, fabrics, requests
 from scheduler.model.gangs import Gang, Role, TopologyConstraint, single
+from scheduler.model.machine_models import catalog
 from scheduler.model.nodes import NodeTopology
 from scheduler.placement import scoring_policies, scorings
 from scheduler.placement.pricing import targets
 from scheduler.snapshot import topologies
 from simulator import compiled, faults, kernel, replay
+from simulator.collectives import runtimes
 from simulator.fleet import fleets
 from simulator.packing_study import inflation
 from simulator.trace import samples, synthetic
 from simulator.trace.jobs import JobShape, Trace, build
 from simulator.trace.traces import read
+from tests.bench import waits
 
 pytestmark = [
     pytest.mark.slow,
@@ -92,6 +96,97 @@ def test_a_replay_in_compiled_code_is_the_same_replay(name: str, mode: queue_con
         assert len(set(twin.jobs.wait_s.tolist())) > 10, "the trace should make jobs wait"
         assert (twin.series.time_s, twin.series.waiting) == (plain.series.time_s, plain.series.waiting)
         np.testing.assert_allclose(twin.series.fragmented_gpus, plain.series.fragmented_gpus)
+
+
+def wired_fleet(seed: int) -> topologies.Topology:
+    """Machines with links and NICs, two NVLink fabrics of trays; some branches leave a level out, and names are in no order."""
+    random = np.random.default_rng(seed)
+    kinds = [*["hgx-h100"] * 14, *["l40s-8"] * 4, *["gb200-nvl72"] * 8]
+    nodes, paths = {}, {}
+    for number, kind in zip(random.permutation(len(kinds)), kinds, strict=True):
+        node = catalog.build(kind, f"n{number}")
+        if node.gpus[0].fabric_id:
+            node = replace(node, gpus=tuple(replace(gpu, fabric_id=f"f{number % 2}") for gpu in node.gpus))
+        block, rack = random.integers(4, size=2)
+        nodes[node.name] = node
+        paths[node.name] = (f"b{block}" if block else "", f"r{block}{rack}" if rack else "")
+    return topologies.compile_topology(fabrics.from_paths(nodes, paths, ("block", "rack")))
+
+
+def talking_trace(seed: int, jobs: int) -> Trace:
+    """Gangs of whole machines and of trays with every kind of level, whose run times depend on their places."""
+    trays = requests.PodRequest(gpus=4, gpu_models=(catalog.build("gb200-nvl72", "tray").gpus[0].model.name,))
+    gangs = [single(f"pod-{gpus}", requests.PodRequest(gpus=gpus)) for gpus in (1, 2, 4)]
+    levels = [("", ""), ("", "rack"), ("", "block"), ("rack", ""), ("block", ""), ("block", "rack")]
+    for pod, counts in ((requests.PodRequest(gpus=8), (2, 3, 5, 7)), (trays, (2, 3))):
+        for count in counts:
+            for required, preferred in levels:
+                constraint = TopologyConstraint(required, preferred)
+                gangs.append(Gang(f"gang-{len(gangs)}", (Role("w", count, pod),), constraint=constraint))
+    random = np.random.default_rng(seed)
+    return build(
+        "talking",
+        [JobShape(gang, 300, 64 << 20) for gang in gangs],
+        names=[f"job-{i}" for i in range(jobs)],
+        submit_s=np.sort(random.integers(0, jobs * 40, jobs)).astype(float),
+        duration_s=random.integers(1, 200, jobs).astype(float),
+        shape=np.maximum(0, random.integers(-10, len(gangs), jobs)).astype(np.int32),
+    )
+
+
+def same_replay(trace: Trace, scored: scorings.Scoring, queue: queue_config.QueueConfig, steps: int) -> list[str]:
+    """Hold compiled code, in pieces of some steps, to the machine; return the machine's log."""
+    times, log = runtimes.by_name("collectives"), []
+    twin = compiled.Compiled(trace, scored, queue, times=times)
+    while twin.advance(steps):
+        pass
+    outcome = twin.outcome()
+    plain = replay.Replay(trace, scored, queue, runtimes.on_fleet(times, scored.topology), log=log.append).run()
+    for column in COLUMNS:
+        np.testing.assert_array_equal(getattr(outcome.jobs, column), getattr(plain.jobs, column), column)
+    assert (outcome.events, outcome.series.time_s) == (plain.events, plain.series.time_s)
+    return log
+
+
+@pytest.mark.parametrize("name", ["muster", "dra-first-fit", "kueue-tas-best-fit", "kueue-tas-least-free"])
+def test_every_domain_rule_with_run_times_by_place_is_the_same_replay(name: str) -> None:
+    for seed in range(4):
+        fleet, trace = wired_fleet(seed), talking_trace(seed, 200)
+        scored = scorings.compile_scoring(policies.load(name), fleet, targets.from_requests(trace.requests()))
+        log = [json.loads(line) for line in same_replay(trace, scored, queue_config.QueueConfig(), 1 + 50 * seed)]
+        assert len({line.get("bandwidth_mb_s") for line in log}) > 5, "places should matter"
+        assert sum(line["effect"] == "Wait" for line in log) > 10, "the trace should make jobs wait"
+
+
+def with_owners(trace: Trace, seed: int) -> Trace:
+    """Give jobs tenants and priorities; some declare run times, which are wrong by up to ten times."""
+    random = np.random.default_rng(seed)
+    declared = np.round(trace.duration_s * 10 ** random.uniform(-1, 1, len(trace)))
+    return replace(
+        trace,
+        tenants=("", "a", "b"),
+        tenant=random.integers(3, size=len(trace)).astype(np.int32),
+        priority=random.integers(1 + seed % 3, size=len(trace)).astype(np.int32),
+        expected_s=np.where(random.random(len(trace)) < (0.0, 0.5, 1.0, 0.9)[seed % 4], declared, 0.0),
+    )
+
+
+@pytest.mark.parametrize("name", ["muster", "kueue-tas-best-fit"])
+def test_the_queue_quick_is_the_same_replay(name: str) -> None:
+    said = ""
+    for seed in range(6):
+        made = (wired_fleet(seed), talking_trace(seed, 200)) if seed % 3 else (mixed_fleet(), plain_trace(seed, 200))
+        fleet, trace = made[0], with_owners(made[1], seed)
+        scored = scorings.compile_scoring(policies.load(name), fleet, targets.from_requests(trace.requests()))
+        queue = queue_config.QueueConfig("quick", least_bandwidth=60 if seed else 0, patience_s=200.0 * (seed % 2))
+        said += "".join(same_replay(trace, scored, queue, 1 + 50 * seed))
+    assert "waits up to" in said and "closed to it" in said, "gangs should wait for better places, and nodes be kept"
+
+
+def test_the_queue_quick_is_the_same_replay_on_a_public_trace(traces: Path) -> None:
+    trace = waits.demand(traces / "gavel-philly/2869ce.csv", 0.95, seed=1)
+    scored = scorings.compile_scoring(policies.load("muster"), waits.fleet(), targets.from_requests(trace.requests()))
+    same_replay(trace, scored, waits.MUSTER.queue, compiled.CHUNK)
 
 
 def test_a_synthetic_trace_over_racks_is_the_same_replay() -> None:

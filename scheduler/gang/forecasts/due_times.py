@@ -54,14 +54,22 @@ def due(
     config: queue_config.QueueConfig = queue_config.QueueConfig(),
 ) -> float:
     """Return when a gang is due that was submitted at a time."""
-    bounds = BOUNDS if config.edition > 2 else EARLIER_BOUNDS
-    if config.mode == "quick" and config.patience_s and config.edition > 2:
-        bounds = replace(bounds, longest_s=config.patience_s)
+    bounds = bounds_of(config)
     lasts_s = UNKNOWN_S if expected_s is None else expected_s
-    earlier = math.sqrt(max(1, quotas.gpu_milli(gang)) / quotas.WHOLE)
-    if config.edition > 2:
-        earlier = math.sqrt(earlier)
-    return submitted + min(bounds.longest_s, bounds.stretch * lasts_s / earlier)
+    return submitted + min(bounds.longest_s, bounds.stretch * lasts_s / earlier(gang, config))
+
+
+def bounds_of(config: queue_config.QueueConfig) -> Bounds:
+    """Return how long gangs may be overtaken in a queue."""
+    if config.edition < 3:
+        return EARLIER_BOUNDS
+    return replace(BOUNDS, longest_s=config.patience_s) if config.mode == "quick" and config.patience_s else BOUNDS
+
+
+def earlier(gang: gangs.Gang, config: queue_config.QueueConfig) -> float:
+    """Return how many times earlier a gang is due than one of a single GPU that runs as long."""
+    root = math.sqrt(max(1, quotas.gpu_milli(gang)) / quotas.WHOLE)
+    return math.sqrt(root) if config.edition > 2 else root
 
 
 def step_s(expected_s: float | None) -> int:

@@ -1,0 +1,164 @@
+"""Jobs that wait, by shape and in the order of the times when they are due, compiled: twin of ``gang.queues``.
+
+A shape is a class of jobs with a power of two for their expected run times. The jobs of each are a skew heap, which needs no
+more memory than two numbers for each job.
+"""
+
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from simulator.kernel import jit, replay
+
+Ints = NDArray[np.int64]
+
+NOBODY = replay.NOBODY
+
+POWERS = 64
+"""Shapes of a class; the last power of two stands for all that are longer."""
+
+
+class Queue(NamedTuple):
+    """By job: `urgency` and `due` are its place in the queue, `left` and `right` its children in the heap of its `shape`.
+
+    By shape: `head` is its first job; `refused` and `blocked` are as in ``queues.Shape``. `shapes` lists those that have jobs, as
+    many as `count` says. `stack` is a buffer.
+    """
+
+    urgency: Ints
+    due: NDArray[np.float64]
+    shape: Ints
+    left: Ints
+    right: Ints
+    head: Ints
+    refused: NDArray[np.bool_]
+    blocked: NDArray[np.bool_]
+    shapes: Ints
+    count: Ints
+    stack: Ints
+
+
+def new_queue(urgency: Ints, classes: int) -> Queue:
+    """Allocate an empty queue for jobs of some urgencies."""
+    jobs, shapes = len(urgency), classes * POWERS
+    return Queue(
+        urgency=urgency,
+        due=np.zeros(jobs),
+        shape=np.zeros(jobs, dtype=np.int64),
+        left=np.full(jobs, NOBODY, dtype=np.int64),
+        right=np.full(jobs, NOBODY, dtype=np.int64),
+        head=np.full(shapes, NOBODY, dtype=np.int64),
+        refused=np.zeros(shapes, dtype=np.bool_),
+        blocked=np.zeros(shapes, dtype=np.bool_),
+        shapes=np.zeros(shapes, dtype=np.int64),
+        count=np.zeros(1, dtype=np.int64),
+        stack=np.zeros(2 * jobs + 1, dtype=np.int64),
+    )
+
+
+@jit.hot
+def is_before(queue, job, other):  # type: ignore[no-untyped-def]
+    """Return whether a job comes before another one; every job comes before `NOBODY`."""
+    if other == NOBODY:
+        return True
+    return (queue.urgency[job], queue.due[job], job) < (queue.urgency[other], queue.due[other], other)
+
+
+@jit.inner
+def add(queue, job, kind, due, lasts_s):  # type: ignore[no-untyped-def]
+    """Queue a job of a class."""
+    power = 0
+    while 2.0**power < lasts_s and power < POWERS - 1:
+        power += 1
+    shape = kind * POWERS + power
+    queue.due[job] = due
+    queue.shape[job] = shape
+    if queue.head[shape] == NOBODY:
+        queue.shapes[queue.count[0]] = shape
+        queue.count[0] += 1
+    queue.head[shape] = _merge(queue, queue.head[shape], job)
+
+
+@jit.hot
+def step_s(queue, job):  # type: ignore[no-untyped-def]
+    """Return for how long the jobs of a job's shape are expected to run at most."""
+    return 2.0 ** (queue.shape[job] % POWERS)
+
+
+@jit.inner
+def remove(queue, job):  # type: ignore[no-untyped-def]
+    """Take the first job of a shape out; a shape without jobs is forgotten."""
+    shape = queue.shape[job]
+    queue.head[shape] = _merge(queue, queue.left[job], queue.right[job])
+    if queue.head[shape] != NOBODY:
+        return
+    queue.refused[shape] = False
+    queue.blocked[shape] = False
+    queue.count[0] -= 1
+    for i in range(queue.count[0]):
+        if queue.shapes[i] == shape:
+            queue.shapes[i] = queue.shapes[queue.count[0]]
+
+
+@jit.inner
+def unblock(queue, whole, free_gpus):  # type: ignore[no-untyped-def]
+    """Room appeared: shapes whose classes need no more `whole` GPUs than are free may be asked again."""
+    for i in range(queue.count[0]):
+        if whole[queue.shapes[i] // POWERS] <= free_gpus:
+            queue.blocked[queue.shapes[i]] = False
+
+
+@jit.inner
+def first_open(queue, whole, free_gpus):  # type: ignore[no-untyped-def]
+    """Return the first job whose refusal is not certain, or `NOBODY`."""
+    first = NOBODY
+    for i in range(queue.count[0]):
+        shape = queue.shapes[i]
+        closed = queue.blocked[shape] or (queue.refused[shape] and whole[shape // POWERS] > free_gpus)
+        if not closed and is_before(queue, queue.head[shape], first):
+            first = queue.head[shape]
+    return first
+
+
+@jit.inner
+def first_due(queue, now, urgencies):  # type: ignore[no-untyped-def]
+    """Return the first job that is due and whose shape was refused, or `NOBODY`."""
+    first = NOBODY
+    depth = 0
+    for i in range(queue.count[0]):
+        if queue.refused[queue.shapes[i]]:
+            queue.stack[depth] = queue.head[queue.shapes[i]]
+            depth += 1
+    while depth:
+        depth -= 1
+        job = queue.stack[depth]
+        if job == NOBODY or not is_before(queue, job, first):
+            continue
+        if queue.due[job] <= now:
+            first = job
+        elif queue.urgency[job] < urgencies - 1:  # only a less urgent job can be due behind one that is not
+            queue.stack[depth] = queue.left[job]
+            queue.stack[depth + 1] = queue.right[job]
+            depth += 2
+    return first
+
+
+@jit.inner
+def _merge(queue, first, second):  # type: ignore[no-untyped-def]
+    """Make one heap of two, and return its root."""
+    root = NOBODY
+    parent = NOBODY
+    while first != NOBODY or second != NOBODY:
+        if first == NOBODY or not is_before(queue, first, second):
+            first, second = second, first
+        if parent == NOBODY:
+            root = first
+        else:
+            queue.left[parent] = first
+        if second == NOBODY:
+            break
+        parent = first
+        first = queue.right[parent]
+        queue.right[parent] = queue.left[parent]
+    return root

@@ -1,0 +1,94 @@
+"""How long jobs are expected to run, compiled: twin of ``forecasts.run_times`` for gangs without templates."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.gang.forecasts import due_times, run_times
+from scheduler.model import gangs
+from simulator.kernel import jit
+
+Ints = NDArray[np.int64]
+Floats = NDArray[np.float64]
+
+UNKNOWN = -1.0
+"""In the place of a run time of which nothing tells."""
+
+
+class RunTimes(NamedTuple):
+    """What every job has `declared`, and the row of `likes` that lists its kinds, nearest first.
+
+    `runs` has the latest runs of each kind as a ring, `learned` how many it has had. A job of which nothing is known is taken to
+    run for `unknown_s`.
+    """
+
+    declared: Floats
+    row: Ints
+    likes: Ints
+    runs: Floats
+    learned: Ints
+    unknown_s: float
+
+
+def new_run_times(declared: Floats, examples: Sequence[gangs.Gang], row: Ints) -> RunTimes:
+    """Number the kinds of jobs, each of which is like the example in its `row`; none of them has ended."""
+    kinds: dict[run_times.Kind, int] = {}
+    likes = [[kinds.setdefault(kind, len(kinds)) for kind in run_times.other_kinds(gang)] for gang in examples]
+    return RunTimes(
+        declared=declared,
+        row=row,
+        likes=np.array(likes or [[]], dtype=np.int64),
+        runs=np.zeros((len(kinds), run_times.LATEST)),
+        learned=np.zeros(len(kinds), dtype=np.int64),
+        unknown_s=due_times.UNKNOWN_S,
+    )
+
+
+@jit.inner
+def learn(known, job, ran_s):  # type: ignore[no-untyped-def]
+    """Take note of a job that has ended."""
+    for i in range(known.likes.shape[1]):
+        kind = known.likes[known.row[job], i]
+        known.runs[kind, known.learned[kind] % known.runs.shape[1]] = np.rint(ran_s)
+        known.learned[kind] += 1
+
+
+@jit.inner
+def expected_s(known, job, ran_s):  # type: ignore[no-untyped-def]
+    """Return for how long a job that has run for some time is expected to run in all, or `UNKNOWN`."""
+    if known.declared[job]:
+        return known.declared[job] if known.declared[job] > ran_s else 2 * ran_s
+    for i in range(known.likes.shape[1]):
+        kind = known.likes[known.row[job], i]
+        if known.learned[kind]:
+            return _median_of_longer(known, kind, ran_s)
+    return UNKNOWN
+
+
+@jit.inner
+def expected_end(known, job, started, now):  # type: ignore[no-untyped-def]
+    """Return when a job that runs is expected to end."""
+    ran_s = now - started
+    lasts_s = expected_s(known, job, ran_s)
+    return now + max(1.0, known.unknown_s if lasts_s == UNKNOWN else lasts_s - ran_s)
+
+
+@jit.inner
+def _median_of_longer(known, kind, ran_s):  # type: ignore[no-untyped-def]
+    """Return the higher median of a kind's runs that were longer than a time, twice that time without any."""
+    count = min(known.runs.shape[1], known.learned[kind])
+    longer = 0
+    for i in range(count):
+        longer += known.runs[kind, i] > ran_s
+    if longer == 0:
+        return 2 * ran_s
+    median = np.inf
+    for i in range(count):
+        above = 0
+        for j in range(count):
+            above += known.runs[kind, j] > known.runs[kind, i]
+        if above <= (longer - 1) // 2:
+            median = min(median, known.runs[kind, i])
+    return median

@@ -1,0 +1,197 @@
+"""All that a replay with the queue ``quick`` has, and places on its fleet as it is or will be: twin of ``machine_state``."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.gang import queue_config
+from scheduler.gang.forecasts import better_places, due_times, kept_nodes
+from scheduler.model.gangs import Gang
+from simulator.kernel import arrays, gangs, jit, replay, rows, rules, tree
+from simulator.kernel.quick import queues, run_times
+
+Ints = NDArray[np.int64]
+Floats = NDArray[np.float64]
+
+NOBODY = replay.NOBODY
+
+JOB, ROWS = range(2)
+"""Places in ``Plans.kept``: the job for which nodes are kept, and how many."""
+
+UNTIL, SEARCH_AT, WAKES_AT = range(3)
+"""Places in ``Plans.time``: when that job is expected to start, when a wait for a better place ends, and the next wake-up."""
+
+
+class Rules(NamedTuple):
+    """The queue's settings; by class, how many times `earlier` its jobs are due, and their `best` bandwidth on the empty fleet.
+
+    Constants of the machine are passed too: numba would keep code with their old values.
+    """
+
+    stretch: float
+    longest_s: float
+    least_bandwidth: int
+    communication: float
+    rest_s: float
+    earlier: Floats
+    best: Ints
+
+
+class Plans(NamedTuple):
+    """What is kept, and until when; `kept_rows` are the nodes. `empty` has the free pod slots of each node without jobs.
+
+    `running` and `ends` are buffers: the jobs that run, and by job its expected end.
+    """
+
+    kept: Ints
+    kept_rows: Ints
+    time: Floats
+    empty: Ints
+    running: Ints
+    ends: Floats
+
+
+class State(NamedTuple):
+    """The parts of every compiled replay, and those of this queue."""
+
+    run: replay.Run
+    jobs: replay.Jobs
+    classes: replay.Classes
+    nodes: arrays.Nodes
+    pods: arrays.Pods
+    rule: arrays.Rule
+    scored: rows.Rows
+    fabric: tree.Tree
+    counts: tree.Counts
+    ganged: gangs.Gangs
+    rules: Rules
+    queue: queues.Queue
+    known: run_times.RunTimes
+    plans: Plans
+
+
+def new_rules(config: queue_config.QueueConfig, examples: Sequence[Gang], best: Sequence[int]) -> Rules:
+    """Flatten the settings for classes of jobs, by an example and the best bandwidth of each."""
+    bounds = due_times.bounds_of(config)
+    return Rules(
+        stretch=bounds.stretch,
+        longest_s=float(bounds.longest_s),
+        least_bandwidth=config.least_bandwidth,
+        communication=better_places.COMMUNICATION,
+        rest_s=kept_nodes.REST_S,
+        earlier=np.array([due_times.earlier(gang, config) for gang in examples], dtype=np.float64),
+        best=np.array(best, dtype=np.int64),
+    )
+
+
+def new_plans(nodes: arrays.Nodes, jobs: int) -> Plans:
+    """Allocate the plans of an empty fleet."""
+    return Plans(
+        kept=np.array([NOBODY, 0], dtype=np.int64),
+        kept_rows=np.zeros(len(nodes.pods), dtype=np.int64),
+        time=np.full(3, np.inf),
+        empty=nodes.pods.copy(),
+        running=np.zeros(jobs, dtype=np.int64),
+        ends=np.zeros(jobs),
+    )
+
+
+@jit.inner
+def find(s, job):  # type: ignore[no-untyped-def]
+    """Write a place for a job into its slots, and return the bandwidth there or ``NO_ROOM``."""
+    if s.classes.whole[s.jobs.kind[job]] > s.counts.free_in[0]:
+        return replay.NO_ROOM
+    return replay.find(s.run, s.jobs, s.classes, s.nodes, s.pods, s.rule, s.scored, s.fabric, s.counts, s.ganged, job)
+
+
+@jit.inner
+def find_allowed(s, job):  # type: ignore[no-untyped-def]
+    """Return what `find` does, without the nodes that are kept for a job which this one would delay."""
+    kept = s.plans.kept[JOB]
+    left_s = s.plans.time[UNTIL] - s.run.time[replay.NOW]
+    in_time = left_s - queues.step_s(s.queue, job) > -0.0005  # the machine rounds to milliseconds
+    if kept == NOBODY or in_time or not queues.is_before(s.queue, kept, job):
+        return find(s, job)
+    p = s.classes.pod[s.jobs.kind[job]]
+    widest = s.pods.best[p]
+    _set_kept_up(s, False)
+    if widest:
+        _set_widest(s, p, _widest(s, p))
+    speed = find(s, job)
+    _set_widest(s, p, widest)
+    _set_kept_up(s, True)
+    return speed
+
+
+@jit.inner
+def hold(s, job, takes):  # type: ignore[no-untyped-def]
+    """Take what the slots of a job say, or give it back."""
+    replay.hold(s.run, s.jobs, s.classes, s.nodes, s.pods, s.rule, s.scored, s.fabric, s.counts, job, takes)
+
+
+@jit.inner
+def list_running(s):  # type: ignore[no-untyped-def]
+    """Fill ``plans.running`` with the places in the heap of the jobs that run, and ``plans.ends``; return how many they are."""
+    run, count = s.run, 0
+    for at in range(run.totals[replay.HEAP] + run.totals[replay.BEGUN]):
+        job = run.heap_job[at]
+        if job != NOBODY:
+            s.plans.running[count] = at
+            s.plans.ends[job] = run_times.expected_end(s.known, job, s.jobs.start[job], run.time[replay.NOW])
+            count += 1
+    return count
+
+
+@jit.hot
+def running(s, turn):  # type: ignore[no-untyped-def]
+    """Return a job of those that were listed."""
+    return s.run.heap_job[s.plans.running[turn]]
+
+
+@jit.inner
+def bring_first_end(s, turn, count):  # type: ignore[no-untyped-def]
+    """Bring that of the listed jobs from a turn on to the front which is expected to end first; of equals the older one."""
+    listed = s.plans.running
+    first = turn
+    for i in range(turn + 1, count):
+        if _end(s.run, s.plans, listed[i]) < _end(s.run, s.plans, listed[first]):
+            first = i
+    listed[turn], listed[first] = listed[first], listed[turn]
+
+
+@jit.hot
+def _end(run, plans, at):  # type: ignore[no-untyped-def]
+    """Return the expected end of the job at a place of the heap, and the number of its start."""
+    behind = at - run.totals[replay.HEAP]
+    number = run.heap_order[at] if behind < 0 else run.totals[replay.STARTS] + 1 + behind
+    return plans.ends[run.heap_job[at]], number
+
+
+@jit.inner
+def _set_kept_up(s, up):  # type: ignore[no-untyped-def]
+    """Close the nodes that are kept, or open them; their GPUs still count as free in prices."""
+    for i in range(s.plans.kept[ROWS]):
+        s.nodes.up[s.plans.kept_rows[i]] = up
+        rows.note(s.scored, s.plans.kept_rows[i])
+
+
+@jit.inner
+def _widest(s, p):  # type: ignore[no-untyped-def]
+    """Return the widest ring for pod p that a node which is not closed has when it is empty."""
+    nodes, widest = s.nodes, 0
+    for row in range(len(nodes.up)):
+        if nodes.up[row] and nodes.gpus[row] >= s.pods.gpus[p]:
+            usable = s.pods.eligible[p, row] & ((1 << nodes.gpus[row]) - 1)
+            widest = max(widest, rules.ring(s.rule, nodes.shape[row], s.pods.gpus[p], usable))
+            if widest == s.pods.best[p]:
+                break
+    return widest
+
+
+@jit.hot
+def _set_widest(s, p, widest):  # type: ignore[no-untyped-def]
+    if s.pods.best[p] != widest:
+        s.pods.best[p] = widest
+        s.scored.seen[p] = -1

@@ -1,0 +1,60 @@
+"""By how much places stretch the run times of jobs: a table that Python fills whenever compiled code meets a new place.
+
+A trace has few shapes and a fleet few bandwidths, so the table stays small. Any model of run times can fill it; a compiled twin
+of one model would have to round as Python does.
+"""
+
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from simulator.kernel import jit
+
+Ints = NDArray[np.int64]
+
+UNKNOWN = -1.0
+
+
+class Slowdowns(NamedTuple):
+    """The `shape` of every job, and for every shape the places that it has had, `count` of them.
+
+    A `place` is a number for a bandwidth and whether a network joins the nodes. A table without jobs leaves all run times as
+    they were recorded.
+    """
+
+    shape: Ints
+    count: Ints
+    place: Ints
+    factor: NDArray[np.float64]
+
+
+def new_slowdowns(shape: Ints) -> Slowdowns:
+    """Allocate a table that knows no place yet."""
+    shapes = int(shape.max(initial=-1)) + 1
+    return Slowdowns(
+        shape, np.zeros(shapes, dtype=np.int64), np.zeros((shapes, 1), dtype=np.int64), np.zeros((shapes, 1))
+    )
+
+
+def with_factor(table: Slowdowns, job: int, place: int, factor: float) -> Slowdowns:
+    """Return the table with the factor of a job's shape on a place; its arrays are used again."""
+    shape = table.shape[job]
+    column = table.count[shape]
+    if column == table.place.shape[1]:
+        table = table._replace(place=np.tile(table.place, 2), factor=np.tile(table.factor, 2))
+    table.place[shape, column], table.factor[shape, column] = place, factor
+    table.count[shape] += 1
+    return table
+
+
+@jit.inner
+def factor_of(table, job, place):  # type: ignore[no-untyped-def]
+    """Return a job's run time on a place over the recorded one, or `UNKNOWN`."""
+    if len(table.shape) == 0:
+        return 1.0
+    shape = table.shape[job]
+    for column in range(table.count[shape]):
+        if table.place[shape, column] == place:
+            return table.factor[shape, column]
+    return UNKNOWN
