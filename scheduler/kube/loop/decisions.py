@@ -28,6 +28,9 @@ RETRY = backoffs.Backoff(RETRY_S, RETRY_MAX_S)
 GIVES_ROOM = events.Vacated | events.NodeUncordoned | events.TopologyChanged
 """Events after which gangs that run without all their pods may get the rest."""
 
+LEAVES_ROOM = effects.Evict | effects.Expire | effects.Refill
+"""Effects after which they may too."""
+
 
 @dataclass(slots=True, eq=False)
 class Decisions:
@@ -84,6 +87,7 @@ class Decisions:
         self.room_appeared |= isinstance(event, GIVES_ROOM) or any(
             other.nodes and other.nodes != kept.get(name) for name, other in self.machine.short.items()
         )
+        self.room_appeared |= any(isinstance(effect, LEAVES_ROOM) for effect in follows)
         if isinstance(event, events.TopologyChanged):
             self._renumber()
         for turn, effect in enumerate(follows):

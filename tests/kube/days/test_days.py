@@ -51,6 +51,11 @@ KNOWN = {
         [("submit", Gang("runs", "bare", 2, 8)), ("pause", 30), ("submit", Gang("waits", "bare", 2, 8)), ("pause", 30)]
         + [("lose", "runs", 0, 0), ("withdraw", N0), ("withdraw", N1), ("settle",)],
     ),
+    "devices-that-one-gang-gives-back-while-another-lacks-pods": days.Day(
+        "hgx-h100=3",
+        [("submit", Gang("shrinks", "bare", 2, 8, least=1)), ("pause", 30), ("lose", "shrinks", 0, 0), ("pause", 30)]
+        + [("submit", Gang("grows", "bare", 2, 8, least=1)), ("settle",)],
+    ),
 }
 """Days on which something was wrong once."""
 
