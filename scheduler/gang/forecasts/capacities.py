@@ -42,7 +42,7 @@ class Capacity:
     wait_s : float
         For how long the next one is expected to wait; infinite where nothing tells.
     evicted : tuple of str
-        Gangs that would be evicted or moved for those that start at once, where that is the policy.
+        Gangs that would be evicted, shrunk or moved for those that start at once, where that is the policy.
     without : tuple of str
         Gangs without which the next one would start at once, where such offers are made.
     """
@@ -167,11 +167,15 @@ def _submitted(
     for number in range(most):
         copied = _copied(gang, number)
         answer = trial.handle(events.GangSubmitted(copied), machine.now)
-        gone = (effect.gang.name for effect in answer if isinstance(effect, effects.Evict))
+        gone = (effect.gang.name for effect in answer if _loses_pods(effect))
         evicted |= dict.fromkeys(name for name in gone if name in machine.held)  # copies may move for each other
         if copied.name not in trial.held:
             return Capacity(number, _refusal(answer, gang, copied), evicted=tuple(evicted)), trial
     return Capacity(most, evicted=tuple(evicted)), trial
+
+
+def _loses_pods(effect: effects.Effect) -> bool:
+    return isinstance(effect, effects.Evict) or (isinstance(effect, effects.Refill) and effect.shrunk is not None)
 
 
 def startable(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> int:

@@ -153,6 +153,14 @@ def test_what_can_never_start_is_refused_for_good(pods: int, permanent: bool) ->
     assert counted.now == 0 and counted.wait_s == math.inf and counted.refusal.reason in reasons.Reason
 
 
+def test_a_gang_that_would_give_up_some_of_its_pods_is_part_of_the_answer() -> None:
+    machine = core(preempt=True, shrink=True)
+    machine.handle(events.GangSubmitted(replace(gang("elastic", 6), min_member=2)), 0)
+    machine.handle(events.Tick(), 60)
+    counted = capacities.count(machine, gang("more", 1, priority=5), 1)
+    assert (counted.now, counted.evicted) == (1, ("elastic",))
+
+
 def test_who_would_have_to_leave_is_part_of_the_answer() -> None:
     for config, now, evicted, without in (
         ({}, 0, (), ()),
