@@ -17,14 +17,14 @@ UNKNOWN = -1.0
 
 
 class Slowdowns(NamedTuple):
-    """The `shape` of every job, and for every shape the places that it has had, `count` of them.
+    """The `shape` of every job, and for every shape the places that it has had, `known` of them.
 
     A `place` is a number for a bandwidth and whether a network joins the nodes. A table without jobs leaves all run times as
     they were recorded.
     """
 
     shape: Ints
-    count: Ints
+    known: Ints
     place: Ints
     factor: NDArray[np.float64]
 
@@ -40,11 +40,11 @@ def new_slowdowns(shape: Ints) -> Slowdowns:
 def with_factor(table: Slowdowns, job: int, place: int, factor: float) -> Slowdowns:
     """Return the table with the factor of a job's shape on a place; its arrays are used again."""
     shape = table.shape[job]
-    column = table.count[shape]
+    column = table.known[shape]
     if column == table.place.shape[1]:
         table = table._replace(place=np.tile(table.place, 2), factor=np.tile(table.factor, 2))
     table.place[shape, column], table.factor[shape, column] = place, factor
-    table.count[shape] += 1
+    table.known[shape] += 1
     return table
 
 
@@ -54,7 +54,7 @@ def factor_of(table, job, place):  # type: ignore[no-untyped-def]
     if len(table.shape) == 0:
         return 1.0
     shape = table.shape[job]
-    for column in range(table.count[shape]):
+    for column in range(table.known[shape]):
         if table.place[shape, column] == place:
             return table.factor[shape, column]
     return UNKNOWN

@@ -23,7 +23,7 @@ class Queue(NamedTuple):
     """By job: `urgency` and `due` are its place in the queue, `left` and `right` its children in the heap of its `shape`.
 
     By shape: `head` is its first job; `refused` and `blocked` are as in ``queues.Shape``. `shapes` lists those that have jobs, as
-    many as `count` says. `stack` is a buffer.
+    many as `listed` says. `stack` is a buffer.
     """
 
     urgency: Ints
@@ -35,7 +35,7 @@ class Queue(NamedTuple):
     refused: NDArray[np.bool_]
     blocked: NDArray[np.bool_]
     shapes: Ints
-    count: Ints
+    listed: Ints
     stack: Ints
 
 
@@ -52,7 +52,7 @@ def new_queue(urgency: Ints, classes: int) -> Queue:
         refused=np.zeros(shapes, dtype=np.bool_),
         blocked=np.zeros(shapes, dtype=np.bool_),
         shapes=np.zeros(shapes, dtype=np.int64),
-        count=np.zeros(1, dtype=np.int64),
+        listed=np.zeros(1, dtype=np.int64),
         stack=np.zeros(2 * jobs + 1, dtype=np.int64),
     )
 
@@ -75,8 +75,8 @@ def add(queue, job, kind, due, lasts_s):  # type: ignore[no-untyped-def]
     queue.due[job] = due
     queue.shape[job] = shape
     if queue.head[shape] == NOBODY:
-        queue.shapes[queue.count[0]] = shape
-        queue.count[0] += 1
+        queue.shapes[queue.listed[0]] = shape
+        queue.listed[0] += 1
     queue.head[shape] = _merge(queue, queue.head[shape], job)
 
 
@@ -95,16 +95,16 @@ def remove(queue, job):  # type: ignore[no-untyped-def]
         return
     queue.refused[shape] = False
     queue.blocked[shape] = False
-    queue.count[0] -= 1
-    for i in range(queue.count[0]):
+    queue.listed[0] -= 1
+    for i in range(queue.listed[0]):
         if queue.shapes[i] == shape:
-            queue.shapes[i] = queue.shapes[queue.count[0]]
+            queue.shapes[i] = queue.shapes[queue.listed[0]]
 
 
 @jit.inner
 def unblock(queue, whole, free_gpus):  # type: ignore[no-untyped-def]
     """Room appeared: shapes whose classes need no more `whole` GPUs than are free may be asked again."""
-    for i in range(queue.count[0]):
+    for i in range(queue.listed[0]):
         if whole[queue.shapes[i] // POWERS] <= free_gpus:
             queue.blocked[queue.shapes[i]] = False
 
@@ -113,7 +113,7 @@ def unblock(queue, whole, free_gpus):  # type: ignore[no-untyped-def]
 def first_open(queue, whole, free_gpus):  # type: ignore[no-untyped-def]
     """Return the first job whose refusal is not certain, or `NOBODY`."""
     first = NOBODY
-    for i in range(queue.count[0]):
+    for i in range(queue.listed[0]):
         shape = queue.shapes[i]
         closed = queue.blocked[shape] or (queue.refused[shape] and whole[shape // POWERS] > free_gpus)
         if not closed and is_before(queue, queue.head[shape], first):
@@ -126,7 +126,7 @@ def first_due(queue, now, urgencies):  # type: ignore[no-untyped-def]
     """Return the first job that is due and whose shape was refused, or `NOBODY`."""
     first = NOBODY
     depth = 0
-    for i in range(queue.count[0]):
+    for i in range(queue.listed[0]):
         if queue.refused[queue.shapes[i]]:
             queue.stack[depth] = queue.head[queue.shapes[i]]
             depth += 1
