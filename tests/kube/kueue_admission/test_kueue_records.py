@@ -82,3 +82,17 @@ async def no_record(home: live.Cluster) -> None:
         return await home.placement("job-ring") is None
 
     await home.until(gone)
+
+
+@pytest.mark.parametrize("asks", [False, True], ids=["evicted", "in-retry"])
+async def test_nor_is_it_after_a_change_of_leader(home: live.Cluster, asks: bool) -> None:
+    """The Workload ends before it has asked the new leader."""
+    await declined(home)
+    if asks:
+        await admit(home, "ring", 4)
+        await state(home, "ring", "Retry")
+    await home.stop()
+    assert await home.placement("job-ring") is not None
+    await home.start()
+    await home.api.delete(workload_path("ring"))
+    await no_record(home)
