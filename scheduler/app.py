@@ -64,11 +64,13 @@ class Scheduler:
     tracing: "exporter.Tracing | None" = field(init=False)
     past: history.History = field(default_factory=history.History)
     _answers: extender_answers.ExtenderAnswers = field(init=False)
+    _latest: fenced_client.Latest = field(init=False)
 
     def __post_init__(self) -> None:
         self.meters = metering.new(lambda: self.loop, lambda: self.leading)
         self.tracing = startup.begin(self.config.otlp_endpoint, self.identity, self.meters.registry, os.environ)
         self._answers = extender_answers.ExtenderAnswers(lambda: self.loop)
+        self._latest = fenced_client.unopposed
 
     async def run(self) -> None:
         """Serve and lead until cancelled."""
@@ -79,7 +81,9 @@ class Scheduler:
             try:
                 if self.config.leader_elect:
                     names = self.config.namespace, self.config.lease
-                    await elections.take_part(lease.Lease(self.api, *names, self.identity, **LEASE), self._term)
+                    candidate = lease.Lease(self.api, *names, self.identity, **LEASE)
+                    self._latest = candidate.latest
+                    await elections.take_part(candidate, self._term)
                 else:
                     while True:
                         await self._term(1)
@@ -117,7 +121,16 @@ class Scheduler:
     async def _term(self, number: int, leads: Callable[[], bool] = fenced_client.always) -> None:
         """Follow the cluster from a fresh read until cancelled, or the term is over; plan and write in a term above 0."""
         observer = self._observer() if number else observers.Observer()
-        term = terms.Term(self.config, self.api, self.identity, number, leads, observer, self.meters.work.unlogged)
+        term = terms.Term(
+            self.config,
+            self.api,
+            self.identity,
+            number,
+            leads,
+            observer,
+            self.meters.work.unlogged,
+            latest=self._latest,
+        )
         term.known.listeners.append(lambda change: self._answers.changed(term.known, change))
         term.known.store.heard = self.meters.watches.heard
         self.meters.watches.began()

@@ -43,6 +43,8 @@ class Term:
         Called when the decision log can't be written any more.
     over : Event
         Set when the term should end, so that a new one begins a new decision log.
+    latest : callable
+        Asks whether no leader has come after this one.
     """
 
     config: Config
@@ -54,6 +56,7 @@ class Term:
     log_ended: Callable[[], None]
     known: world.World = field(init=False)
     over: asyncio.Event = field(default_factory=asyncio.Event)
+    latest: fenced_client.Latest = field(default=fenced_client.unknown, kw_only=True)
 
     def __post_init__(self) -> None:
         self.known = world.World(self.api, self._options())
@@ -70,6 +73,7 @@ class Term:
             self.known.pod,
             self.observer,
             self.known.live.binding_conditions,
+            latest=self.latest,
         )
         if self.number:
             await self._recover(writer)

@@ -71,6 +71,7 @@ class ClaimWriter:
                 if not error.conflict:
                     raise
             item = await self.api.get(path)
+            await self.api.drop_foreign_stamp(item)
             self.api.same(path, item, claim.uid)
             metadata["resourceVersion"] = item["metadata"]["resourceVersion"]
             change = {"metadata": metadata | {"annotations": {fenced_client.TERM: str(self.api.term)}}}
@@ -99,6 +100,7 @@ class ClaimWriter:
         """
         item: JsonDict = await self.api.patch(path, change, client.STRATEGIC)
         faultpoint.reach("claim-protected")
+        await self.api.drop_foreign_stamp(item)
         self.api.same(path, item, claim.uid)
         return item
 
@@ -135,6 +137,7 @@ class ClaimWriter:
         for _ in range(fenced_client.TRIES):
             try:
                 item = await self.api.get(path)
+                await self.api.drop_foreign_stamp(item)
                 self.api.check(item)
                 if item["metadata"]["uid"] == claim.uid and await self._unused(namespace, item, pod):
                     await self._free(path, item, claim)

@@ -13,6 +13,11 @@ Why a leader that was paused can't write half a plan when it comes back:
    marks, so that a late deletion is one that the new leader makes as well (ADR 0008).
 4. A leader that reads a stamp of a later term, or a record with a plan of one, stops (`Fenced`): so even one that
    reads and writes after the pause, with a clock that is wrong, does not get past step 2.
+
+Objects from the backup of another cluster, or from before the Lease was made anew, bear terms that no leader has had here.
+So a leader that has read a later term asks the Lease. If that still has its own, there was no successor when the object
+was read, and it goes on; one that comes afterwards makes a new version as in step 2. The answer is never remembered:
+the same number may be a successor's next time.
 """
 
 import asyncio
@@ -69,6 +74,25 @@ def always() -> bool:
     return True
 
 
+Latest = Callable[[int], Awaitable[bool]]
+"""Asks whether no leader has come after that of a term."""
+
+
+async def unknown(_: int) -> bool:
+    """Return False: with nobody to ask, every later term is taken for a successor's."""
+    return False
+
+
+async def unopposed(_: int) -> bool:
+    """Return True: without an election there is no successor."""
+    return True
+
+
+def _stamp(item: Mapping[str, Any]) -> int:
+    stamp = (item["metadata"].get("annotations") or {}).get(TERM) or "0"
+    return int(stamp) if stamp.isdecimal() else 0
+
+
 @dataclass(slots=True, eq=False)
 class FencedClient:
     """Asks and writes for one leader.
@@ -81,6 +105,8 @@ class FencedClient:
         A request is not asked again after this time.
     fenced : callable
         Called for each write that is refused because the term has ended.
+    latest : callable
+        Asked when an object bears a later term.
     """
 
     api: client.Client
@@ -89,6 +115,7 @@ class FencedClient:
     patience_s: float = PATIENCE_S
     fenced: Callable[[], None] = lambda: None
     _gate: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(FLIGHT))
+    latest: Latest = field(default=unknown, kw_only=True)
 
     async def get(self, path: str) -> Any:
         return await self._ask(lambda: self.api.get(path))
@@ -123,6 +150,20 @@ class FencedClient:
         if errors_of:
             raise min(errors_of, key=refused)
 
+    async def is_foreign(self, term: int) -> bool:
+        """Return whether a term that was just read is later than ours, and surely not that of a successor."""
+        if term <= self.term:
+            return False
+        try:
+            return bool(await self._ask(lambda: self.latest(self.term)))
+        except (errors.ApiError, *UNANSWERED):
+            return False
+
+    async def drop_foreign_stamp(self, item: Mapping[str, Any]) -> None:
+        """Take a stamp that is no successor's off an object that was just read, before it is checked."""
+        if await self.is_foreign(_stamp(item)):
+            del item["metadata"]["annotations"][TERM]
+
     def check(self, item: Mapping[str, Any]) -> None:
         """Stop where a later leader has left its stamp.
 
@@ -130,8 +171,7 @@ class FencedClient:
         ------
         Fenced
         """
-        stamp = (item["metadata"].get("annotations") or {}).get(TERM) or "0"
-        self.compare(int(stamp) if stamp.isdecimal() else 0)
+        self.compare(_stamp(item))
 
     def compare(self, term: int) -> None:
         """Stop at the work of a later leader.

@@ -82,6 +82,11 @@ class Lease:
         """Return whether this process may write: by its own clock, which goes on while it is stopped."""
         return self.clock() < self.until
 
+    async def latest(self, term: int) -> bool:
+        """Return whether no leader has come after this process in a term: by the API server, and not by any clock."""
+        spec = (await self.api.get(self._path())).get("spec") or {}
+        return (spec.get("holderIdentity"), spec.get("leaseTransitions")) == (self.identity, term)
+
     async def keep(self) -> None:
         """Renew for ever: with one request where nobody else has written, and again soon where the server is busy.
 

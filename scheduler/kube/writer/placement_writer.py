@@ -86,7 +86,9 @@ class PlacementWriter:
             if error.missing:
                 return None
             raise
-        self.api.compare(gang_placement.term(record))
+        term = gang_placement.term(record)
+        if not await self.api.is_foreign(term):
+            self.api.compare(term)
         return record
 
     async def remark(

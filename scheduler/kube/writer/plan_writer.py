@@ -64,6 +64,8 @@ class PlanWriter:
         Finds a pod in the mirror.
     conditions : callable
         Finds the binding conditions of a device.
+    latest : callable
+        Asks whether no leader has come after this one.
     """
 
     api: client.Client
@@ -73,13 +75,16 @@ class PlanWriter:
     seen: pod_writer.Seen = pod_writer.nothing
     observer: observers.Observer = field(default_factory=observers.Observer)
     conditions: allocation_status.Conditions = allocation_status.unconditional
+    latest: fenced_client.Latest = field(default=fenced_client.unknown, kw_only=True)
     fenced: fenced_client.FencedClient = field(init=False)
     claims: claim_writer.ClaimWriter = field(init=False)
     pods: pod_writer.PodWriter = field(init=False)
     records: placement_writer.PlacementWriter = field(init=False)
 
     def __post_init__(self) -> None:
-        self.fenced = fenced_client.FencedClient(self.api, self.term, self.leads, fenced=self.observer.fenced)
+        self.fenced = fenced_client.FencedClient(
+            self.api, self.term, self.leads, fenced=self.observer.fenced, latest=self.latest
+        )
         self.claims = claim_writer.ClaimWriter(self.fenced, self.device_class, self.conditions)
         self.pods = pod_writer.PodWriter(self.fenced, self.seen)
         self.records = placement_writer.PlacementWriter(self.fenced, self.observer.trace)

@@ -110,6 +110,7 @@ class PodWriter:
         """Read, change and replace a pod until no other write came in between; return whether anything was written."""
         for _ in range(fenced_client.TRIES):
             pod = await self.api.get(path)
+            await self.api.drop_foreign_stamp(pod)
             self.api.same(path, pod, uid)
             if not change(pod):
                 return False

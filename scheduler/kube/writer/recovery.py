@@ -228,8 +228,7 @@ async def _touch_begun(api: fenced_client.FencedClient, listed: list[JsonDict]) 
     ]
     begun = [claim for claim in stamped if claim.rows is None and not claim.deleting]
     await api.all(
-        _stamp(api, paths.of(paths.RESOURCE, "resourceclaims", claim.namespace, claim.name), claim.uid)
-        for claim in begun
+        _stamp(api, paths.of(paths.RESOURCE, "resourceclaims", claim.namespace, claim.name), claim) for claim in begun
     )
 
 
@@ -263,17 +262,18 @@ async def _resolve(writer: plan_writer.PlanWriter, known: KnownPlan, there: Clus
 async def _touch(api: fenced_client.FencedClient, known: KnownPlan) -> None:
     """Change every claim without its devices and every gated pod, so that writes by who read it before are refused."""
     space = known.plan.identity.namespace
-    planned = [claim for claim in known.unallocated if claim.uid in known.claims]
+    planned = [known.claims[claim.uid] for claim in known.unallocated if claim.uid in known.claims]
     gated = [pod for pod in known.pods.values() if names.GATE in pod.gates]
-    claimed = [
-        _stamp(api, paths.of(paths.RESOURCE, "resourceclaims", space, claim.name), claim.uid) for claim in planned
-    ]
-    await api.all([*claimed, *(_stamp(api, paths.of("v1", "pods", space, pod.name), pod.uid) for pod in gated)])
+    claimed = [_stamp(api, paths.of(paths.RESOURCE, "resourceclaims", space, claim.name), claim) for claim in planned]
+    await api.all([*claimed, *(_stamp(api, paths.of("v1", "pods", space, pod.name), pod) for pod in gated)])
 
 
-async def _stamp(api: fenced_client.FencedClient, path: str, uid: str) -> None:
+async def _stamp(api: fenced_client.FencedClient, path: str, seen: claims.Claim | pods.Pod) -> None:
+    stamp = str(api.term)
+    if (seen.annotations or {}).get(fenced_client.TERM) == stamp:
+        stamp = f"0{stamp}"  # a restored object may bear this number, and the same text would make no new version
     try:
-        await api.patch(path, {"metadata": {"uid": uid, "annotations": {fenced_client.TERM: str(api.term)}}})
+        await api.patch(path, {"metadata": {"uid": seen.uid, "annotations": {fenced_client.TERM: stamp}}})
         faultpoint.reach("recovery-stamped")
     except errors.ApiError as error:
         another = error.status == 422  # what the API server says of another UID

@@ -7,7 +7,7 @@ from scheduler.model import names
 
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 PLANNED = (names.PLANNED_RANK, names.PLANNED_SIZE, names.PLANNED_DEVICES, names.TERM)
-"""The stamp too: that of another cluster may be of a later term, and each leader that read it would step down."""
+"""The stamp too: that of another cluster says nothing about the leaders of this one."""
 
 
 def without(pod: JsonObject) -> JsonObject:
