@@ -7,17 +7,25 @@ placed otherwise fit nowhere.
 
 import itertools
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 
 from scheduler import bad_input
+from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import marks, observed_gangs, outlines, roles
 from scheduler.kube.objects import kueue, pods
 from scheduler.model.levels import HOSTNAME
 
 
-def assigned(gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> Iterator[observed_gangs.AssignedDomain]:
+def assigned(
+    gang_roles: Sequence[roles.Role], objects: outlines.Objects, staged: bool = False
+) -> Iterator[observed_gangs.AssignedDomain]:
     """Yield the domains of each role whose pods name a Workload with a topology assignment, in the order of ranks.
+
+    Parameters
+    ----------
+    staged : bool
+        Whether a pod set may have more pods, in other stages of the gang.
 
     Raises
     ------
@@ -41,7 +49,31 @@ def assigned(gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> Ite
                     RoleRanks(role.name, role.count, role.seats, any(map(roles.shares_devices, role.seats.values())))
                     for role in sets[pod_set["name"]]
                 ]
-                yield from places(kueue.read_assignment(assignment, place), sharing, place)
+                yield from places(kueue.read_assignment(assignment, place), sharing, place, staged)
+
+
+def are_several(assignments: Iterable[kueue.Assignment | None]) -> bool:
+    """Return whether the pod sets of a Workload were assigned more than one domain."""
+    return len({domain.values for each in assignments if each is not None for domain in each.domains}) > 1
+
+
+def without_followers(gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> list[roles.Role]:
+    """Return roles without the followers that Kueue has spread over several domains.
+
+    Room for these would be looked for in the one domain to which it binds their leader.
+    """
+
+    def is_spread(role: roles.Role) -> bool:
+        sets = (pod_set for pod in itertools.islice(role.seats.values(), 1) for pod_set in _pod_sets(pod, objects))
+        given = filter(None, (pod_set.get("topologyAssignment") for pod_set in sets))
+        return are_several(kueue.read_assignment(each, role.part.where) for each in given)
+
+    return [
+        replace(role, part=replace(role.part, followers=None))
+        if role.part.followers and role.part.followers.level and is_spread(role)
+        else role
+        for role in gang_roles
+    ]
 
 
 def _by_pod_set(gang_roles: Sequence[roles.Role]) -> dict[tuple[str, str], dict[str, list[roles.Role]]]:
@@ -77,9 +109,11 @@ class RoleRanks:
 
 
 def places(
-    assignment: kueue.Assignment, sharing: Sequence[RoleRanks], where: str
+    assignment: kueue.Assignment, sharing: Sequence[RoleRanks], where: str, staged: bool = False
 ) -> Iterator[observed_gangs.AssignedDomain]:
     """Share the places of one pod set out to its roles: a pod keeps the place that Kueue wrote into it, others follow in order.
+
+    Where the roles are `staged` and only a part of the pod set, their places are unknown until Kueue has written them.
 
     Raises
     ------
@@ -106,6 +140,8 @@ def places(
     elif _running(sharing):
         return
     room, wanted = sum(domain.count for domain in domains), sum(role.count for role in sharing)
+    if waiting and staged and room > wanted:
+        return
     if waiting and (room != wanted or waiting > sum(count for count in left.values() if count > 0)):
         raise bad_input.BadInput(
             f"has places for {room} pods, but {wanted} have to run",
@@ -131,12 +167,17 @@ def _selected(pod: pods.Pod | None, levels: Sequence[str]) -> tuple[str, ...] | 
 
 def levels_of(pod: pods.Pod, objects: outlines.Objects) -> frozenset[str]:
     """Return the node labels by which Kueue assigns a place to each pod of a pod set; none without an assignment."""
-    name = pod.annotations.get(marks.KUEUE_WORKLOAD)
-    item = objects(marks.WORKLOAD, pod.namespace, name) if name else None
-    sets = ((((item or {}).get("status") or {}).get("admission") or {}).get("podSetAssignments")) or ()
+    sets = _pod_sets(pod, objects)
     return frozenset(
         level for pod_set in sets for level in (pod_set.get("topologyAssignment") or {}).get("levels") or ()
     )
+
+
+def _pod_sets(pod: pods.Pod, objects: outlines.Objects) -> Sequence[JsonObject]:
+    """Return what Kueue has assigned to each pod set of a pod's Workload."""
+    name = pod.annotations.get(marks.KUEUE_WORKLOAD)
+    item = objects(marks.WORKLOAD, pod.namespace, name) if name else None
+    return ((((item or {}).get("status") or {}).get("admission") or {}).get("podSetAssignments")) or ()
 
 
 def _running(sharing: Sequence[RoleRanks]) -> bool:

@@ -78,7 +78,7 @@ def recognize(
     if not any(part.slots for stage in stages for part in stage.parts):
         left = _present(ordered)
         return (observed_gangs.ObservedGang(identity, stages[0].owner, None, left, waiting_for=NOTHING_LEFT),)
-    return tuple(_workload(stage, objects, request_of) for stage in stages)
+    return tuple(_workload(stage, objects, request_of, len(stages) > 1) for stage in stages)
 
 
 def expected(
@@ -115,7 +115,7 @@ def _present(members: Sequence[pods.Pod]) -> tuple[observed_gangs.Member, ...]:
 
 
 def _workload(
-    outline: outlines.GangOutline, objects: outlines.Objects, request_of: RequestOf
+    outline: outlines.GangOutline, objects: outlines.Objects, request_of: RequestOf, staged: bool
 ) -> observed_gangs.ObservedGang:
     """Recognise one stage; a fault in it is reported with it and does not affect the others."""
     seated = [seat.pod for part in outline.parts for seat in part.seated]
@@ -123,9 +123,9 @@ def _workload(
         outline.identity, outline.owner, None, _present(seated), min_member=outline.min_member
     )
     try:
-        gang_roles = roles.of(outline, request_of)
+        gang_roles = kueue_domains.without_followers(roles.of(outline, request_of), objects)
         members = tuple(_members(gang_roles))
-        chosen = (*_of_roles(outline.within, gang_roles), *kueue_domains.assigned(gang_roles, objects))
+        chosen = (*_of_roles(outline.within, gang_roles), *kueue_domains.assigned(gang_roles, objects, staged))
         bare = replace(bare, members=members, within=chosen)
         if not gang_roles:
             return replace(bare, waiting_for=NOTHING_LEFT)

@@ -201,7 +201,11 @@ def _flavored(asked: requests.PodRequest, podset: kueue.PodSet, view: gang_views
 def _of_owner(
     identity: observed_gangs.Identity, asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang | None:
-    """Return the first stage with devices of the owner's gang, as its pods will be; None where Kueue admits other counts."""
+    """Return the first stage with devices of the owner's gang, as its pods will be.
+
+    None where Kueue admits other counts, or has spread leaders and their followers over several domains: then room is
+    kept for all pod sets as they are assigned, until the leaders come.
+    """
     defaults = view.known.pod_defaults(asked.namespace)
 
     def completed(kind: str, namespace: str, name: str) -> JsonObject | None:
@@ -217,7 +221,11 @@ def _of_owner(
     counts = (
         min(podset.count, 1) if roles.shares_devices(podset.template) else podset.count for podset in asked.podsets
     )
-    return stages[0] if stages and size == sum(counts) else None
+    if not stages or size != sum(counts):
+        return None
+    first = stages[0].gang.roles if stages[0].gang else ()
+    leads = any(role.followers and role.followers.level for role in first)
+    return None if leads and kueue_domains.are_several(podset.assignment for podset in asked.podsets) else stages[0]
 
 
 def _minimum(asked: kueue.Workload) -> int:

@@ -1,0 +1,117 @@
+"""Kueue assigns hosts to a whole LeaderWorkerSet replica, whose workers are made only when its leader is ready."""
+
+from typing import Any
+
+import pytest
+
+from scheduler.apiserver import paths
+from scheduler.kube.gangs import marks
+from scheduler.kube.gangs.owners import leader_worker_sets
+from scheduler.model import names
+from tests.kube import live
+from tests.kube.gangs.test_kept_devices import created, define_sets, member
+from tests.kube.kueue_admission.test_kueue_whole import (
+    CHECK,
+    HOST,
+    VERSION,
+    home,
+    shell,
+    state,
+    template,
+    workload_path,
+)
+from tests.kube.objects.test_node_selection import nodes
+from tests.patience import until
+
+__all__ = ["home"]
+
+Hosts = dict[str, list[str]]
+"""By pod set, one for each pod."""
+
+
+async def asked(home: live.Cluster, sets: Hosts) -> dict[str, Any]:
+    """Create a set and its Workload with quota and hosts, and return the set."""
+    group = {"size": sum(map(len, sets.values())), "workerTemplate": template()}
+    if "leader" in sets:
+        group["leaderTemplate"] = template()
+    spec = {"leaderWorkerTemplate": group, "startupPolicy": "LeaderReady"}
+    owner = await created(home, leader_worker_sets.API, marks.LWS, spec)
+    metadata = {"name": "job-first", "ownerReferences": [owner], "annotations": {marks.KUEUE_COMPONENT: "0"}}
+    podsets = [{"name": name, "count": len(hosts), "template": template()} for name, hosts in sets.items()]
+    body = {"apiVersion": VERSION, "kind": "Workload", "metadata": metadata, "spec": {"podSets": podsets}}
+    await home.api.create(paths.of(VERSION, "workloads", "default"), body)
+    assigned = [
+        {
+            "name": name,
+            "topologyAssignment": {"levels": [HOST], "domains": [{"values": [host], "count": 1} for host in hosts]},
+        }
+        for name, hosts in sets.items()
+    ]
+    said = {
+        "conditions": [{"type": "QuotaReserved", "status": "True"}],
+        "admission": {"podSetAssignments": assigned},
+        "admissionChecks": [{"name": CHECK, "state": "Pending"}],
+    }
+    await home.api.patch(workload_path("first", "status"), {"status": said})
+    return owner
+
+
+async def make(home: live.Cluster, owner: dict[str, Any], index: int, podset: str) -> None:
+    labels = {marks.LWS_NAME: "first", marks.LWS_GROUP: "0", marks.LWS_WORKER: str(index), marks.KUEUE_POD_SET: podset}
+    pod = member(f"first-0-{index}", owner, labels)
+    pod["metadata"]["annotations"][marks.KUEUE_WORKLOAD] = "job-first"
+    pod["spec"]["schedulingGates"].append({"name": marks.KUEUE_TOPOLOGY_GATE})
+    await home.create(pod)
+
+
+async def ungate(home: live.Cluster, index: int, host: str) -> None:
+    change = {"spec": {"nodeSelector": {HOST: host}, "schedulingGates": [{"name": names.GATE}]}}
+    await home.api.patch(paths.of("v1", "pods", "default", f"first-0-{index}"), change)
+
+
+async def waits_for_gate(home: live.Cluster, stage: str) -> None:
+    """Wait until a stage lacks only the hosts of its pods: that is no contradiction."""
+
+    def ask() -> bool:
+        gang = shell(home).tracked.get(f"default/{stage}")
+        return gang is not None and gang.workload.waiting_for.startswith(f"the gate {marks.KUEUE_TOPOLOGY_GATE}")
+
+    await until(ask)
+
+
+def divided(hosts: list[str], own_template: bool) -> Hosts:
+    return {"leader": hosts[:1], "worker": hosts[1:]} if own_template else {"main": hosts}
+
+
+@pytest.mark.parametrize("own_template", [False, True])
+async def test_leader_and_workers_start_on_the_hosts_that_kueue_assigned(
+    home: live.Cluster, own_template: bool
+) -> None:
+    await define_sets(home)
+    await home.start()
+    hosts = sorted(await nodes(home))[1:]
+    sets = divided(hosts, own_template)
+    of_pod = [name for name, own in sets.items() for _ in own]
+    owner = await asked(home, sets)
+    await state(home, "first", "Ready")
+    admitted = [{"type": kind, "status": "True"} for kind in ("QuotaReserved", "Admitted")]
+    await home.api.patch(workload_path("first", "status"), {"status": {"conditions": admitted}})
+    for stage, indices in (("lws-first-0", (0,)), ("lws-first-0.workers", (1, 2))):
+        for index in indices:
+            await make(home, owner, index, of_pod[index])
+        await waits_for_gate(home, stage)
+        for index in indices:
+            await ungate(home, index, hosts[index])
+        bound = await home.bound(*(f"first-0-{index}" for index in indices))
+        assert list(bound.values()) == [hosts[index] for index in indices]
+
+
+async def test_a_full_host_of_a_worker_is_named(home: live.Cluster) -> None:
+    await define_sets(home)
+    await home.start()
+    hosts, other = sorted(await nodes(home))[1:], live.pod("other")
+    other["spec"]["nodeSelector"] = {HOST: hosts[-1]}
+    await home.create(other)
+    await home.bound("other")
+    await asked(home, divided(hosts, own_template=False))
+    assert hosts[-1] in (await state(home, "first", "Retry"))["message"]
