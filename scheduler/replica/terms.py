@@ -21,7 +21,7 @@ from scheduler.kube.tracking import observers
 from scheduler.kube.views import gang_views
 from scheduler.kube.writer import event_recorder, evictors, fenced_client, plan_writer, recovery
 from scheduler.record import journals
-from scheduler.replica import claim_templates, forecasts, lost_records, missed_pods, run_time_records
+from scheduler.replica import claim_templates, forecasts, lost_records, missed_pods, run_time_records, server_releases
 
 LEFT_OUT_NAMED = 8
 """Nodes that can't be planned on are named in the log at the start, so many of them."""
@@ -77,6 +77,8 @@ class Term:
         )
         if self.number:
             await self._recover(writer)
+        if await server_releases.counts_largest_sum(self.api):
+            self.known.count_largest_sums()
         async with _running(self.known.store.run(), "mirror"):
             await self.known.store.wait_synced(self.config.sync_s)
             async with self._controlled(writer) as loop:

@@ -1,6 +1,7 @@
 """All that the scheduler knows of the cluster: mirrored objects, the fleet, gangs by pod, and what changed."""
 
 import asyncio
+import functools
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -177,6 +178,11 @@ class World:
         self.live = fleet.Fleet(self.options, self.gangs.mark_waiting)
         self.store = mirror.Mirror(self.api, KINDS, self.changed)
         self.gangs.objects = lambda kind, *key: self.store[gang_index.GROUPS[kind]].get(key)
+
+    def count_largest_sums(self) -> None:
+        """Have pods that are resized count as from Kubernetes 1.37 on; before the mirror runs."""
+        read = functools.partial(pods.read, largest_sum=True)
+        self.store.kinds = tuple(replace(kind, read=read) if kind.name == "pods" else kind for kind in self.store.kinds)
 
     def changed(self, change: mirror.Change) -> None:
         """Take note of a change and wake the control loop."""

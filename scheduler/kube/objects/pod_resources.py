@@ -15,6 +15,8 @@ from scheduler.model import quantities, requests
 EPHEMERAL_STORAGE = "ephemeral-storage"
 HUGE_PAGES = "hugepages-"
 MIB = 1 << 20
+STEPS = 3
+"""Of a resize: it is asked for, granted, and carried out."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,8 +53,14 @@ class ClaimedVolume:
     storage_class: str | None = None
 
 
-def read(spec: JsonObject, status: JsonObject) -> PodResources:
+def read(spec: JsonObject, status: JsonObject, largest_sum: bool = False) -> PodResources:
     """Read what a pod needs.
+
+    Parameters
+    ----------
+    largest_sum : bool
+        While it is resized, the largest counts of what all containers ask for, were granted and have, as from Kubernetes
+        1.37 on. Before, the largest amounts of each container are added up.
 
     Raises
     ------
@@ -60,9 +68,11 @@ def read(spec: JsonObject, status: JsonObject) -> PodResources:
         A quantity that no API server would accept.
     """
     running, refused = _running(status), _is_refused(status)
+    stepwise = largest_sum and len(running) > 1  # with one container both ways give the same
 
-    def wants(container: JsonObject) -> Mapping[str, int]:
-        return _counted(container.get("resources") or {}, running.get(container.get("name", ""), {}), refused)
+    def wants(container: JsonObject) -> tuple[Mapping[str, int], ...]:
+        resources, own = container.get("resources") or {}, running.get(container.get("name", ""), {})
+        return _steps(resources, own, refused) if stepwise else (_counted(resources, own, refused),)
 
     containers = [wants(container) for container in spec.get("containers") or ()]
     inits = spec.get("initContainers") or ()
@@ -72,10 +82,13 @@ def read(spec: JsonObject, status: JsonObject) -> PodResources:
 
     def total(resource: str) -> int:
         """Return the amount of a resource in thousandths."""
-        amount = _together(containers, starting, resource)
+        amount = max(
+            _together((each[step] for each in containers), ((each[step], stays) for each, stays in starting), resource)
+            for step in range(STEPS if stepwise else 1)
+        )
         return _of_whole_pod(whole, asked_whole, resource, amount) + quantities.milli(overhead.get(resource, 0))
 
-    asked = {name for wants in (*containers, *(wants for wants, _ in starting)) for name in wants}
+    asked = {name for each in (*containers, *(each for each, _ in starting)) for step in each for name in step}
     asked |= {name for field in ("requests", "limits") for name in whole.get(field) or {}} | set(overhead)
     counted = {name: in_mib(total(name)) for name in asked if is_bytes(name)} | dict(_ports(spec))
     return PodResources(
@@ -112,6 +125,14 @@ def _counted(resources: JsonObject, status: JsonObject, refused: bool) -> Mappin
     counted = held if refused and status.get("resources") is not None else [asked, *held]
     amounts = [(name, quantities.milli(amount)) for each in counted for name, amount in each.items()]
     return dict(sorted(amounts, key=lambda named: named[1]))
+
+
+def _steps(resources: JsonObject, status: JsonObject, refused: bool) -> tuple[Mapping[str, int], ...]:
+    """Return what a container asks for, was granted and has, in thousandths; the step before stands in for one not told of."""
+    asked = {} if refused else {**(resources.get("limits") or {}), **(resources.get("requests") or {})}
+    granted = status.get("allocatedResources") or asked
+    has = (status.get("resources") or {}).get("requests") or granted
+    return tuple({name: quantities.milli(amount) for name, amount in each.items()} for each in (asked, granted, has))
 
 
 def _is_refused(status: JsonObject) -> bool:

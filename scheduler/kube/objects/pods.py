@@ -164,8 +164,8 @@ class Pod:
         return self.node or (self.pinned if self.released else "")
 
 
-def read(item: JsonObject) -> Pod:
-    """Project a pod of the API.
+def read(item: JsonObject, largest_sum: bool = False) -> Pod:
+    """Project a pod of the API; `largest_sum` as in `pod_resources.read`.
 
     Raises
     ------
@@ -177,7 +177,7 @@ def read(item: JsonObject) -> Pod:
         status_entry["name"]: status_entry.get("resourceClaimName") or ""
         for status_entry in status.get("resourceClaimStatuses") or ()
     }
-    needed = pod_resources.read(spec, status)
+    needed = pod_resources.read(spec, status, largest_sum)
     return Pod(
         namespace=metadata.get("namespace", ""),
         name=metadata["name"],
