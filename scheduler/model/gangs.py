@@ -64,10 +64,14 @@ class Followers:
 
     With level "" they are `count` for the whole role, and go anywhere. The role may end before they come: it starts also
     where the fleet could never hold them all.
+
+    With `asks`, those of a lone leader ask for that, on the nodes that are open to their leader. The leader then starts
+    also where the fleet could never hold them.
     """
 
     level: str
     count: int
+    asks: requests.PodRequest | None = None
 
 
 @dataclass(frozen=True, slots=True)

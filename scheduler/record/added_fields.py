@@ -32,6 +32,7 @@ ADDED: dict[type, tuple[str, ...]] = {
     gangs.Balance: ("counted", "wanted"),
     gangs.TopologyConstraint: ("together",),
     gangs.Role: ("followers",),
+    gangs.Followers: ("asks",),
     gangs.Segment: ("inner",),
     snapshots.Grant: ("resources",),
     placements.Placement: ("choices", "wish"),

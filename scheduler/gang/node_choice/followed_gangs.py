@@ -24,6 +24,8 @@ def beside_leaders(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
     """Return a gang with those followers that have to be in the domains of their leaders."""
     if gang.minimum < gang.size or not any(_follows(role, fleet.tree) for role in gang.roles):
         return gang
+    if any(role.followers and role.followers.asks for role in gang.roles):
+        return _with_unlike(gang, fleet) if gang.size == 1 else gang
     return replace(gang, roles=tuple(_whole(role) if _follows(role, fleet.tree) else role for role in gang.roles))
 
 
@@ -91,6 +93,24 @@ def _domain(role: gangs.Role, leader: snapshots.Grant, tree: trees.CompiledTree)
     """Return the domain to which the followers of a leader have to go, -1 for none."""
     level = tree.level_index(role.followers.level) if role.followers is not None else None
     return -1 if level is None else int(tree.ancestor[level][leader.node])
+
+
+def _with_unlike(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
+    """Return a lone leader with followers that ask for something else, as a role behind it in its domain.
+
+    Without them if the fleet could never hold them: what they ask for is only foreseen, and their pods may differ.
+    """
+    [leader] = gang.roles
+    followers = leader.followers
+    assert followers is not None and followers.asks is not None
+    asks = replace(followers.asks, nodes=leader.request.nodes)
+    later = gangs.Role(f"after {leader.name}", followers.count, asks)
+    if leader.places:
+        places = (replace(leader.places[0], count=followers.count),)
+        return replace(gang, roles=(leader, replace(later, places=places)), min_member=0)
+    shared = gangs.TopologyConstraint(followers.level, together=leader.name)
+    whole = replace(gang, roles=tuple(replace(role, constraint=shared) for role in (leader, later)), min_member=0)
+    return gang if refusals.never(fleet, whole) else whole
 
 
 def _with_later(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:

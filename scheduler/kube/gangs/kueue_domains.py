@@ -58,13 +58,15 @@ def are_several(assignments: Iterable[kueue.Assignment | None]) -> bool:
 
 
 def without_followers(gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> list[roles.Role]:
-    """Return roles without the followers that Kueue has spread over several domains.
+    """Return roles without the followers that Kueue has spread over several domains, or given other flavours.
 
-    Room for these would be looked for in the one domain to which it binds their leader.
+    Room for these would be looked for on the nodes to which it binds their leader.
     """
 
     def is_spread(role: roles.Role) -> bool:
-        sets = (pod_set for pod in itertools.islice(role.seats.values(), 1) for pod_set in _pod_sets(pod, objects))
+        sets = [pod_set for pod in itertools.islice(role.seats.values(), 1) for pod_set in _pod_sets(pod, objects)]
+        if role.part.followed_by and len({frozenset((each.get("flavors") or {}).values()) for each in sets}) > 1:
+            return True
         given = filter(None, (pod_set.get("topologyAssignment") for pod_set in sets))
         return are_several(kueue.read_assignment(each, role.part.where) for each in given)
 

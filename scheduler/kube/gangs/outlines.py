@@ -65,6 +65,8 @@ class RoleOutline:
         Parts that name the same here share one domain of their `required` level, whatever their templates ask for.
     followers : Followers or None
         Pods that the owner makes when those of this role have nodes.
+    followed_by : RoleOutline or None
+        Their part, where they ask for something else than the pods of this one.
     slice_size : int
         What a Kueue slice has when no size is written; 0 for no such rule.
     least : int
@@ -88,6 +90,7 @@ class RoleOutline:
     required: str = ""
     least: int = 0
     together: str = ""
+    followed_by: "RoleOutline | None" = None
 
     @property
     def annotations(self) -> Mapping[str, str]:
@@ -178,6 +181,14 @@ def asks_alike(later: JsonObject, first: JsonObject) -> bool:
     shared = any(claim for _, claim in devices)
     alike = (devices, pod.extended, pod.nodes) == (same, other.extended, other.nodes)
     return alike and not shared and pod.cpu_milli >= other.cpu_milli and pod.memory_mib >= other.memory_mib
+
+
+def same_nodes(template: JsonObject, other: JsonObject) -> bool:
+    """Return whether the pods of two templates select the same nodes, and tolerate the same taints."""
+    first, second = (
+        pods.read({"metadata": {"name": ""}, "spec": each.get("spec") or {}}) for each in (template, other)
+    )
+    return first.nodes == second.nodes
 
 
 def topology(spec: JsonObject, where: str) -> str:

@@ -20,6 +20,7 @@ from scheduler.kube.gangs import (
     outlines,
     pod_quorums,
     roles,
+    unlike_followers,
 )
 from scheduler.kube.gangs.owners import composite_pod_groups, jobs, jobsets, leader_worker_sets, pod_groups
 from scheduler.kube.objects import pods
@@ -47,7 +48,11 @@ NOTHING_LEFT = "nothing: all pods have finished"
 
 
 def recognize(
-    identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects, request_of: RequestOf
+    identity: observed_gangs.Identity,
+    members: Sequence[pods.Pod],
+    objects: outlines.Objects,
+    request_of: RequestOf,
+    foresee: unlike_followers.Foresee | None = None,
 ) -> tuple[observed_gangs.ObservedGang, ...]:
     """Recognise what the pods of one identity are.
 
@@ -57,6 +62,8 @@ def recognize(
         What `identities.of` says of the pods.
     members : sequence of Pod
         All pods of that identity, finished and deleted ones too, in any order.
+    foresee : callable, optional
+        Without it no room is kept for followers of another template than their leader's.
 
     Returns
     -------
@@ -78,7 +85,7 @@ def recognize(
     if not any(part.slots for stage in stages for part in stage.parts):
         left = _present(ordered)
         return (observed_gangs.ObservedGang(identity, stages[0].owner, None, left, waiting_for=NOTHING_LEFT),)
-    return tuple(_workload(stage, objects, request_of, len(stages) > 1) for stage in stages)
+    return tuple(_workload(stage, objects, request_of, foresee, len(stages) > 1) for stage in stages)
 
 
 def expected(
@@ -99,6 +106,7 @@ def expected(
     for outline in READERS[identity.kind](identities.base(identity), (), objects):
         several = [roles.expected(part, outline.identity, request_of) for part in outline.parts if part.slots]
         several = [role for role in several if role.request and roles.has_devices(role.request)] or several
+        several = [unlike_followers.foreseen(role, outline.identity, request_of) for role in several]
         if several:
             stages.append(
                 observed_gangs.ObservedGang(
@@ -115,7 +123,11 @@ def _present(members: Sequence[pods.Pod]) -> tuple[observed_gangs.Member, ...]:
 
 
 def _workload(
-    outline: outlines.GangOutline, objects: outlines.Objects, request_of: RequestOf, staged: bool
+    outline: outlines.GangOutline,
+    objects: outlines.Objects,
+    request_of: RequestOf,
+    foresee: unlike_followers.Foresee | None,
+    staged: bool,
 ) -> observed_gangs.ObservedGang:
     """Recognise one stage; a fault in it is reported with it and does not affect the others."""
     seated = [seat.pod for part in outline.parts for seat in part.seated]
@@ -124,6 +136,7 @@ def _workload(
     )
     try:
         gang_roles = kueue_domains.without_followers(roles.of(outline, request_of), objects)
+        gang_roles = [unlike_followers.foreseen(role, outline.identity, foresee) for role in gang_roles]
         members = tuple(_members(gang_roles))
         chosen = (*_of_roles(outline.within, gang_roles), *kueue_domains.assigned(gang_roles, objects, staged))
         bare = replace(bare, members=members, within=chosen)

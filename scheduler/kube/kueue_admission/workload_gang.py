@@ -203,8 +203,8 @@ def _of_owner(
 ) -> observed_gangs.ObservedGang | None:
     """Return the first stage with devices of the owner's gang, as its pods will be.
 
-    None where Kueue admits other counts, or has spread leaders and their followers over several domains: then room is
-    kept for all pod sets as they are assigned, until the leaders come.
+    None where Kueue admits other counts, or has spread leaders and their followers over several domains or flavours:
+    then room is kept for all pod sets as they are assigned, until the leaders come.
     """
     defaults = view.known.pod_defaults(asked.namespace)
 
@@ -224,6 +224,9 @@ def _of_owner(
     if not stages or size != sum(counts):
         return None
     first = stages[0].gang.roles if stages[0].gang else ()
+    unlike = any(role.followers and role.followers.asks for role in first)
+    if unlike and len({frozenset(podset.flavors) for podset in asked.podsets}) > 1:
+        return None
     leads = any(role.followers and role.followers.level for role in first)
     return None if leads and kueue_domains.are_several(podset.assignment for podset in asked.podsets) else stages[0]
 

@@ -1,5 +1,6 @@
 """What the mirror shows of one gang: its workload, and which devices its pods have already."""
 
+import functools
 import math
 from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass, replace
@@ -63,7 +64,8 @@ class GangView:
             return
         if shared_claims.all_served(members, self.known):
             return
-        for workload in recognition.recognize(identity, members, self.object, lambda pod: self._asked(pod, compiled)):
+        asked, wanted = (functools.partial(ask, compiled=compiled) for ask in (self._asked, self.wanted))
+        for workload in recognition.recognize(identity, members, self.object, asked, wanted):
             if workload.gang is None or any(map(_devices, workload.gang.roles)):
                 known = replace(workload, gang=workload.gang and spelled(workload.gang, compiled.spellings))
                 known = replace(known, problem=known.problem or shared_claims.problem(members, self.known))

@@ -80,10 +80,7 @@ async def check(home: live.Cluster, pools: dict[str, str], size: int, each: int)
 async def test_each_subgroup_has_a_domain(tmp_path: Path, size: int, each: int, leader: str, startup: str) -> None:
     """One pool could hold them all, and the first one not even a subgroup."""
     async with live.cluster(tmp_path, "hgx-h100=12") as home:
-        unknown = (
-            startup == "LeaderReady" and leader == "four"
-        )  # no room is kept for workers that ask for other devices
-        pools = await pooled(home, *((6, 3, 3) if unknown else (1, 6, 3, 2)))
+        pools = await pooled(home, 1, 6, 3, 2)
         await home.start(level_labels=POOL)
         owner = await with_subgroups(home, size, each, leader, startup)
         await home.create(pod(owner, 0, size, each, leader or "eight"))

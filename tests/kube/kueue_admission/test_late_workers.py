@@ -14,13 +14,14 @@ from tests.kube.kueue_admission.test_kueue_whole import (
     CHECK,
     HOST,
     VERSION,
+    create,
     home,
     shell,
     state,
     template,
     workload_path,
 )
-from tests.kube.objects.test_node_selection import nodes
+from tests.kube.objects.test_node_selection import change, nodes
 from tests.patience import until
 
 __all__ = ["home"]
@@ -29,8 +30,8 @@ Hosts = dict[str, list[str]]
 """By pod set, one for each pod."""
 
 
-async def asked(home: live.Cluster, sets: Hosts) -> dict[str, Any]:
-    """Create a set and its Workload with quota and hosts, and return the set."""
+async def asked(home: live.Cluster, sets: Hosts, flavors: bool = False) -> dict[str, Any]:
+    """Create a set and its Workload with quota, and hosts or else flavours called as the pod sets; return the set."""
     group = {"size": sum(map(len, sets.values())), "workerTemplate": template()}
     if "leader" in sets:
         group["leaderTemplate"] = template()
@@ -47,6 +48,8 @@ async def asked(home: live.Cluster, sets: Hosts) -> dict[str, Any]:
         }
         for name, hosts in sets.items()
     ]
+    if flavors:
+        assigned = [{"name": name, "flavors": {"cpu": name}} for name in sets]
     said = {
         "conditions": [{"type": "QuotaReserved", "status": "True"}],
         "admission": {"podSetAssignments": assigned},
@@ -115,3 +118,24 @@ async def test_a_full_host_of_a_worker_is_named(home: live.Cluster) -> None:
     await home.bound("other")
     await asked(home, divided(hosts, own_template=False))
     assert hosts[-1] in (await state(home, "first", "Retry"))["message"]
+
+
+async def test_workers_of_another_flavour_need_no_room_on_that_of_their_leader(home: live.Cluster) -> None:
+    """That has nodes for all three, but one of them is taken."""
+    await define_sets(home)
+    hosts = sorted(await nodes(home))
+    for host in hosts[:3]:
+        await change(home, host, metadata={"labels": {"tier": "spot"}})
+    await create(home, "resourceflavors", "ResourceFlavor", "leader", {"nodeLabels": {"tier": "spot"}})
+    await create(home, "resourceflavors", "ResourceFlavor", "worker", {})
+    await home.start()
+    other = live.pod("other")
+    other["spec"]["nodeSelector"] = {HOST: hosts[0]}
+    await home.create(other)
+    await home.bound("other")
+    owner = await asked(home, divided(hosts[1:], own_template=True), flavors=True)
+    await state(home, "first", "Ready")
+    await make(home, owner, 0, "leader")
+    ungated = {"spec": {"nodeSelector": {"tier": "spot"}, "schedulingGates": [{"name": names.GATE}]}}
+    await home.api.patch(paths.of("v1", "pods", "default", "first-0-0"), ungated)
+    await home.bound("first-0-0")

@@ -112,14 +112,15 @@ def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[
         filter(None, (outlines.annotations(source).get(names.REQUIRED_LEVEL) for source in sources)), ""
     )
     beside, node = _beside_leader(group, level), ranks.node_of_leader(group.seated, 0)
-    followers = None if group.template.get("leaderTemplate") else gangs.Followers(required or CLUSTER, group.size - 1)
-    if beside and not (required and followers):  # the leader can't be moved to a domain that holds its subgroup
-        followers = gangs.Followers(level, beside) if _asks_alike(group) else None
+    followers = gangs.Followers(required or CLUSTER, group.size - 1)
+    # The leader can't be moved to a domain that holds its subgroup.
+    if beside and (not required or group.template.get("leaderTemplate")):
+        followers = gangs.Followers(level, beside)
     parts = tuple(replace(part, numbers=range(1, len(part.slots) + 1)) for part in _workers(group, level))
     levels = {part.role: level if part.role == BESIDE else required for part in parts}
     lone_leader = level and _includes_leader(group) and not (beside or whole.required)
     return (
-        replace(whole, parts=(replace(_leader(group), followers=followers),), required=""),
+        replace(whole, parts=(_followed(group, followers),), required=""),
         replace(
             whole,
             identity=identities.staged(whole.identity, WORKERS),
@@ -133,6 +134,16 @@ def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[
 def _leader(group: _Group) -> outlines.RoleOutline:
     template = group.template.get("leaderTemplate") or group.template.get("workerTemplate") or {}
     return _part(group, "leader", range(1), template)
+
+
+def _followed(group: _Group, followers: gangs.Followers) -> outlines.RoleOutline:
+    """Return the leader with its followers; without them where they are for other nodes than it."""
+    leader, template = _leader(group), group.template.get("workerTemplate") or {}
+    if not group.template.get("leaderTemplate"):
+        return replace(leader, followers=followers)
+    if not outlines.same_nodes(template, leader.template):
+        return leader
+    return replace(leader, followers=followers, followed_by=_part(group, WORKER, range(1, 2), template))
 
 
 def _workers(group: _Group, level: str) -> tuple[outlines.RoleOutline, ...]:
@@ -163,11 +174,6 @@ def _level_of_workers(group: _Group) -> str:
     """Return the level that their template wants all workers to share, in whichever role they are; "" for none."""
     notes = outlines.annotations(group.template.get("workerTemplate") or {})
     return notes.get(names.REQUIRED_LEVEL) or notes.get(marks.KUEUE_REQUIRED) or ""
-
-
-def _asks_alike(group: _Group) -> bool:
-    """Return whether room for pods like the leader is what workers need."""
-    return outlines.asks_alike(group.template.get("workerTemplate") or {}, _leader(group).template)
 
 
 def _exclusively(part: outlines.RoleOutline, segment: gangs.Segment | None) -> outlines.RoleOutline:

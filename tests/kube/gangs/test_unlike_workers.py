@@ -1,0 +1,77 @@
+"""A leader that starts before its workers needs room for them, also where they ask for other devices than it."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.apiserver import paths
+from scheduler.kube.gangs import marks
+from scheduler.kube.gangs.owners import leader_worker_sets
+from scheduler.model import names
+from tests.kube import live
+from tests.kube.gangs.test_kept_devices import created, member
+from tests.kube.gangs.test_subgroups import POOL, pooled
+from tests.kube.loop.test_members_and_bindings import status
+
+
+async def with_workers(home: live.Cluster, workers: int, level: str, claim: str = "eight") -> dict[str, Any]:
+    """Create a set whose leader has one GPU."""
+    leader, worker = ({"spec": live.pod("x", claim=each)["spec"]} for each in ("one", claim))
+    group = {"size": workers + 1, "leaderTemplate": leader, "workerTemplate": worker}
+    spec = {"leaderWorkerTemplate": group, "startupPolicy": "LeaderReady"}
+    return await created(
+        home, leader_worker_sets.API, marks.LWS, spec, **{names.REQUIRED_LEVEL: level} if level else {}
+    )
+
+
+def pod(owner: dict[str, Any], index: int) -> dict[str, Any]:
+    made = member(
+        f"first-0-{index}", owner, {marks.LWS_NAME: "first", marks.LWS_GROUP: "0", marks.LWS_WORKER: str(index)}
+    )
+    made["spec"]["resourceClaims"] = live.pod("x", claim="eight" if index else "one")["spec"]["resourceClaims"]
+    return made
+
+
+@pytest.mark.parametrize("level", [POOL, ""])
+async def test_room_is_kept_for_the_workers(tmp_path: Path, level: str) -> None:
+    """Only one pool holds them all; a gang that comes between leader and workers would take their nodes."""
+    async with live.cluster(tmp_path, "hgx-h100=6") as home:
+        pools = await pooled(home, 1, 3, 2)
+        await home.start(level_labels=POOL)
+        owner = await with_workers(home, 2, level)
+        await home.create(pod(owner, 0))
+        await home.bound("first-0-0")
+        await home.create(*(live.pod(f"other-{index}", "other", 4) for index in range(4)))
+        await home.until(lambda: home.placement("gang-other"))
+        await home.create(pod(owner, 1), pod(owner, 2))
+        bound = await home.bound(*(f"first-0-{index}" for index in range(3)))
+        assert not level or {pools[node] for node in bound.values()} == {"p1"}
+        await home.api.delete(paths.of("v1", "pods", "default", "first-0-0"), grace_s=0)
+        await home.create(pod(owner, 0))
+        again = await home.bound("first-0-0")
+        assert not level or pools[again["first-0-0"]] == "p1"
+
+
+async def test_the_leader_waits_until_its_workers_have_room(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=3") as home:
+        await pooled(home, 3)
+        await home.start(level_labels=POOL)
+        await home.create(live.pod("other"))
+        await home.bound("other")
+        await home.create(pod(await with_workers(home, 2, POOL), 0))
+        await home.until(status(home, "lws-first-0", "GPU"))
+        assert set(await home.claims()) == {"other"}
+        await home.api.delete(paths.of("v1", "pods", "default", "other"), grace_s=0)
+        await home.bound("first-0-0")
+
+
+@pytest.mark.parametrize(("workers", "claim"), [(2, "absent"), (9, "eight")])
+async def test_workers_that_can_not_be_foreseen_or_never_fit_say_so_themselves(
+    tmp_path: Path, workers: int, claim: str
+) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=3") as home:
+        await pooled(home, 3)
+        await home.start(level_labels=POOL)
+        await home.create(pod(await with_workers(home, workers, POOL, claim), 0))
+        await home.bound("first-0-0")
