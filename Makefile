@@ -20,7 +20,7 @@ STAMP := $(VENV)/.installed
 LOCKS := requirements/dev.txt $(shell command -v gcc cc clang >/dev/null 2>&1 || echo requirements/compiler.txt)
 UV := $(shell uv --version >/dev/null 2>&1 && command -v uv)
 
-.PHONY: help setup demo test test-fast test-assumptions test-next nightly lint modules parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-gateway gateway-demo test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock images manifests clean
+.PHONY: help setup demo test test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-gateway gateway-demo test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock images manifests clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-17s %s\n", $$1, $$2}'
@@ -48,7 +48,7 @@ demo: $(STAMP) ## a gang on exact devices, a refusal explained, then three polic
 
 # Half of their time tests wait for sockets, timers and clusters: more workers than cores keep two cores busy.
 test: $(STAMP) ## everything that CI runs; the end of each run lists what was skipped, and why
-	$(MAKE) -j 2 lint types modules parts
+	$(MAKE) -j 2 lint types modules kernels parts
 	$(BIN)/python -m pytest -n 4 --dist worksteal -q -rs -m "not testbed and not installation" scheduler simulator dra_driver muster_gateway tests
 	$(BIN)/python -m pytest -n 3 --dist loadgroup -q -rs -m "testbed and not installation" tests
 	$(MAKE) test-install
@@ -97,6 +97,9 @@ lint: $(STAMP) ## style
 
 modules: $(STAMP) # compiled once here, each worker finds them
 	@$(BIN)/python -m pytest --collect-only -qq tests >/dev/null 2>&1 || true
+
+kernels: $(STAMP) # compiled once here; workers that all did it at once would come near the time limits of their tests
+	@$(BIN)/python -m pytest -qq tests/simulator/test_compiled.py -k "in_pieces or (quick and kueue)" >/dev/null 2>&1 || true
 
 parts: $(STAMP) # of the testbed: a test that had to build them would exceed its time limit; where they can't be built, tests say so
 	@$(BIN)/python -m tests.testbed build || true

@@ -23,8 +23,7 @@ from simulator.trace import jobs
 
 if kernel.AVAILABLE:
     from simulator.kernel import arrays, gangs, rows, slowdowns, tree
-    from simulator.kernel.quick import queues, states
-    from simulator.kernel.quick import replays as quick_replays
+    from simulator.kernel.quick import queues, replays, states
     from simulator.kernel.quick.run_times import RunTimes, new_run_times
     from simulator.kernel.replay import (
         DONE,
@@ -209,7 +208,7 @@ class Compiled:
         if self.quick is None:
             return bool(advance(self.run, self.jobs, self.classes, *fleet, self.strict, steps, self.slowed))
         state = states.State(self.run, self.jobs, self.classes, *fleet, *self.quick)
-        return bool(quick_replays.advance(state, steps, self.slowed))
+        return bool(replays.advance(state, steps, self.slowed))
 
     @property
     def done(self) -> int:

@@ -12,10 +12,11 @@ from rich import console
 from simulator import whole_files
 from simulator.packing_study import studies
 from simulator.report import sheet, tables
-from tests.bench import core, figure, forecasts, gangs, host, openb, room, waits
+from tests.bench import core, figure, forecasts, gangs, host, openb, room
 from tests.bench.cluster import live, stock
 from tests.bench.gateway import hooks
 from tests.bench.node import driver
+from tests.bench.queues import waits
 from tests.testbed import versions
 
 OUT = Path("build/bench")

@@ -18,7 +18,8 @@ from simulator import scenario
 from simulator.collectives import runtimes
 from simulator.fleet import fleets
 from simulator.planning import start_forecasts
-from tests.bench import figure, inputs, waits
+from tests.bench import figure, inputs
+from tests.bench.queues import waits
 
 EVERY_S = 3 * 3600.0
 FUTURES = 12

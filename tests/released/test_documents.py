@@ -32,10 +32,13 @@ def test_a_document_reads_as_it_did(kind: str) -> None:
 
 
 def test_policies_are_what_they_were_as_files_and_by_name() -> None:
+    """By name, Kueue's are corrected: 0.1.0 spread lone pods, which Kueue puts on the host with the least room."""
     read = stored.load("documents/read.json")
     for name in POLICIES:
         for source in (str(DOCUMENTS / f"policy-{name}.yaml"), name):
             policy = policies.load(source).model_dump(mode="json", by_alias=True)
+            if source.startswith("kueue-tas-"):
+                read[f"policy-{name}"]["spec"]["pods"]["rule"] = "best-fit"
             assert list(stored.differences(policy, read[f"policy-{name}"], source)) == []
     assert len(POLICIES) == 12
 

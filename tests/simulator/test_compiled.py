@@ -23,7 +23,7 @@ from simulator.packing_study import inflation
 from simulator.trace import samples, synthetic
 from simulator.trace.jobs import JobShape, Trace, build
 from simulator.trace.traces import read
-from tests.bench import waits
+from tests.bench.queues import waits
 
 pytestmark = [
     pytest.mark.slow,

@@ -23,7 +23,8 @@ from simulator.fleet import fleets
 from simulator.planning import demands
 from simulator.report import figures
 from simulator.trace import jobs, pods, traces
-from tests.bench import figure, inputs, least_waits
+from tests.bench import figure, inputs
+from tests.bench.queues import least_waits
 
 TRACES = ("cluster04", "cluster07")
 """Traces on which forecasts of starts are judged."""

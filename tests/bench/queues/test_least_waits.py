@@ -7,7 +7,7 @@ import pytest
 
 from scheduler.model import gangs, requests
 from simulator.trace import jobs
-from tests.bench import least_waits
+from tests.bench.queues import least_waits
 
 GPUS = 4
 

@@ -1,0 +1,1 @@
+"""Waits under the queues of Muster and its peers."""
