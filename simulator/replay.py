@@ -48,11 +48,14 @@ class EndedPod:
         Of the pod in its job.
     kept_s : float
         From the job's end on.
+    ending_s : float
+        From the job's end until it is known that the pod is being deleted; 0 or less if that was known before.
     """
 
     holder: str
     rank: int
     kept_s: float
+    ending_s: float = math.inf
 
 
 @dataclass(frozen=True, slots=True)
@@ -298,6 +301,12 @@ class Replay:
             grant = held.grants[kept.rank]
             devices = replace(grant, cpu_milli=0, memory_mib=0, pods=0)
             self._handle(events.Occupied(kept.holder, nodes[grant.node].name, devices))
+            if kept.ending_s <= 0:
+                self._handle(events.Ending(kept.holder))
+            elif kept.ending_s < kept.kept_s:
+                self._schedule(
+                    self._clock.now + kept.ending_s, faults.Incident((events.Ending(kept.holder),), repair=True)
+                )
         self._handle(events.GangFinished(name))
         for kept in remains:
             back = faults.Incident((events.Vacated(kept.holder),), repair=True)

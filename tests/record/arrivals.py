@@ -5,6 +5,7 @@ Nothing of what was decided goes in: where a gang went, in which order gangs sta
 
 from __future__ import annotations
 
+import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -83,6 +84,8 @@ class Log:
             effect.gang.name: effect.placement for entry in self.entries for effect in entry.done if _starts(effect)
         }
         gone = {entry.event.holder: entry.now for entry in self.entries if isinstance(entry.event, events.Vacated)}
+        late = reversed(self.entries)
+        ending = {entry.event.holder: entry.now for entry in late if isinstance(entry.event, events.Ending)}
         held: list[events.Occupied] = []
         remains: dict[str, list[replay.EndedPod]] = defaultdict(list)
         for entry in self.entries:
@@ -94,7 +97,8 @@ class Log:
                 own = [each for each in held if (each.node, each.use.mask) in seats]
                 for each in own:
                     rank = seats[each.node, each.use.mask]
-                    remains[entry.event.name].append(replay.EndedPod(each.holder, rank, gone[each.holder] - entry.now))
+                    times = gone[each.holder] - entry.now, ending.get(each.holder, math.inf) - entry.now
+                    remains[entry.event.name].append(replay.EndedPod(each.holder, rank, *times))
                 held = [each for each in held if each not in own]
         return {name: tuple(sorted(rows, key=lambda row: row.kept_s)) for name, rows in remains.items()}
 

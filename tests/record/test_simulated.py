@@ -40,7 +40,8 @@ async def live_run(home: live.Cluster) -> None:
 
     async def empty() -> bool:
         assert home.scheduler and home.scheduler.loop
-        return not home.scheduler.loop.tracked and not await home.claims()
+        loop = home.scheduler.loop
+        return not await home.claims() and not loop.tracked and not any(loop.machine.foreign.grants())
 
     await home.until(empty, 120)
 
