@@ -287,14 +287,15 @@ def test_compare_pairs_the_seeds_and_names_the_first_divergent_decision(files: P
 
 
 @pytest.mark.slow
-def test_compiled_code_decides_as_the_engine(files: Path) -> None:
+@pytest.mark.parametrize("options", [("--runtime", "none"), (), ("--queue", "quick", "--least-bandwidth", "60")])
+def test_compiled_code_decides_as_the_engine(files: Path, options: tuple[str, ...]) -> None:
     measures = []
     for backend in ("numpy", "compiled"):
-        code, out, err = replay(files, "--runtime", "none", "--backend", backend, "--json")
+        code, out, err = replay(files, *options, "--backend", backend, "--json")
         assert code == 0, err
         measures.append(json.loads(out)["measures"])
     assert measures[0] == pytest.approx(measures[1])
-    code, _, err = replay(files, "--backend", "compiled")
+    code, _, err = replay(files, "--queue", "easy", "--backend", "compiled")
     assert code == 2
     assert "--backend compiled" in err
 
