@@ -57,7 +57,7 @@ def run_gangs(traces: Path | None, check: bool) -> None:
 def run_time(traces: Path | None, seeds: int, jobs: int, check: bool) -> None:
     """Take answers about capacity, forecasts of starts, and waits beside those of other schedulers."""
     made = waits.Bench(traces, seeds, jobs)
-    measurements = itertools.chain(room.measurements(), waits.measurements(made), forecasts.measurements(traces))
+    measurements = itertools.chain(room.measurements(), waits.measurements(made), forecasts.measurements(traces, jobs))
     finish("time", list(progress(figure.take("time", measurements))), check)
 
 

@@ -24,8 +24,6 @@ from tests.bench.queues import waits
 EVERY_S = 3 * 3600.0
 FUTURES = 12
 GOAL = 80.0
-FIRST = 3000
-"""Jobs of a trace that `measurements` looks at; whole traces take much longer, and have the command of this file."""
 ALLOWED = 5.0
 """Percentage points by which the share of starts inside the interval may miss the goal."""
 
@@ -55,8 +53,8 @@ def inside(path: Path, most: int = 0) -> tuple[float, str]:
     return 100 * sum(start.is_inside for start in starts) / len(starts), note
 
 
-def measurements(given: Path | None, most: int = FIRST) -> Iterator[tuple[str, figure.Measurement]]:
-    """Yield the figures of each trace, for as many of its jobs."""
+def measurements(given: Path | None, most: int = 0) -> Iterator[tuple[str, figure.Measurement]]:
+    """Yield the figures of each trace, for as many of its jobs; 0 for all."""
 
     def share(name: str) -> tuple[float, str]:
         return inside(inputs.traces(given) / "elasticflow" / f"{name}.csv", most)
