@@ -16,7 +16,10 @@ SERVICE = "muster-system/https:muster-scheduler:webhook"
 """The port on which no client certificate is asked: the API server has none to show."""
 
 TRIES = 5
-"""The proxy takes any replica; so often the leader is hoped for."""
+"""So often a scheduler is asked that can't answer just now."""
+
+DRAWS = 20
+"""The proxy takes any replica at random; of two, the leader is missed so often in a row once in a million times."""
 
 OF_THE_LEADER = ("/explain/capacity",)
 """Questions that no other replica can answer: it knows neither who waits nor how much of the quotas is used."""
@@ -156,13 +159,17 @@ class Scheduler:
     async def _any(self, path: str, body: bytes | None, params: Mapping[str, str]) -> Answer:
         """Return the leader's answer, or after some tries that of a replica that stands by."""
         answer: Answer = {}
-        for left in reversed(range(TRIES)):
+        left = TRIES
+        for _ in range(DRAWS):
             try:
                 answer = await self._once(path, body, params)
             except NotNow:
+                left -= 1
                 if not left and not answer:
                     raise
-                await asyncio.sleep(PAUSE_S if left else 0)
+                if not left:
+                    break
+                await asyncio.sleep(PAUSE_S)
                 continue
             if self.where.server or _leads(answer):
                 break

@@ -53,3 +53,15 @@ async def test_only_the_leader_says_how_many_can_start(standbys: int) -> None:
             return
         with pytest.raises(reach.Unreachable, match="no replica that answers leads"):
             await scheduler.ask("/explain/capacity", b"kind: Pod")
+
+
+async def test_the_leader_is_reached_after_many_draws_of_the_other_replica(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The API server's proxy draws one of two at random: five times the same happens once in 32 questions."""
+    draws = iter([False] * 12 + [True])
+
+    async def once(*_: object) -> reach.Answer:
+        return {"by": {"leads": next(draws)}}
+
+    monkeypatch.setattr(reach.Scheduler, "_once", once)
+    async with reach.scheduler(reach.Location(server="http://127.0.0.1:1")) as direct:
+        assert await reach.Scheduler(direct.api, reach.Location()).ask("/explain/top") == {"by": {"leads": True}}
