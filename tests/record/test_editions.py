@@ -55,7 +55,7 @@ STORIES: dict[Any, dict[str, Any]] = {
     leader_is_due: {"patience_s": 5.0},
 }
 
-DIGESTS = {5: "fabc0827 abf546d3 2264c75e 524359bc d448d32b"}
+DIGESTS = {5: "fabc0827 abf546d3 2264c75e 524359bc d448d32b", 6: "d0f203ba 60de5513 52e13aa9 69af98ee afef7da9"}
 """By edition, one for each story."""
 
 
