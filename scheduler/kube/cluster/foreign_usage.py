@@ -28,6 +28,9 @@ Taints = tuple[node_admission.Taint, ...]
 PARTITION = "-mig-"
 """In the name of a partition, after that of its GPU."""
 
+DETACHING = "detaching"
+"""Kind of the holders that are volumes which no pod of their node uses any more."""
+
 NO_ROOM = ("Insufficient ", "Too many pods")
 """How kube-scheduler says that a node has too little of a resource for a pod."""
 
@@ -47,6 +50,8 @@ class ForeignUsage:
     users : dict of claim UID to set of pod UID
         For whom the claims are reserved that were reported. Where a claim does not say: the pod that it was made for, and the
         claim itself while it is being deleted.
+    attached : dict of node to set of str
+        Under which names its volumes were reported.
     """
 
     reported: dict[str, events.Occupied] = field(default_factory=dict)
@@ -54,6 +59,7 @@ class ForeignUsage:
     ending: dict[str, float] = field(default_factory=dict)
     users: dict[str, frozenset[str]] = field(default_factory=dict)
     stuck: set[str] = field(default_factory=set)
+    attached: dict[str, set[str]] = field(default_factory=dict)
 
     def pod(self, pod: pods.Pod, ours: bool, live: fleet.Fleet | None = None) -> Iterator[events.Event]:
         """Yield what changed about a pod; `ours` for a pod of a gang that the machine holds, and for one that is gone.
@@ -102,6 +108,32 @@ class ForeignUsage:
             if held is not None:
                 yield from self._there(prefix + pool, pool, held)
 
+    def volumes(
+        self, node: str, used: Mapping[str, int], unused: Iterable[tuple[str, str]], now: float
+    ) -> Iterator[events.Event]:
+        """Yield what changed about the volumes of a node that no pod counts.
+
+        Parameters
+        ----------
+        used : mapping of resource to int
+            Those that pods use.
+        unused : iterable of (str, resource)
+            Those that are about to be detached, by name.
+        """
+        held: dict[str, tuple[tuple[str, int], ...]] = {
+            f"{DETACHING}/{node}/{name}": ((resource, 1),) for name, resource in unused
+        }
+        gone = self.attached.pop(node, set())
+        for holder, counted in (held | ({f"volumes/{node}": tuple(sorted(used.items()))} if used else {})).items():
+            self.attached.setdefault(node, set()).add(holder)
+            gone.discard(holder)
+            yield from self._there(holder, node, snapshots.Grant(0, resources=counted, pods=0))
+        for holder in sorted(held.keys() - self.stuck - self.ending.keys()):
+            self.ending[holder] = now
+            yield events.Ending(holder)
+        for holder in sorted(gone):
+            yield from self._gone(holder)
+
     def ends(self, moved: Iterable[str], leaves: Callable[[str], bool], now: float) -> Iterator[events.Event]:
         """Yield what is about to be free now that something happened to some pods.
 
@@ -122,9 +154,9 @@ class ForeignUsage:
             yield events.Ending(holder)
 
     def users_of(self, holder: str) -> frozenset[str]:
-        """Return the pods by UID that have to go before a holder gives back what it holds."""
+        """Return the pods by UID that have to go before a holder gives back what it holds; a volume stands for its own."""
         kind, uid, *_ = holder.split("/")
-        return frozenset((uid,)) if kind == "pod" else self.users.get(uid, frozenset())
+        return frozenset((uid,)) if kind in ("pod", DETACHING) else self.users.get(uid, frozenset())
 
     def not_ending(self, holders: Iterable[str]) -> Iterator[events.Event]:
         """Yield that what some holders have is not about to be free after all."""

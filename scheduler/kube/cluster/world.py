@@ -9,7 +9,7 @@ from typing import Any
 
 from scheduler.apiserver import client, paths
 from scheduler.apiserver.json_objects import JsonObject
-from scheduler.kube.cluster import fleet, gang_index, mirror
+from scheduler.kube.cluster import fleet, gang_index, mirror, node_volumes
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import (
     claims,
@@ -72,6 +72,9 @@ KINDS = (
     mirror.Kind("resourcequotas", _core("resourcequotas"), mirror.raw, spare=True),
     mirror.Kind("runtimeclasses", _each("node.k8s.io", "runtimeclasses", "v1"), mirror.raw, spare=True),
     mirror.Kind("csinodes", _each("storage.k8s.io", "csinodes", "v1"), volumes.read_limits, spare=True),
+    mirror.Kind(
+        "volumeattachments", _each("storage.k8s.io", "volumeattachments", "v1"), volumes.read_attachment, spare=True
+    ),
     mirror.Kind("csidrivers", _each("storage.k8s.io", "csidrivers", "v1"), volumes.read_driver, spare=True),
     mirror.Kind(
         "csistoragecapacities", _each("storage.k8s.io", "csistoragecapacities", "v1"), volumes.read_capacity, spare=True
@@ -129,7 +132,9 @@ class World:
     repelling : dict of AffinityTerm to set of key
         Required anti-affinity, with the pods that have it.
     mounting : dict of key to set of key
-        Pods by the PersistentVolumeClaims that they name.
+        Pods by the PersistentVolumeClaims that they name, and by the disks that they name without one.
+    meant : dict of str to set of key
+        PersistentVolumes by the only claim, as ``namespace/name``, that may be bound to them.
     matching : dict of (AffinityTerm, bool) to Counter of node
         Pods that a topology spread counts, as far as that was asked since a pod last came, went or changed its labels: all of
         them, or those that the machine does not know.
@@ -173,6 +178,8 @@ class World:
     live: fleet.Fleet = field(init=False)
     gangs: gang_index.GangIndex = field(default_factory=gang_index.GangIndex)
     unregistered: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    meant: dict[str, set[mirror.Key]] = field(default_factory=dict)
+    mounted: node_volumes.NodeVolumes = field(default_factory=node_volumes.NodeVolumes)
 
     def __post_init__(self) -> None:
         self.live = fleet.Fleet(self.options, self.gangs.mark_waiting)
@@ -205,6 +212,9 @@ class World:
             self.gangs.mark_all()
         elif change.kind in VOLUMES:
             self._volume(change)
+        elif change.kind == "volumeattachments":
+            self.mounted.attach(change)
+            self.gangs.mark_sensitive()
         elif change.kind == kueue.WORKLOADS and change.after is not None:
             for podset in change.after.podsets:
                 self.look_for(podset.template.nodes)
@@ -257,6 +267,14 @@ class World:
         """Keep the labels that a volume reads, and have gangs with volumes looked at again."""
         if isinstance(change.after, volumes.StorageClass | volumes.Volume):
             self.look_for(node_admission.Admission(terms=change.after.nodes))
+        if isinstance(change.before, volumes.Volume) and change.before.meant_for:
+            self.meant[change.before.meant_for].discard(change.key)
+            if not self.meant[change.before.meant_for]:
+                del self.meant[change.before.meant_for]
+        if isinstance(change.after, volumes.Volume) and change.after.meant_for:
+            self.meant.setdefault(change.after.meant_for, set()).add(change.key)
+        if change.kind != "csistoragecapacities":
+            self.mounted.touch_all()
         self.roomy.clear()
         self.gangs.mark_sensitive()
 
@@ -271,13 +289,24 @@ class World:
 
     def _mount(self, change: mirror.Change) -> None:
         """Keep the pods of each PersistentVolumeClaim."""
-        for volume in change.before.volumes if change.before is not None else ():
-            users = self.mounting.get((change.key[0], volume.claim), set())
+        for name in change.before.mounts if change.before is not None else ():
+            users = self.mounting.get((change.key[0], name), set())
             users.discard(change.key)
             if not users:
-                self.mounting.pop((change.key[0], volume.claim), None)
-        for volume in change.after.volumes if change.after is not None else ():
-            self.mounting.setdefault((change.key[0], volume.claim), set()).add(change.key)
+                self.mounting.pop((change.key[0], name), None)
+        for name in change.after.mounts if change.after is not None else ():
+            self.mounting.setdefault((change.key[0], name), set()).add(change.key)
+        self._place_volumes(change.key, change.after)
+
+    def replanned(self, uid: str) -> None:
+        """Take note that `planned` has another node for a pod, or none any more."""
+        if uid in self.by_uid:
+            self._place_volumes(self.by_uid[uid], self.pod_of(uid))
+
+    def _place_volumes(self, key: mirror.Key, pod: pods.Pod | None) -> None:
+        """Keep on which node the volumes of a pod are; others may keep a gated pod from the one node that it names."""
+        waits = pod is not None and pod.gates and pod.uid not in self.planned
+        self.mounted.put(key, "" if pod is None or pod.finished or waits or not pod.mounts else self.node_of(pod))
 
     def _allocated(self, change: mirror.Change) -> None:
         """Keep the claims of each pool, and the labels by which an allocation selects its nodes."""
@@ -307,6 +336,7 @@ class World:
         if after is not None:
             self.live.update(after)
         if self.live.limited_drivers != limited:
+            self.mounted.touch_all()
             self.recount({key for keys in self.mounting.values() for key in keys})
 
     def recount(self, keys: Iterable[mirror.Key]) -> None:

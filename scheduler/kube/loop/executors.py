@@ -94,6 +94,7 @@ class Executor(gang_reports.GangReports):
         for pod in plan.pods:
             self.members[pod.uid] = key
             self.members_node[pod.uid] = pod.node
+            self.known.replanned(pod.uid)
             for claim in pod.claims:
                 self.members[claim.uid] = key
 
@@ -102,6 +103,7 @@ class Executor(gang_reports.GangReports):
         for pod in plan.pods:
             self.members.pop(pod.uid, None)
             self.members_node.pop(pod.uid, None)
+            self.known.replanned(pod.uid)
             for claim in pod.claims:
                 self.members.pop(claim.uid, None)
 

@@ -1,6 +1,7 @@
 """Reports to the machine what changes in the fleet, and who else holds devices."""
 
 import math
+from collections import Counter
 from collections.abc import Container, Iterable
 from dataclasses import dataclass, field
 
@@ -9,7 +10,7 @@ from scheduler.kube.cluster import foreign_usage, shared_claims, world
 from scheduler.kube.cluster.node_choice import attached_volumes
 from scheduler.kube.loop import decisions, verifiers
 from scheduler.kube.writer import devices_free
-from scheduler.model import claims, node_admission, nodes
+from scheduler.model import claims, node_admission, nodes, requests
 from scheduler.placement import scoring_policies
 from scheduler.placement.pricing import targets
 from scheduler.snapshot import topologies
@@ -102,6 +103,8 @@ class UsageUpdates:
         claims, self.known.moved_claims = self.known.moved_claims, {}
         planned = self.core.executor.members
         self._update_ending(moved, now)  # before a gang asks for what these pods leave
+        mounted, self.known.mounted.moved = self.known.mounted.moved, set()
+        self._update_volumes(mounted, now)  # before a pod gives back what is still attached
         for uid, pod in moved.items():
             ours = uid in planned or uid not in self.known.by_uid or self.core.view.fixed(pod)
             ours = ours or shared_claims.is_counted(pod, planned, self.known)
@@ -112,11 +115,33 @@ class UsageUpdates:
             ours = uid in planned or there is None or there.uid != uid
             for event in self.foreign.claim(claim, ours, self.known.live):
                 self.core.decide(event, now)
+        self._update_volumes(mounted | {pod.node for pod in moved.values() if pod.mounts}, now)
         users = (user for uid in claims for user in self.foreign.users.get(uid, ()))
         self._update_ending((*moved, *users), now)
         for event in self.foreign.uncounted(()):
             self.core.decide(event, now)
         self._update_overdue(now)
+
+    def _update_volumes(self, changed: Iterable[str], now: float) -> None:
+        """Report the volumes that some nodes have attached beyond those that the machine counts with their pods."""
+        for node in sorted(changed):
+            used, unused = Counter[str](), []
+            for driver, there in attached_volumes.attached(node, self.known).items():
+                used[requests.volumes(driver)] = sum(map(bool, there.values()))
+                unused += [("/".join(key), requests.volumes(driver)) for key, users in there.items() if not users]
+            for key in self.known.mounted.pods.get(node, ()) if used else ():
+                used -= Counter(dict(self._counted(self.known.store["pods"][key].uid)))
+            for event in self.foreign.volumes(node, +used, sorted(unused), now):
+                self.core.decide(event, now)
+
+    def _counted(self, uid: str) -> tuple[tuple[str, int], ...]:
+        """Return the resources that the machine counts with a pod."""
+        gang = self.core.registry.gangs.get(self.known.holders.get(uid, ""))
+        if gang is not None and gang.placement is not None:
+            grants = zip(gang.ranked, gang.placement.grants, strict=False)
+            return next((grant.resources for each, grant in grants if each == uid), ())
+        held = self.foreign.reported.get(f"pod/{uid}")
+        return held.use.resources if held is not None else ()
 
     def _update_ending(self, moved: Iterable[str], now: float) -> None:
         """Report what is about to be free by what happened to some pods."""

@@ -18,6 +18,14 @@ MIB = 1 << 20
 STEPS = 3
 """Of a resize: it is asked for, granted, and carried out."""
 
+CONTESTED = {
+    "awsElasticBlockStore": ("volumeID",),
+    "gcePersistentDisk": ("pdName",),
+    "iscsi": ("iqn",),
+    "rbd": ("pool", "image"),
+}
+"""Fields of a pod's volume by which it keeps other users of the disk off its node, each with its fields that name the disk."""
+
 
 @dataclass(frozen=True, slots=True)
 class PodResources:
@@ -60,7 +68,8 @@ def read(spec: JsonObject, status: JsonObject, largest_sum: bool = False) -> Pod
     ----------
     largest_sum : bool
         While it is resized, the largest counts of what all containers ask for, were granted and have, as from Kubernetes
-        1.37 on. Before, the largest amounts of each container are added up.
+        1.37 on; the totals in the pod's status go before those of its containers. Before, the largest amounts of each
+        container are added up.
 
     Raises
     ------
@@ -68,7 +77,8 @@ def read(spec: JsonObject, status: JsonObject, largest_sum: bool = False) -> Pod
         A quantity that no API server would accept.
     """
     running, refused = _running(status), _is_refused(status)
-    stepwise = largest_sum and len(running) > 1  # with one container both ways give the same
+    totals = _totals(status) if largest_sum else ()
+    stepwise = largest_sum and (len(running) > 1 or bool(totals))  # with one container both ways give the same
 
     def wants(container: JsonObject) -> tuple[Mapping[str, int], ...]:
         resources, own = container.get("resources") or {}, running.get(container.get("name", ""), {})
@@ -84,13 +94,15 @@ def read(spec: JsonObject, status: JsonObject, largest_sum: bool = False) -> Pod
         """Return the amount of a resource in thousandths."""
         amount = max(
             _together((each[step] for each in containers), ((each[step], stays) for each, stays in starting), resource)
-            for step in range(STEPS if stepwise else 1)
+            for step in range(STEPS if stepwise and not totals else 1)
         )
+        amount = max((amount, *(quantities.milli(each.get(resource, 0)) for each in totals)))
         return _of_whole_pod(whole, asked_whole, resource, amount) + quantities.milli(overhead.get(resource, 0))
 
     asked = {name for each in (*containers, *(each for each, _ in starting)) for step in each for name in step}
     asked |= {name for field in ("requests", "limits") for name in whole.get(field) or {}} | set(overhead)
     counted = {name: in_mib(total(name)) for name in asked if is_bytes(name)} | dict(_ports(spec))
+    counted |= sorted(_disks(spec))
     return PodResources(
         cpu_milli=total("cpu"),
         memory_mib=in_mib(total("memory")),
@@ -133,6 +145,12 @@ def _steps(resources: JsonObject, status: JsonObject, refused: bool) -> tuple[Ma
     granted = status.get("allocatedResources") or asked
     has = (status.get("resources") or {}).get("requests") or granted
     return tuple({name: quantities.milli(amount) for name, amount in each.items()} for each in (asked, granted, has))
+
+
+def _totals(status: JsonObject) -> tuple[JsonObject, ...]:
+    """Return what a whole pod was granted and has, if its kubelet says both: that goes before what it says of containers."""
+    totals = status.get("allocatedResources"), (status.get("resources") or {}).get("requests")
+    return (totals[0], totals[1]) if totals[0] and totals[1] else ()
 
 
 def _is_refused(status: JsonObject) -> bool:
@@ -178,6 +196,15 @@ def _ports(spec: JsonObject) -> Iterator[tuple[str, int]]:
         number = port.get("hostPort") or (port.get("containerPort") if spec.get("hostNetwork") else 0)
         if number:
             yield from requests.listening(int(number), port.get("protocol") or "TCP", port.get("hostIP") or "")
+
+
+def _disks(spec: JsonObject) -> Iterator[tuple[str, int]]:
+    """Yield the disks as resources that two pods of one node may not name inline, unless both only read."""
+    for volume in spec.get("volumes") or ():
+        for kind in CONTESTED.keys() & volume.keys():
+            source = volume[kind]
+            disk = "/".join((kind, *(str(source.get(field)) for field in CONTESTED[kind])))
+            yield requests.disk_use(disk, bool(source.get("readOnly")) and kind != "awsElasticBlockStore")
 
 
 def _volumes(pod: str, spec: JsonObject) -> Iterator[ClaimedVolume]:

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from scheduler.apiserver.json_objects import JsonObject
-from scheduler.kube.objects import node_selection, pod_resources, pod_spreading
+from scheduler.kube.objects import node_selection, pod_resources, pod_spreading, volumes
 from scheduler.model import gangs, names, node_admission
 
 FINISHED = ("Succeeded", "Failed")
@@ -76,6 +76,8 @@ class Pod:
         Its required affinity to other pods.
     volumes : tuple of Volume
         Those that may be tied to some nodes.
+    disks : tuple of (str, str)
+        Volumes that it names without a claim and that its node has to attach, with their storage drivers.
     features : tuple of str
         What the kubelet of its node has to declare.
     preempts : bool
@@ -137,11 +139,17 @@ class Pod:
     unbound: str = ""
     rejected: bool = False
     features: tuple[str, ...] = ()
+    disks: tuple[tuple[str, str], ...] = ()
 
     @property
     def key(self) -> str:
         """Return ``namespace/name``."""
         return f"{self.namespace}/{self.name}"
+
+    @property
+    def mounts(self) -> tuple[str, ...]:
+        """Return the names of its PersistentVolumeClaims and of its `disks`."""
+        return (*(volume.claim for volume in self.volumes), *(name for name, _ in self.disks))
 
     @property
     def finished(self) -> bool:
@@ -207,6 +215,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         spread=pod_spreading.spread_terms(metadata, spec),
         affinity=pod_spreading.terms(metadata, spec),
         volumes=pod_resources.volumes(metadata["name"], spec),
+        disks=volumes.inline_disks(spec),
         features=tuple(_features(spec)),
         preempts=spec.get("preemptionPolicy") != "Never",
         created=metadata.get("creationTimestamp") or "",

@@ -35,6 +35,15 @@ MIGRATED = {
 }
 """The field of a volume, and the storage driver that attaches it now, by the provisioner that Kubernetes had built in."""
 
+INLINE = {
+    "awsElasticBlockStore": "volumeID",
+    "azureDisk": "diskURI",
+    "cinder": "volumeID",
+    "gcePersistentDisk": "pdName",
+    "portworxVolume": "volumeID",
+}
+"""Fields of a pod's volume that kube-scheduler counts as attached, each with its field that names the disk."""
+
 FOR_ONE_POD = "ReadWriteOncePod"
 
 ONE_NODE = frozenset(("ReadWriteOnce", FOR_ONE_POD))
@@ -88,6 +97,15 @@ class AttachLimits:
     node: str
     most: tuple[tuple[str, int], ...] = ()
     drivers: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeAttachment:
+    """A PersistentVolume that is attached to a node, or is about to be; `volume` is "" for one that a pod names inline."""
+
+    node: str
+    driver: str
+    volume: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -279,6 +297,19 @@ def read_limits(item: JsonObject) -> AttachLimits:
     counts = {driver["name"]: (driver.get("allocatable") or {}).get("count") for driver in drivers}
     limits = tuple(sorted((name, int(most)) for name, most in counts.items() if most is not None))
     return AttachLimits(item["metadata"]["name"], limits, tuple(sorted(counts)))
+
+
+def read_attachment(item: JsonObject) -> VolumeAttachment:
+    """Project a VolumeAttachment."""
+    spec = item["spec"]
+    return VolumeAttachment(spec["nodeName"], spec["attacher"], spec["source"].get("persistentVolumeName") or "")
+
+
+def inline_disks(spec: JsonObject) -> tuple[tuple[str, str], ...]:
+    """Return the disks that a pod names without a claim and that count for the limit of its node, with their drivers."""
+    drivers = dict(MIGRATED.values())
+    own = ((field, volume[field]) for volume in spec.get("volumes") or () for field in INLINE if field in volume)
+    return tuple(sorted({(f"{field}/{source.get(INLINE[field])}", drivers[field]) for field, source in own}))
 
 
 def storage_class(name: str | None, known: Mapping[tuple[str, str], StorageClass]) -> tuple[str, StorageClass | None]:

@@ -77,6 +77,7 @@ class GangView:
                     known = member_affinity.separated(known, self.known, compiled)
                     known = member_affinity.gathered(known, self.known, compiled)
                     known = local_disks.limited(known, self.known)
+                    known = attached_volumes.limited(known, self.known)
                     known = shared_claims.kept(known, self.known)
                     known = served_pools.served(known, self.known)
                 yield known

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.apiserver import paths
+from scheduler.kube.objects import pod_resources
 from tests.kube import live
 from tests.kube.objects.test_pods import PENDING, container, state
 
@@ -35,3 +36,10 @@ async def test_one_container_gives_cpu_to_another(
         assert home.scheduler and home.scheduler.loop
         seen = home.scheduler.loop.known.pod(("default", "resized"))
         assert seen is not None and seen.cpu_milli == 1000 * cpu
+
+
+@pytest.mark.parametrize(("largest_sum", "has", "cpu"), [(True, "9", 9), (True, "3", 4), (False, "9", 6)])
+def test_the_totals_of_a_pod_go_before_what_its_containers_have(largest_sum: bool, has: str, cpu: int) -> None:
+    totals = {"allocatedResources": {"cpu": "4"}, "resources": {"requests": {"cpu": has}}}
+    status = {"containerStatuses": [{"name": "a", **state("6")}], **totals}
+    assert pod_resources.read({"containers": [container("a", cpu="2")]}, status, largest_sum).cpu_milli == 1000 * cpu

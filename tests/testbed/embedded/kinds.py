@@ -75,6 +75,7 @@ BUILT_IN = (
     Kind("", "v1", "persistentvolumeclaims", "PersistentVolumeClaim", subresources=STATUS, short=("pvc",)),
     Kind("storage.k8s.io", "v1", "storageclasses", "StorageClass", False, short=("sc",)),
     Kind("storage.k8s.io", "v1", "csinodes", "CSINode", False),
+    Kind("storage.k8s.io", "v1", "volumeattachments", "VolumeAttachment", False),
     Kind("node.k8s.io", "v1", "runtimeclasses", "RuntimeClass", False),
     Kind("", "v1", "limitranges", "LimitRange", short=("limits",)),
     Kind(

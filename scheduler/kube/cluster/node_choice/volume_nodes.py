@@ -29,7 +29,7 @@ def admission(pod: pods.Pod, known: world.World) -> node_admission.Admission:
     NotYet
         A claim of the pod is not there or not bound, or another pod has its volume for itself.
     """
-    if not pod.volumes:
+    if not pod.mounts:
         return pod.nodes
     gang = known.gangs.gang_of((pod.namespace, pod.name))
     if gang is not None:
@@ -68,8 +68,8 @@ def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.Worl
         return storage.nodes if storage is not None else ()
     if storage is None or not storage.waits:
         raise outlines.NotYet(f"PersistentVolumeClaim {key} to be bound to a volume")
-    for meant in known.store["volumes"].values():
-        if meant.meant_for == key and meant.suits(key, claim, name):  # the two are bound before any other is looked at
+    for meant in (known.store["volumes"][each] for each in sorted(known.meant.get(key, ()))):
+        if meant.suits(key, claim, name):  # the two are bound before any other is looked at
             return cast(volumes.Terms, meant.nodes)
     if claim.selected:
         why = f"its volume is being made for node {claim.selected}"  # until its driver gives that up
