@@ -188,6 +188,7 @@ class Fleet:
                 self._slice_changed(value)
             case taint_rules.Rule(name=name):
                 self._rules[name] = value
+                self._forget_catalog()
             case device_classes.DeviceClass(name=name):
                 self._classes[name] = value.selectors
             case volumes.AttachLimits():
@@ -208,6 +209,7 @@ class Fleet:
                 self._slice_changed(value)
             case taint_rules.Rule(name=name):
                 self._rules.pop(name, None)
+                self._forget_catalog()
             case device_classes.DeviceClass(name=name):
                 self._classes.pop(name, None)
             case volumes.AttachLimits(node=name):
@@ -296,11 +298,23 @@ class Fleet:
     def catalog(self) -> device_catalog.Catalog:
         """Return the distinct devices that the machines publish; the same object while no machine changes."""
         if self._catalog is None:
-            drivers = self.options.drivers
-            others = (part for parts in self._parts.values() for part in parts.values() if part.driver not in drivers)
             labels = {name: dict(node.labels) for name, node in self._nodes.items()} if self._parts.get("") else None
-            self._catalog = device_catalog.of(self.machines(), drivers, others, labels)
+            self._catalog = device_catalog.of(self.machines(), self.options.drivers, self._others(), labels)
         return self._catalog
+
+    def _others(self) -> Iterator[resource_slices.ResourceSlice]:
+        """Yield the slices of other drivers from which kube-scheduler allocates, with the taints that rules put on them."""
+        pools: dict[tuple[str, str, str], list[resource_slices.ResourceSlice]] = {}
+        for part in (part for parts in self._parts.values() for part in parts.values()):
+            if part.driver not in self.options.drivers:
+                pools.setdefault((part.driver, part.pool, part.node), []).append(part)
+        published = Counter((part.driver, part.pool, part.generation) for parts in pools.values() for part in parts)
+        for (driver, pool, _), parts in pools.items():
+            rules = [rule for rule in self._rules.values() if rule.driver in ("", driver) and rule.pool in ("", pool)]
+            generation = max(part.generation for part in parts)
+            for part in parts:
+                if part.generation == generation and published[driver, pool, generation] >= part.count:
+                    yield _with_rules(part, rules) if rules else part
 
     def _forget_catalog(self) -> None:
         self._catalog, self._moved = None, True
@@ -310,10 +324,9 @@ class Fleet:
         if not self._moved:
             return
         self._moved, (kinds, places) = False, self._published
-        machines, drivers = list(self.machines()), self.options.drivers
-        others = (part for parts in self._parts.values() for part in parts.values() if part.driver not in drivers)
+        machines = list(self.machines())
         reached = [group.nodes for group in self.catalog().foreign if group.remote] if self._parts.get("") else []
-        published = ((part.node, part.content, part.reach) for part in others)
+        published = ((part.node, part.content, part.reach, part.taints) for part in self._others())
         self._published = (
             frozenset(machine.contents or machine.topology.gpus for machine in machines),
             frozenset((*published, tuple(reached), *(machine.topology.name for machine in machines))),
@@ -487,6 +500,13 @@ class Fleet:
     def _gpus(self, name: str, device: str) -> Iterator[int]:
         """Yield the GPU that a device name means, if it is a whole GPU."""
         yield from (gpu.index for gpu in self._machines[name].topology.gpus if gpu.name == device)
+
+
+def _with_rules(part: resource_slices.ResourceSlice, rules: list[taint_rules.Rule]) -> resource_slices.ResourceSlice:
+    """Return a slice with the taints that some rules put on its devices."""
+    devices = [entry["name"] for entry in part.content.entries()]
+    added = ((name, rule.taint) for rule in rules for name in devices if rule.selects(part.driver, part.pool, name))
+    return replace(part, taints=(*part.taints, *((name, taint) for name, taint in added if taint)))
 
 
 def _in_words(taint: resource_slices.DeviceTaint) -> str:

@@ -134,6 +134,14 @@ class ForeignUsage:
         for holder in sorted(gone):
             yield from self._gone(holder)
 
+    def foreign_devices(self, missing: Mapping[str, Mapping[str, int]]) -> Iterator[events.Event]:
+        """Yield what changed about the devices of other drivers that no pod can get, by node and resource."""
+        names = {f"devices/{node}": node for node in sorted(missing)}
+        yield from self._all_gone("devices/", names)
+        for holder, node in names.items():
+            use = snapshots.Grant(0, resources=tuple(sorted(missing[node].items())), pods=0)
+            yield from self._there(holder, node, use)
+
     def ends(self, moved: Iterable[str], leaves: Callable[[str], bool], now: float) -> Iterator[events.Event]:
         """Yield what is about to be free now that something happened to some pods.
 

@@ -10,6 +10,7 @@ from typing import Any
 from scheduler.apiserver import client, paths
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.cluster import fleet, gang_index, mirror, node_volumes
+from scheduler.kube.device_requests import claim_drivers
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import (
     claims,
@@ -135,6 +136,12 @@ class World:
         Pods by the PersistentVolumeClaims that they name, and by the disks that they name without one.
     meant : dict of str to set of key
         PersistentVolumes by the only claim, as ``namespace/name``, that may be bound to them.
+    device_kinds : Counter of DeviceKind
+        What claims and their templates ask for.
+    foreign_claims : dict of key to Claim
+        Those that have devices of other drivers on one node.
+    foreign_changed : bool
+        These two or the fleet changed since the devices of other drivers were last reported.
     matching : dict of (AffinityTerm, bool) to Counter of node
         Pods that a topology spread counts, as far as that was asked since a pod last came, went or changed its labels: all of
         them, or those that the machine does not know.
@@ -179,6 +186,9 @@ class World:
     gangs: gang_index.GangIndex = field(default_factory=gang_index.GangIndex)
     unregistered: dict[str, tuple[str, ...]] = field(default_factory=dict)
     meant: dict[str, set[mirror.Key]] = field(default_factory=dict)
+    device_kinds: Counter[claim_drivers.DeviceKind] = field(default_factory=Counter)
+    foreign_claims: dict[mirror.Key, claims.Claim] = field(default_factory=dict)
+    foreign_changed: bool = True
     mounted: node_volumes.NodeVolumes = field(default_factory=node_volumes.NodeVolumes)
 
     def __post_init__(self) -> None:
@@ -207,6 +217,9 @@ class World:
         elif change.kind == "claims":
             self.moved_claims |= _by_uid(change)
             self._allocated(change)
+            self._ask(*(claim and claim.spec for claim in (change.before, change.after)))
+        elif change.kind == "templates":
+            self._ask(change.before, change.after)
         elif change.kind == "classes":
             self._fleet(change)
             self.gangs.mark_all()
@@ -318,9 +331,25 @@ class World:
         for row in change.after.rows or () if change.after else ():
             self.on_pool.setdefault(row.pool, {})[change.key] = change.after
             self.moved_pools.add(row.pool)
+        self.foreign_changed |= self.foreign_claims.pop(change.key, None) is not None
+        if (
+            change.after
+            and change.after.node
+            and any(row.driver not in self.options.drivers for row in change.after.rows)
+        ):
+            self.foreign_claims[change.key], self.foreign_changed = change.after, True
+
+    def _ask(self, before: claims.Spec | None, after: claims.Spec | None) -> None:
+        """Keep which kinds of devices are asked for."""
+        for spec, step in ((after, 1), (before, -1)) if before != after else ():
+            for kind in map(claim_drivers.kind_of, spec.requests if spec else ()):
+                self.foreign_changed |= kind not in self.device_kinds
+                self.device_kinds[kind] += step
+                if self.device_kinds[kind] <= 0:
+                    del self.device_kinds[kind]
 
     def _fleet(self, change: mirror.Change) -> None:
-        self.fleet_changed = True
+        self.fleet_changed = self.foreign_changed = True
         if change.kind in ("nodes", "csinodes"):
             self.unregistered.clear()
         if change.kind == "csinodes":

@@ -7,9 +7,10 @@ pinned to. The plan takes only nodes that publish such devices, and puts no more
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from typing import cast
 
 from scheduler.kube.device_requests import cel, cel_device, device_catalog, needs
-from scheduler.kube.objects import claims, device_classes
+from scheduler.kube.objects import claims, device_classes, node_selection
 from scheduler.model import node_admission, requests
 
 Specs = Mapping[str, claims.Spec]
@@ -67,7 +68,7 @@ class Limits:
     most : int
         How many pods of its kind every other node can have, 0 for any.
     resources : tuple of (str, int)
-        The devices that it takes where all nodes have equally many: so many are left to the pods of other gangs. Sorted.
+        The devices of single nodes that it takes: so many are left to the pods of other gangs. Sorted.
     """
 
     closed: tuple[node_admission.Requirement, ...] = ()
@@ -75,54 +76,115 @@ class Limits:
     resources: tuple[tuple[str, int], ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class DeviceKind:
+    """What decides which devices suit a request."""
+
+    device_class: str
+    selectors: tuple[str, ...] = ()
+    tolerations: tuple[node_admission.Toleration, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Supply:
+    """The devices of other drivers that suit a kind of request.
+
+    Attributes
+    ----------
+    counts : mapping of node to int
+        `device_catalog.MANY` where they suffice for any number of pods; empty where it is kube-scheduler's to judge.
+    devices : mapping of node to set of (driver, device)
+    groups : tuple of ForeignDevices
+        Those that have such devices.
+    each : int
+        What the richest node has, with the tainted ones.
+    resource : str
+        What the machine counts them as; "" where it does not.
+    """
+
+    counts: Mapping[str, int]
+    devices: Mapping[str, frozenset[tuple[str, str]]]
+    groups: tuple[device_catalog.ForeignDevices, ...] = ()
+    each: int = 0
+    resource: str = ""
+
+
+def kind_of(request: claims.Request) -> DeviceKind:
+    """Return the kind of a request that has no alternatives."""
+    return DeviceKind(request.device_class, request.selectors, node_selection.tolerations(request.tolerations))
+
+
 def limits(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> Limits:
     """Return where a pod finds what its claims ask of other drivers.
 
     Devices that belong to no node, or can be shared, suffice for any number of pods on the nodes that can use them.
     """
-    wanted: Counter[tuple[str, tuple[str, ...], bool]] = Counter()
-    for request in (request for spec in specs.values() for request in spec.requests):
-        if not (request.alternatives or request.admin):
-            wanted[request.device_class, request.selectors, request.mode == "All"] += request.count
+    wanted: Counter[tuple[DeviceKind, bool]] = Counter()
     closed: list[node_admission.Requirement] = []
+    for request in (request for spec in specs.values() for request in spec.requests):
+        if request.alternatives:
+            each = (_lacking(supply(kind_of(way), classes, catalog), way.count) for way in request.alternatives)
+            closed += _closed(set.intersection(*each), " or ".join(way.device_class for way in request.alternatives))
+        elif not request.admin:
+            wanted[kind_of(request), request.mode == "All"] += request.count
     most, resources = 0, Counter[str]()
-    for (name, selectors, every), number in wanted.items():
-        counts = dict(_counts(name, selectors, classes, catalog))
-        count = 1 if every else number
-        if lacking := tuple(sorted(node for node, devices in counts.items() if devices < count)):
-            why = f"too few devices of class {name} are published for the node"
-            closed.append(node_admission.Requirement(node_admission.NAME, "NotIn", lacking, field=True, passing=why))
-        rooms = {_room(devices, count, every) for devices in counts.values() if count <= devices < device_catalog.MANY}
-        most = min(rooms | {most or device_catalog.MANY}) if rooms else most
-        numbers = {devices for devices in counts.values() if devices}
-        if len(numbers) == 1 and (each := numbers.pop()) < device_catalog.MANY:
-            called = " with ".join((name, *selectors))
-            resources[requests.devices_of_class(called, each)] += each if every else number
+    for (kind, every), number in wanted.items():
+        there, count = supply(kind, classes, catalog), 1 if every else number
+        closed += _closed(_lacking(there, count), kind.device_class)
+        numbers = {devices for devices in there.counts.values() if count <= devices < device_catalog.MANY}
+        counted = bool(there.resource) and (not every or numbers == {there.each})
+        if numbers:
+            room = 1 if every else (max(numbers) if counted else min(numbers)) // count
+            most = min(room, most or room)
+        if counted:
+            resources[there.resource] += there.each if every else number
     return Limits(tuple(closed), most, tuple(sorted(resources.items())))
 
 
-def _room(devices: int, count: int, every: bool) -> int:
-    """Return how many pods some devices are for; one that asks for all of a node leaves none to others."""
-    return 1 if every else devices // count
+def _lacking(there: Supply, count: int) -> set[str]:
+    return {node for node, devices in there.counts.items() if devices < count}
 
 
-def _counts(
-    name: str, own: tuple[str, ...], classes: Classes, catalog: device_catalog.Catalog
-) -> Iterator[tuple[str, int]]:
-    """Yield every node with the number of other drivers' devices on it that suit a class and a request's own selectors."""
-    device_class = classes.get(name)
-    selectors = (*(device_class.selectors if device_class else ()), *own)
-    count_by_node, unclear = dict.fromkeys(catalog.nodes, 0), False
+def _closed(nodes: set[str], name: str) -> Iterator[node_admission.Requirement]:
+    """Yield that some nodes lack the devices of a class, if any do."""
+    if nodes:
+        why = f"too few devices of class {name} are published for the node without a taint"
+        yield node_admission.Requirement(node_admission.NAME, "NotIn", tuple(sorted(nodes)), field=True, passing=why)
+
+
+def supply(kind: DeviceKind, classes: Classes, catalog: device_catalog.Catalog) -> Supply:
+    """Return the devices of other drivers that suit a class, a request's own selectors and its tolerations."""
+    device_class = classes.get(kind.device_class)
+    selectors = (*(device_class.selectors if device_class else ()), *kind.selectors)
+    if (selectors, kind) not in catalog.supplies:
+        catalog.supplies[selectors, kind] = _supply(kind, selectors, catalog)
+    return cast(Supply, catalog.supplies[selectors, kind])
+
+
+def _supply(kind: DeviceKind, selectors: tuple[str, ...], catalog: device_catalog.Catalog) -> Supply:
+    counts, published, unclear = dict.fromkeys(catalog.nodes, 0), Counter[str](), False
+    devices: dict[str, frozenset[tuple[str, str]]] = {}
+    groups, asker = [], node_admission.Admission(tolerations=kind.tolerations)
     for group in catalog.foreign:
         answers = [_suits(selectors, device) for device in group.devices]
         unclear |= None in answers
         suiting = [device for device, suits in zip(group.devices, answers, strict=True) if suits]
-        shared = any(group.remote or device.multiple for device in suiting)
-        count = device_catalog.MANY if shared else len(suiting)
-        for node in group.nodes:
-            count_by_node[node] = count_by_node.get(node, 0) + count
-    if any(count_by_node.values()) or not unclear:  # else it is kube-scheduler's to judge
-        yield from count_by_node.items()
+        barred = {name for name, taint in group.taints if not asker.tolerates([(taint.key, taint.value, taint.effect)])}
+        usable = [device for device in suiting if device.name not in barred]
+        shared = any(group.remote or device.multiple for device in usable)
+        names = frozenset((device.driver, device.name) for device in usable)
+        groups += [group] if usable else []
+        for node in group.nodes if suiting else ():
+            counts[node] = counts.get(node, 0) + (device_catalog.MANY if shared else len(usable))
+            published[node] += device_catalog.MANY if shared else len(suiting)
+            devices[node] = devices[node] | names if node in devices else names
+    if unclear and not published:
+        return Supply({}, {})
+    each = max(published.values(), default=0)
+    tolerated = (f"toleration of {toleration.key or 'any taint'}" for toleration in kind.tolerations)
+    called = " with ".join((kind.device_class, *kind.selectors, *tolerated))
+    resource = requests.devices_of_class(called, each) if 0 < each < device_catalog.MANY else ""
+    return Supply(counts, devices, tuple(groups), each, resource)
 
 
 def _suits(selectors: tuple[str, ...], device: cel_device.Device) -> bool | None:

@@ -14,6 +14,8 @@ from scheduler.model import claims, devices
 
 Key = tuple[object, ...]
 
+Taints = tuple[tuple[str, resource_slices.DeviceTaint], ...]
+
 
 class SelectorError(ValueError):
     """A selector can't be used; `expression` is the one at fault."""
@@ -91,11 +93,14 @@ class ForeignDevices:
     ----------
     remote : bool
         They belong to no node, and all of `nodes` can use them.
+    taints : tuple of (device, Taint)
+        Those that keep pods off.
     """
 
     devices: tuple[cel_device.Device, ...]
     nodes: tuple[str, ...]
     remote: bool = False
+    taints: Taints = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,6 +157,8 @@ class Catalog:
         All nodes.
     meanings : dict of DeviceFilter
         What `needs` found out, kept as long as the catalog.
+    supplies : dict
+        The same of `claim_drivers`.
     """
 
     shapes: tuple[Shape, ...]
@@ -163,6 +170,7 @@ class Catalog:
     meanings: dict[DeviceFilter, tuple[str, tuple[str, ...] | None, str, tuple[str, ...]]] = field(default_factory=dict)
     _row: Mapping[Key, int] = field(default_factory=dict)
     _matches: dict[DeviceFilter, Match] = field(default_factory=dict)
+    supplies: dict[Key, object] = field(default_factory=dict)
 
     def shape(self, machine: node_devices.NodeDevices) -> Shape | None:
         """Return the shape of a machine, None for one that publishes nothing."""
@@ -254,27 +262,28 @@ def of(
 
 def _foreign(slices: Iterable[resource_slices.ResourceSlice]) -> Iterator[ForeignDevices]:
     """Yield the devices of other drivers, once for all nodes that publish the same."""
-    nodes: dict[tuple[str, resource_slices.Content], list[str]] = {}
+    nodes: dict[tuple[str, resource_slices.Content, Taints], list[str]] = {}
     for part in slices:
         if part.node and not part.problem:
-            nodes.setdefault((part.driver, part.content), []).append(part.node)
-    for (driver, content), names in nodes.items():
+            nodes.setdefault((part.driver, part.content, part.taints), []).append(part.node)
+    for (driver, content, taints), names in nodes.items():
         devices = tuple(cel_device.device(driver, entry) for entry in content.entries())
-        yield ForeignDevices(devices, tuple(sorted(names)))
+        yield ForeignDevices(devices, tuple(sorted(names)), taints=taints)
 
 
 def _remote(
     slices: Iterable[resource_slices.ResourceSlice], labels: Mapping[str, Mapping[str, str]]
 ) -> Iterator[ForeignDevices]:
     """Yield the devices of slices that are not of one node, together where the same nodes can use them."""
-    reached: dict[tuple[str, node_selection.Terms], list[cel_device.Device]] = {}
+    reached: dict[tuple[str, node_selection.Terms, Taints], list[cel_device.Device]] = {}
     for part in (part for part in slices if not part.node):
         for entry in part.content.entries():
             where = entry.get("nodeName") or "", node_selection.terms(entry.get("nodeSelector")) or part.reach
-            reached.setdefault(where, []).append(cel_device.device(part.driver, entry))
-    for (only, terms), several in reached.items():
+            taints = tuple(each for each in part.taints if each[0] == entry["name"])
+            reached.setdefault((*where, taints), []).append(cel_device.device(part.driver, entry))
+    for (only, terms, taints), several in reached.items():
         names = [only] if only else [name for name, own in labels.items() if node_selection.selects(terms, name, own)]
-        yield ForeignDevices(tuple(several), tuple(sorted(names)), remote=not only)
+        yield ForeignDevices(tuple(several), tuple(sorted(names)), remote=not only, taints=taints)
 
 
 def _key(machine: node_devices.NodeDevices) -> Key:

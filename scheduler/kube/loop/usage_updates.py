@@ -6,9 +6,10 @@ from collections.abc import Container, Iterable
 from dataclasses import dataclass, field
 
 from scheduler.gang import events
-from scheduler.kube.cluster import foreign_usage, shared_claims, world
+from scheduler.kube.cluster import foreign_devices, foreign_usage, shared_claims, world
 from scheduler.kube.cluster.node_choice import attached_volumes
 from scheduler.kube.loop import decisions, verifiers
+from scheduler.kube.objects import pods
 from scheduler.kube.writer import devices_free
 from scheduler.model import claims, node_admission, nodes, requests
 from scheduler.placement import scoring_policies
@@ -116,6 +117,10 @@ class UsageUpdates:
             for event in self.foreign.claim(claim, ours, self.known.live):
                 self.core.decide(event, now)
         self._update_volumes(mounted | {pod.node for pod in moved.values() if pod.mounts}, now)
+        if self.known.foreign_changed or any(map(self._has_foreign_devices, moved.values())):
+            self.known.foreign_changed = False
+            for event in self.foreign.foreign_devices(foreign_devices.missing(self.known, self._counted)):
+                self.core.decide(event, now)
         users = (user for uid in claims for user in self.foreign.users.get(uid, ()))
         self._update_ending((*moved, *users), now)
         for event in self.foreign.uncounted(()):
@@ -134,12 +139,15 @@ class UsageUpdates:
             for event in self.foreign.volumes(node, +used, sorted(unused), now):
                 self.core.decide(event, now)
 
+    def _has_foreign_devices(self, pod: pods.Pod) -> bool:
+        return any((pod.namespace, ref.claim) in self.known.foreign_claims for ref in pod.claims)
+
     def _counted(self, uid: str) -> tuple[tuple[str, int], ...]:
         """Return the resources that the machine counts with a pod."""
         gang = self.core.registry.gangs.get(self.known.holders.get(uid, ""))
         if gang is not None and gang.placement is not None:
-            grants = zip(gang.ranked, gang.placement.grants, strict=False)
-            return next((grant.resources for each, grant in grants if each == uid), ())
+            rank, grants = gang.ranked.index(uid) if uid in gang.ranked else math.inf, gang.placement.grants
+            return grants[int(rank)].resources if rank < len(grants) else ()
         held = self.foreign.reported.get(f"pod/{uid}")
         return held.use.resources if held is not None else ()
 

@@ -71,6 +71,7 @@ class GangView:
                 known = replace(known, problem=known.problem or shared_claims.problem(members, self.known))
                 if not known.problem:
                     known = shared_volumes.confined(known, self.known, compiled)
+                    known = allocated_claims.confined(known, self.known, compiled)
                     known = spread_counts.evened(known, self.known, compiled)
                     known = assigned_domains.confined(known, compiled.topology, compiled.spellings)
                     known = spread_counts.counted(known, self.known, compiled)

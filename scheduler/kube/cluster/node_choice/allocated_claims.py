@@ -1,12 +1,17 @@
-"""What claims of other drivers mean to a pod once they are allocated, mostly for another pod that names them too.
+"""What claims of other drivers mean to the pods that share them.
 
-kube-scheduler binds the pod only where their devices can be used, and gives it no further ones for them.
+kube-scheduler allocates such a claim for the first pod that it binds, from any devices that this node can use. It binds the
+others only where these can be used, and gives them no further ones.
 """
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import replace
 
-from scheduler.kube.cluster import world
+from scheduler.kube.cluster import fleet, ownership, world
+from scheduler.kube.cluster.node_choice import shared_volumes
+from scheduler.kube.device_requests import claim_drivers, device_catalog
+from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import claims, pods, volumes
 from scheduler.model import node_admission
 
@@ -14,13 +19,103 @@ from scheduler.model import node_admission
 def narrowed(nodes: node_admission.Admission, pod: pods.Pod, known: world.World) -> node_admission.Admission:
     """Return what is left of the nodes of a pod where the devices of these claims have to be usable."""
     several = [_nodes(claim) for claim in _allocated(pod, known)]
+    for claim in _unallocated(pod, known):
+        first = next((other for other in _others(claim, pod, known) if _is_placed(other, known)), None)
+        reach = _reach(claim, known) if first is not None else {}
+        if first is not None and len(set(reach.values())) > 1 and (there := reach.get(known.node_of(first))):
+            near = tuple(sorted(node for node, devices in reach.items() if devices == there))
+            why = f"pod {first.name} gets devices for claim {claim.name} that can't be used there"
+            several.append(((node_admission.Requirement(node_admission.NAME, "In", near, field=True, passing=why),),))
     return volumes.joined(nodes, several) if several else nodes
 
 
 def counted_with_others(pod: pods.Pod, known: world.World) -> set[str]:
-    """Return the names of a pod's claims whose devices count with another pod: the first for which they are reserved."""
-    first = ((claim.name, claim.reserved[0]) for claim in _allocated(pod, known) if claim.reserved)
-    return {name for name, uid in first if uid != pod.uid and uid in known.by_uid}
+    """Return the names of a pod's claims whose devices are taken already, or count with another pod."""
+    placed, gang = bool(pod.place), known.gangs.gang_of((pod.namespace, pod.name))
+
+    def is_before(other: pods.Pod) -> bool:
+        fellow = gang is not None and known.gangs.gang_of((other.namespace, other.name)) == gang
+        return (len(other.name), other.name) < (len(pod.name), pod.name) if fellow else _is_placed(other, known)
+
+    names = {
+        claim.name
+        for claim in _allocated(pod, known)
+        if not placed or (claim.reserved and claim.reserved[0] != pod.uid and claim.reserved[0] in known.by_uid)
+    }
+    for claim in _unallocated(pod, known):
+        if any(map(is_before, _others(claim, pod, known))) and not any(each.remote for each in _groups(claim, known)):
+            names.add(claim.name)
+    return names
+
+
+def confined(
+    seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
+) -> observed_gangs.ObservedGang:
+    """Return a gang whose pods share a domain where they share a claim that is not allocated yet."""
+    gang, users = seen.gang, dict[str, list[observed_gangs.Member]]()
+    for member in seen.members if gang else ():
+        for claim in _unallocated(member.pod, known):
+            users.setdefault(claim.name, []).append(member)
+    for name, members in sorted(users.items()):
+        shared = known.claim(seen.identity.namespace, name) if len(members) > 1 else None
+        if gang is not None and shared is not None:
+            roles = {member.role for member in members}
+            gpus = sum(role.count * role.request.gpus for role in gang.roles if role.name in roles)
+            level = _level(_reach(shared, known), gpus, compiled)
+            gang = shared_volumes.in_one_domain(gang, roles, level, compiled.topology.tree) if level else gang
+    return replace(seen, gang=gang)
+
+
+def _level(reach: Mapping[str, Hashable], gpus: int, compiled: fleet.Compiled) -> str:
+    """Return the coarsest level whose domains each can use the same devices on all their nodes; "" where none is needed.
+
+    Devices may reach further than a domain, by a label that is no level. A gang that is too large for one is then left free.
+    """
+    topology, tree = compiled.topology, compiled.topology.tree
+    rows = {topology.row[node]: devices for node, devices in reach.items() if node in topology.row}
+    kinds = len(set(rows.values()))
+    for level, above in zip(tree.levels, tree.ancestor, strict=False) if kinds > 1 else ():
+        pairs = {(int(above[row]), devices) for row, devices in rows.items()}
+        sizes = Counter[int]()
+        for row in rows:
+            sizes[int(above[row])] += int(topology.gpus[row])
+        if len(pairs) == len(sizes) and -1 not in sizes:
+            return level if len(sizes) == kinds or gpus <= max(sizes.values()) else ""
+    return ""
+
+
+def _reach(claim: claims.Claim, known: world.World) -> dict[str, Hashable]:
+    """Return for each node which devices a claim may get there; nodes with equal values can use each other's."""
+    reach: dict[str, frozenset[Hashable]] = {}
+    numbers: dict[tuple[str, ...], int] = {}
+    for group in _groups(claim, known):
+        name = numbers.setdefault(group.nodes, len(numbers))
+        for node in group.nodes:
+            reach[node] = reach.get(node, frozenset()) | {name if group.remote else node}
+    return dict(reach)
+
+
+def _groups(claim: claims.Claim, known: world.World) -> Iterator[device_catalog.ForeignDevices]:
+    """Yield the devices that suit any request of a claim."""
+    classes = {name: each for (_, name), each in known.store["classes"].items()}
+    for way in (way for request in claim.spec.requests for way in request.alternatives or (request,)):
+        yield from claim_drivers.supply(claim_drivers.kind_of(way), classes, known.live.catalog()).groups
+
+
+def _unallocated(pod: pods.Pod, known: world.World) -> Iterator[claims.Claim]:
+    """Yield the claims of other drivers that a pod may share with others, and that have no devices yet."""
+    for claim in (known.claim(pod.namespace, ref.claim) for ref in pod.claims if pod.group or not ref.template):
+        if claim and claim.rows is None and ownership.concerns(claim.spec, known) is False:
+            yield claim
+
+
+def _others(claim: claims.Claim, pod: pods.Pod, known: world.World) -> Iterator[pods.Pod]:
+    users = map(known.pod, known.gangs.users(claim))
+    return (other for other in users if other is not None and other.uid != pod.uid and not other.gone)
+
+
+def _is_placed(pod: pods.Pod, known: world.World) -> bool:
+    return bool(pod.place) or pod.uid in known.planned
 
 
 def _allocated(pod: pods.Pod, known: world.World) -> Iterator[claims.Claim]:

@@ -10,7 +10,7 @@ from dataclasses import replace
 from scheduler.kube.cluster import world
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import pods, volumes
-from scheduler.model import fabrics, gangs, levels
+from scheduler.model import fabrics, gangs, levels, node_admission
 
 
 def limited(seen: observed_gangs.ObservedGang, known: world.World) -> observed_gangs.ObservedGang:
@@ -38,16 +38,44 @@ def unclaimed(known: world.World) -> Iterator[volumes.Volume]:
     return (volume for (_, name), volume in known.store["volumes"].items() if name not in taken)
 
 
+def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.Requirement]:
+    """Yield where each of several claims finds a disk of its own: the smallest that suits, small claims first."""
+    wanted = sorted(dict.fromkeys(_wanted(pod, known)), key=lambda each: each[1][1].mib)
+    by_node: dict[str, list[volumes.Volume]] = {}
+    for volume in sorted(unclaimed(known), key=lambda volume: volume.mib) if len(wanted) > 1 else ():
+        if any(volume.suits(key, claim, storage) for storage, (key, claim) in wanted):
+            by_node.setdefault(_node(volume), []).append(volume)
+    if not by_node or "" in by_node:
+        return
+    named, able = _by_hostname(known), []
+    for node, disks in by_node.items():
+        for storage, (key, claim) in wanted:
+            disk = next((disk for disk in disks if disk.suits(key, claim, storage)), None)
+            if disk is None:
+                break
+            disks.remove(disk)
+        else:
+            able.append(named.get(node, node))
+    why = f"too few free PersistentVolumes for its {len(wanted)} claims"
+    yield node_admission.Requirement(node_admission.NAME, "In", tuple(sorted(able)), field=True, passing=why)
+
+
+def _by_hostname(known: world.World) -> dict[str, str]:
+    """Return the names of nodes by their hostname label: in some clouds the two differ."""
+    return {dict(node.labels).get(levels.HOSTNAME, name): name for (_, name), node in known.store["nodes"].items()}
+
+
 def _rule(pod: pods.Pod, storage: str, each: int, known: world.World) -> gangs.Balance | None:
     """Return how many pods the nodes take that need `each` disks of a class; None where a disk can be used elsewhere too."""
     claims = [(key, claim) for name, (key, claim) in _wanted(pod, known) if name == storage]
     free: Counter[str] = Counter()
+    named = _by_hostname(known)
     for volume in unclaimed(known):
         if any(volume.suits(key, claim, storage) for key, claim in claims):
             node = _node(volume)
             if not node:
                 return None
-            free[node] += 1
+            free[named.get(node, node)] += 1
     room = {node: disks // each for node, disks in free.items()}
     most = max(room.values(), default=0)
     if not most:
@@ -67,7 +95,7 @@ def _wanted(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, tuple[str,
 
 
 def _node(volume: volumes.Volume) -> str:
-    """Return the only node on which a disk can be used, "" for any other volume."""
+    """Return the hostname of the only node on which a disk can be used, "" for any other volume."""
     for requirement in volume.nodes[0] if len(volume.nodes) == 1 else ():
         if requirement.key == levels.HOSTNAME and requirement.operator == "In" and len(requirement.values) == 1:
             return requirement.values[0]

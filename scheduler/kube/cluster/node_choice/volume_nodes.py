@@ -35,7 +35,7 @@ def admission(pod: pods.Pod, known: world.World) -> node_admission.Admission:
     if gang is not None:
         known.gangs.sensitive.add(gang.key)
     nodes = volumes.joined(pod.nodes, [_named(pod, _nodes(pod, volume, known)) for volume in pod.volumes])
-    rules = free_storage, missing_drivers, attached_volumes
+    rules = free_storage, missing_drivers, attached_volumes, local_disks
     more = (requirement for rule in rules for requirement in rule.requirements(pod, known))
     return replace(nodes, selector=tuple(sorted({*nodes.selector, *more})))
 

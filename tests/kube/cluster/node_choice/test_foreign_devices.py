@@ -1,0 +1,160 @@
+"""Devices of other drivers count as kube-scheduler can allocate them, also for pods that share a claim."""
+
+from typing import Any
+
+import pytest
+
+from scheduler.apiserver import client, paths
+from tests.kube import live
+from tests.kube.cluster.node_choice import test_other_drivers
+from tests.kube.cluster.node_choice.test_other_drivers import DRIVER, pinned, publish, with_port
+from tests.kube.cluster.test_pods_beside_others import SLICES, nodes, notes
+from tests.kube.cluster.test_refusals_foreseen import label
+
+home = test_other_drivers.home
+
+RACK = "muster.dev/rack"
+CLAIMS = paths.of(paths.RESOURCE, "resourceclaims", "default")
+TAINT = {"key": "example.com/down", "effect": "NoSchedule"}
+
+
+def selecting(key: str, value: str) -> dict[str, Any]:
+    return {"nodeSelectorTerms": [{"matchExpressions": [{"key": key, "operator": "In", "values": [value]}]}]}
+
+
+async def claim(home: live.Cluster, name: str) -> None:
+    spec = live.template("port", 1, DRIVER)["spec"]["spec"]
+    await home.create({"apiVersion": paths.RESOURCE, "kind": "ResourceClaim", "metadata": {"name": name}, "spec": spec})
+
+
+def in_gang(pods: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    for pod in pods:
+        pod["metadata"]["annotations"] |= live.pod("x", "g", len(pods))["metadata"]["annotations"]
+    return pods
+
+
+async def waits(home: live.Cluster, pod: dict[str, Any], why: str = f"devices of class {DRIVER}") -> None:
+    await home.create(pod)
+    assert why in " ".join(await home.until(lambda: notes(home, pod["metadata"]["name"])))
+
+
+async def ports(home: live.Cluster, node: str, count: int) -> None:
+    await publish(home, node, nodeName=node, devices=[{"name": f"port-{i}"} for i in range(count)])
+
+
+@pytest.mark.parametrize("together", [True, False], ids=["one gang", "lone pods"])
+async def test_pods_that_share_an_unallocated_claim_stay_where_the_same_devices_reach(
+    home: live.Cluster, together: bool
+) -> None:
+    first, second, third = await nodes(home)
+    await label(home, RACK, n0="a", n1="a", n2="b")
+    for rack in "ab":
+        await publish(home, rack, nodeSelector=selecting(RACK, rack))
+    await claim(home, "p")
+    await home.start()
+    other, pods = live.pod("other"), [with_port(f"w-{i}", "eight", resourceClaimName="p") for i in range(2)]
+    other["spec"]["nodeSelector"] = {"kubernetes.io/hostname": first}
+    await home.create(other)
+    await home.bound("other")
+    if together:
+        await home.create(*in_gang(pods))
+        assert "rack" in str((await home.until(lambda: waiting(home)))["message"])
+    else:
+        pods[0]["spec"]["nodeSelector"] = {RACK: "a"}
+        await home.create(pods[0])
+        await pinned(home, "w-0")
+        await waits(home, pods[1], "claim p")
+    await home.api.delete(paths.of("v1", "pods", "default", "other"), grace_s=0)
+    assert third not in {await pinned(home, "w-0"), await pinned(home, "w-1")} == {first, second}
+
+
+async def waiting(home: live.Cluster) -> dict[str, Any] | None:
+    status = ((await home.placement("gang-g")) or {}).get("status") or {}
+    return status if status.get("message") else None
+
+
+async def test_a_gang_that_shares_an_unallocated_device_of_one_node_runs_there(home: live.Cluster) -> None:
+    for node in await nodes(home):
+        await ports(home, node, 1)
+    await claim(home, "p")
+    await home.start()
+    await home.create(*in_gang([with_port(f"w-{i}", resourceClaimName="p") for i in range(3)]))
+    assert len({await pinned(home, f"w-{i}") for i in range(3)}) == 1
+
+
+@pytest.mark.parametrize("by", ["taint", "rule", "newer generation", "missing slice"])
+async def test_a_device_that_can_not_be_allocated_is_waited_for(home: live.Cluster, by: str) -> None:
+    node = (await nodes(home))[1]
+    pool = {"name": node, "generation": 1, "resourceSliceCount": 1 + (by == "missing slice")}
+    rules = paths.of(paths.RESOURCE, "devicetaintrules")
+    await publish(home, node, {"taints": [TAINT]} if by == "taint" else None, nodeName=node, pool=pool)
+    if by == "rule":
+        rule = {"apiVersion": paths.RESOURCE, "kind": "DeviceTaintRule", "metadata": {"name": "down"}}
+        await home.api.create(rules, rule | {"spec": {"deviceSelector": {"driver": DRIVER}, "taint": TAINT}})
+    if by == "newer generation":
+        await publish(home, "newer", nodeName=node, pool=pool | {"generation": 2}, devices=[])
+    await home.start()
+    await waits(home, with_port("w"))
+    if by == "rule":
+        await home.api.delete(f"{rules}/down")
+    else:
+        well = {"devices": [{"name": "port-0"}], "pool": {"generation": 3, "resourceSliceCount": 1}}
+        await home.api.patch(f"{SLICES}/{node}-ports", {"spec": well}, client.MERGE)
+    assert await pinned(home, "w") == node
+
+
+async def test_nodes_with_unequally_many_devices_get_as_many_pods_as_each_can_serve(home: live.Cluster) -> None:
+    first, second, _ = await nodes(home)
+    await ports(home, first, 1)
+    await ports(home, second, 3)
+    await home.start()
+    await home.create(*in_gang([with_port(f"w-{i}") for i in range(4)]))
+    assert sorted([await pinned(home, f"w-{i}") for i in range(4)]) == [first, second, second, second]
+    await waits(home, with_port("more"))
+
+
+async def allocate(home: live.Cluster, name: str, node: str) -> None:
+    only = {"nodeSelectorTerms": [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]}
+    row = {"request": "gpus", "driver": DRIVER, "pool": node, "device": "port-0"}
+    status = {
+        "allocation": {
+            "devices": {"results": [row]},
+            "nodeSelector": only,
+            "allocationTimestamp": "2026-01-01T00:00:00Z",
+        }
+    }
+    await home.api.patch(f"{CLAIMS}/{name}/status", {"status": status}, client.MERGE)
+
+
+async def test_a_device_that_somebody_else_has_is_waited_for(home: live.Cluster) -> None:
+    node = (await nodes(home))[1]
+    await ports(home, node, 1)
+    await claim(home, "theirs")
+    await allocate(home, "theirs", node)
+    await home.start()
+    await waits(home, with_port("w"))
+    await home.api.delete(f"{CLAIMS}/theirs")
+    assert await pinned(home, "w") == node
+
+
+async def test_a_device_of_a_planned_pod_counts_once(home: live.Cluster) -> None:
+    node = (await nodes(home))[1]
+    await ports(home, node, 2)
+    await claim(home, "p")
+    await home.start()
+    await home.create(with_port("a", resourceClaimName="p"))
+    await allocate(home, "p", await pinned(home, "a"))
+    await home.bound("a")
+    await home.create(with_port("b"))
+    assert await pinned(home, "b") == node
+    await waits(home, with_port("c"))
+
+
+async def test_a_list_of_choices_needs_a_node_with_one_of_them(home: live.Cluster) -> None:
+    node, listed = (await nodes(home))[2], live.template("listed", 1)
+    choices = [{"name": f"n{count}", "deviceClassName": DRIVER, "count": count} for count in (2, 1)]
+    listed["spec"]["spec"]["devices"]["requests"] = [{"name": "ports", "firstAvailable": choices}]
+    await ports(home, node, 1)
+    await home.start()
+    await home.create(listed, with_port("w", resourceClaimTemplateName="listed"))
+    assert await pinned(home, "w") == node
