@@ -100,6 +100,8 @@ class Supply:
         What the richest node has, with the tainted ones.
     resource : str
         What the machine counts them as; "" where it does not.
+    tainted : bool
+        Taints keep the request from some devices.
     """
 
     counts: Mapping[str, int]
@@ -107,6 +109,7 @@ class Supply:
     groups: tuple[device_catalog.ForeignDevices, ...] = ()
     each: int = 0
     resource: str = ""
+    tainted: bool = False
 
 
 def kind_of(request: claims.Request) -> DeviceKind:
@@ -130,7 +133,7 @@ def limits(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> L
     most, resources = 0, Counter[str]()
     for (kind, every), number in wanted.items():
         there, count = supply(kind, classes, catalog), 1 if every else number
-        closed += _closed(_lacking(there, count), kind.device_class)
+        closed += _closed(_lacking(there, count), kind.device_class, there.tainted)
         numbers = {devices for devices in there.counts.values() if count <= devices < device_catalog.MANY}
         counted = bool(there.resource) and (not every or numbers == {there.each})
         if numbers:
@@ -145,10 +148,10 @@ def _lacking(there: Supply, count: int) -> set[str]:
     return {node for node, devices in there.counts.items() if devices < count}
 
 
-def _closed(nodes: set[str], name: str) -> Iterator[node_admission.Requirement]:
+def _closed(nodes: set[str], name: str, tainted: bool = False) -> Iterator[node_admission.Requirement]:
     """Yield that some nodes lack the devices of a class, if any do."""
     if nodes:
-        why = f"too few devices of class {name} are published for the node without a taint"
+        why = f"too few devices of class {name} are published for the node{' without a taint' if tainted else ''}"
         yield node_admission.Requirement(node_admission.NAME, "NotIn", tuple(sorted(nodes)), field=True, passing=why)
 
 
@@ -184,7 +187,8 @@ def _supply(kind: DeviceKind, selectors: tuple[str, ...], catalog: device_catalo
     tolerated = (f"toleration of {toleration.key or 'any taint'}" for toleration in kind.tolerations)
     called = " with ".join((kind.device_class, *kind.selectors, *tolerated))
     resource = requests.devices_of_class(called, each) if 0 < each < device_catalog.MANY else ""
-    return Supply(counts, devices, tuple(groups), each, resource)
+    tainted = any(counts[node] < number for node, number in published.items())
+    return Supply(counts, devices, tuple(groups), each, resource, tainted)
 
 
 def _suits(selectors: tuple[str, ...], device: cel_device.Device) -> bool | None:
