@@ -67,3 +67,12 @@ class Rejection:
             lacks = room if self.resource == "pods" else f"{self.missing} {self.resource}"
             words += f"; nearest is {self.nearest}, which lacks {lacks}"
         return words + (f" ({self.detail})" if self.detail else "")
+
+
+def counted(number: int, singular: str, plural: str = "") -> str:
+    """Return a number with the words that follow it; without `plural`, several things get an "s".
+
+    >>> counted(1, "pod"), counted(0, "pod"), counted(2, "pod runs", "pods run")
+    ('1 pod', '0 pods', '2 pods run')
+    """
+    return f"{number} {singular if number == 1 else plural or f'{singular}s'}"

@@ -53,7 +53,9 @@ def _capped(gang: gangs.Gang, fleet: topologies.Topology, spellings: Mapping[str
         apart = None
     levelled = (replace(rule, level=level_of(rule.level, spellings)) for rule in gang.balances)
     balances = tuple(sorted(rule for rule in levelled if fleet.tree.level_index(rule.level) is not None))
-    gang = replace(gang, apart=apart, balances=balances)
+    parted = (replace(rule, level=level_of(rule.level, spellings)) for rule in gang.roles_apart)
+    roles_apart = tuple(sorted(rule for rule in parted if fleet.tree.level_index(rule.level) is not None))
+    gang = replace(gang, apart=apart, balances=balances, roles_apart=roles_apart)
     if not any(role.request.caps for role in gang.roles):
         return gang
     roles = []

@@ -14,6 +14,7 @@ from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import marks, observed_gangs, outlines, roles
 from scheduler.kube.objects import kueue, pods
+from scheduler.model import gangs
 from scheduler.model.levels import HOSTNAME
 
 
@@ -25,21 +26,21 @@ def assigned(
     Parameters
     ----------
     staged : bool
-        Whether a pod set may have more pods, in other stages of the gang.
+        Whether a pod set may have more pods than the roles: in other stages, finished, or not made yet.
 
     Raises
     ------
     NotYet
         The assignment has still to come.
     BadInput
-        It has places for another number of pods than have to run.
+        It has too few places, or too many where that can't be.
     """
     for name, sets in _by_pod_set(gang_roles).items():
         item = objects(marks.WORKLOAD, *name)
         if item is None:
             continue
         where = f"Workload {'/'.join(name)}"
-        for pod_set in ((item.get("status") or {}).get("admission") or {}).get("podSetAssignments") or ():
+        for pod_set in _assigned_sets(item):
             if pod_set.get("delayedTopologyRequest") == "Pending":
                 raise outlines.NotYet(f"the topology assignment of Kueue's {where}")
             assignment = pod_set.get("topologyAssignment")
@@ -57,25 +58,30 @@ def are_several(assignments: Iterable[kueue.Assignment | None]) -> bool:
     return len({domain.values for each in assignments if each is not None for domain in each.domains}) > 1
 
 
-def without_followers(gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> list[roles.Role]:
-    """Return roles without the followers that Kueue has spread over several domains, or given other flavours.
+def has_spread(
+    followers: gangs.Followers | None, flavors: Iterable[Iterable[str]], assignments: Iterable[kueue.Assignment | None]
+) -> bool:
+    """Return whether Kueue has spread followers over several domains, or given them other flavours than their leader.
 
-    Room for these would be looked for on the nodes to which it binds their leader.
+    Room for these would be looked for on the nodes to which it binds their leader. Flavours and assignments are by pod set.
     """
+    if followers is None or not followers.level:
+        return False
+    return (followers.asks is not None and len(set(map(frozenset, flavors))) > 1) or are_several(assignments)
+
+
+def without_followers(gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> list[roles.Role]:
+    """Return roles without the followers that Kueue has spread."""
 
     def is_spread(role: roles.Role) -> bool:
         sets = [pod_set for pod in itertools.islice(role.seats.values(), 1) for pod_set in _pod_sets(pod, objects)]
-        if role.part.followed_by and len({frozenset((each.get("flavors") or {}).values()) for each in sets}) > 1:
-            return True
+        flavors = ((pod_set.get("flavors") or {}).values() for pod_set in sets)
         given = filter(None, (pod_set.get("topologyAssignment") for pod_set in sets))
-        return are_several(kueue.read_assignment(each, role.part.where) for each in given)
+        return has_spread(
+            role.part.followers, flavors, (kueue.read_assignment(each, role.part.where) for each in given)
+        )
 
-    return [
-        replace(role, part=replace(role.part, followers=None))
-        if role.part.followers and role.part.followers.level and is_spread(role)
-        else role
-        for role in gang_roles
-    ]
+    return [replace(role, part=replace(role.part, followers=None)) if is_spread(role) else role for role in gang_roles]
 
 
 def _by_pod_set(gang_roles: Sequence[roles.Role]) -> dict[tuple[str, str], dict[str, list[roles.Role]]]:
@@ -142,9 +148,10 @@ def places(
     elif _running(sharing):
         return
     room, wanted = sum(domain.count for domain in domains), sum(role.count for role in sharing)
-    if waiting and staged and room > wanted:
+    part = staged and room > wanted
+    if part and waiting == wanted:
         return
-    if waiting and (room != wanted or waiting > sum(count for count in left.values() if count > 0)):
+    if waiting and ((room != wanted and not part) or waiting > sum(count for count in left.values() if count > 0)):
         raise bad_input.BadInput(
             f"has places for {room} pods, but {wanted} have to run",
             file=where,
@@ -178,8 +185,12 @@ def levels_of(pod: pods.Pod, objects: outlines.Objects) -> frozenset[str]:
 def _pod_sets(pod: pods.Pod, objects: outlines.Objects) -> Sequence[JsonObject]:
     """Return what Kueue has assigned to each pod set of a pod's Workload."""
     name = pod.annotations.get(marks.KUEUE_WORKLOAD)
-    item = objects(marks.WORKLOAD, pod.namespace, name) if name else None
-    return ((((item or {}).get("status") or {}).get("admission") or {}).get("podSetAssignments")) or ()
+    return _assigned_sets(objects(marks.WORKLOAD, pod.namespace, name) if name else None)
+
+
+def _assigned_sets(item: JsonObject | None) -> Sequence[JsonObject]:
+    """Return what Kueue has assigned to each pod set of a Workload."""
+    return (((item or {}).get("status") or {}).get("admission") or {}).get("podSetAssignments") or ()
 
 
 def _running(sharing: Sequence[RoleRanks]) -> bool:

@@ -124,6 +124,8 @@ class GangOutline:
         Other gangs beside which the owner's own fields forbid it to be.
     suspended : bool
         The owner keeps its pods from existing.
+    roles_apart : tuple of RolesApart
+        What the anti-affinity will say that the owner's webhook writes into the pods, and that their templates lack.
     """
 
     identity: observed_gangs.Identity
@@ -137,6 +139,7 @@ class GangOutline:
     within: tuple[observed_gangs.AssignedDomain, ...] = ()
     suspended: bool = False
     apart: gangs.Apart | None = None
+    roles_apart: tuple[gangs.RolesApart, ...] = ()
 
     @property
     def full(self) -> int:
@@ -176,7 +179,7 @@ def labels(item: JsonObject) -> Mapping[str, str]:
 
 def asks_alike(later: JsonObject, first: JsonObject) -> bool:
     """Return whether pods of one template ask for the devices that those of another ask for, and for no less besides."""
-    pod, other = (pods.read({"metadata": {"name": ""}, "spec": each.get("spec") or {}}) for each in (later, first))
+    pod, other = _pod_of(later), _pod_of(first)
     devices, same = ([(ref.template, ref.claim) for ref in each.claims] for each in (pod, other))
     shared = any(claim for _, claim in devices)
     alike = (devices, pod.extended, pod.nodes) == (same, other.extended, other.nodes)
@@ -185,10 +188,11 @@ def asks_alike(later: JsonObject, first: JsonObject) -> bool:
 
 def same_nodes(template: JsonObject, other: JsonObject) -> bool:
     """Return whether the pods of two templates select the same nodes, and tolerate the same taints."""
-    first, second = (
-        pods.read({"metadata": {"name": ""}, "spec": each.get("spec") or {}}) for each in (template, other)
-    )
-    return first.nodes == second.nodes
+    return _pod_of(template).nodes == _pod_of(other).nodes
+
+
+def _pod_of(template: JsonObject) -> pods.Pod:
+    return pods.read({"metadata": {"name": ""}, "spec": template.get("spec") or {}})
 
 
 def topology(spec: JsonObject, where: str) -> str:

@@ -85,7 +85,7 @@ def recognize(
     if not any(part.slots for stage in stages for part in stage.parts):
         left = _present(ordered)
         return (observed_gangs.ObservedGang(identity, stages[0].owner, None, left, waiting_for=NOTHING_LEFT),)
-    return tuple(_workload(stage, objects, request_of, foresee, len(stages) > 1) for stage in stages)
+    return tuple(_workload(stage, objects, request_of, foresee) for stage in stages)
 
 
 def expected(
@@ -108,11 +108,10 @@ def expected(
         several = [role for role in several if role.request and roles.has_devices(role.request)] or several
         several = [unlike_followers.foreseen(role, outline.identity, request_of) for role in several]
         if several:
-            stages.append(
-                observed_gangs.ObservedGang(
-                    outline.identity, outline.owner, model_gangs.of(outline, several, objects), within=outline.within
-                )
-            )
+            gang, made = model_gangs.of(outline, several, objects), {role.name for role in several}
+            apart = tuple(rule for rule in outline.roles_apart if made.issuperset(rule.roles))
+            gang = gang and replace(gang, roles_apart=apart)
+            stages.append(observed_gangs.ObservedGang(outline.identity, outline.owner, gang, within=outline.within))
     return tuple(stages)
 
 
@@ -127,7 +126,6 @@ def _workload(
     objects: outlines.Objects,
     request_of: RequestOf,
     foresee: unlike_followers.Foresee | None,
-    staged: bool,
 ) -> observed_gangs.ObservedGang:
     """Recognise one stage; a fault in it is reported with it and does not affect the others."""
     seated = [seat.pod for part in outline.parts for seat in part.seated]
@@ -135,10 +133,12 @@ def _workload(
         outline.identity, outline.owner, None, _present(seated), min_member=outline.min_member
     )
     try:
-        gang_roles = kueue_domains.without_followers(roles.of(outline, request_of), objects)
-        gang_roles = [unlike_followers.foreseen(role, outline.identity, foresee) for role in gang_roles]
+        foreseen = [
+            unlike_followers.foreseen(role, outline.identity, foresee) for role in roles.of(outline, request_of)
+        ]
+        gang_roles = kueue_domains.without_followers(foreseen, objects)
         members = tuple(_members(gang_roles))
-        chosen = (*_of_roles(outline.within, gang_roles), *kueue_domains.assigned(gang_roles, objects, staged))
+        chosen = (*_of_roles(outline.within, gang_roles), *kueue_domains.assigned(gang_roles, objects, staged=True))
         bare = replace(bare, members=members, within=chosen)
         if not gang_roles:
             return replace(bare, waiting_for=NOTHING_LEFT)
@@ -156,6 +156,10 @@ def _workload(
     except outlines.NotYet as missing:
         return replace(bare, waiting_for=str(missing))
     except bad_input.BadInput as problem:
+        held = [pod for pod in seated if marks.KUEUE_TOPOLOGY_GATE in pod.gates and not pod.gone]
+        if held and any(pod.nodes != held[0].nodes for pod in seated if marks.KUEUE_TOPOLOGY_GATE not in pod.gates):
+            # They differ only while Kueue writes their hosts into them, one by one.
+            return replace(bare, waiting_for=_gate_of(held[0]))
         return replace(bare, problem=str(problem))
     except ValueError as problem:
         text = str(problem)
@@ -213,9 +217,13 @@ def _gates(gang_roles: Sequence[roles.Role]) -> Iterator[str]:
     """
     for role in gang_roles:
         for pod in role.seats.values():
-            if gate := foreign_gate(pod):
-                yield f"the gate {gate} of pod {pod.key} to be taken away by its owner"
+            if foreign_gate(pod):
+                yield _gate_of(pod)
                 return
+
+
+def _gate_of(pod: pods.Pod) -> str:
+    return f"the gate {foreign_gate(pod)} of pod {pod.key} to be taken away by its owner"
 
 
 def foreign_gate(pod: pods.Pod) -> str:

@@ -17,7 +17,7 @@ from scheduler.kube.gangs import (
     roles,
     templates,
 )
-from scheduler.kube.gangs.owners import leader_worker_sets
+from scheduler.kube.gangs.owners import jobs, leader_worker_sets
 from scheduler.kube.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.kube.views import gang_views
 from scheduler.model import annotations, gangs, names, requests
@@ -210,6 +210,8 @@ def _of_owner(
 
     def completed(kind: str, namespace: str, name: str) -> JsonObject | None:
         item: JsonObject | None = pod_defaults.applied(view.object(kind, namespace, name), defaults)
+        if item is not None and kind == identity.kind == marks.JOB:  # Kueue lowers it to what it has admitted
+            return {**item, "spec": {**jobs.defaulted(item["spec"]), "parallelism": asked.podsets[0].count}}
         return item
 
     stages = [
@@ -224,20 +226,20 @@ def _of_owner(
     if not stages or size != sum(counts):
         return None
     first = stages[0].gang.roles if stages[0].gang else ()
-    unlike = any(role.followers and role.followers.asks for role in first)
-    if unlike and len({frozenset(podset.flavors) for podset in asked.podsets}) > 1:
-        return None
-    leads = any(role.followers and role.followers.level for role in first)
-    return None if leads and kueue_domains.are_several(podset.assignment for podset in asked.podsets) else stages[0]
+    flavors, assignments = [each.flavors for each in asked.podsets], [each.assignment for each in asked.podsets]
+    spread = any(kueue_domains.has_spread(role.followers, flavors, assignments) for role in first)
+    return None if spread else stages[0]
 
 
 def _minimum(asked: kueue.Workload) -> int:
-    """Return the least pods to start with, 0 for all."""
-    least, size = (
-        sum(podset.minimum or podset.count for podset in asked.podsets),
-        sum(podset.count for podset in asked.podsets),
+    """Return the least pods to start with, 0 for all.
+
+    Kueue's own minimum bounds how many pods it admits. Those that it has admitted all come, and are one gang.
+    """
+    said = (
+        annotations.read(podset.template.annotations, f"Workload {asked.key}", whole=False) for podset in asked.podsets
     )
-    return least if least < size else 0
+    return max(each.min_member or 0 for each in said)
 
 
 def _role(

@@ -8,8 +8,10 @@ from dataclasses import dataclass, replace
 from scheduler.gang import events
 from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs, recognition
 from scheduler.kube.loop import decisions, patience
+from scheduler.kube.objects import kueue
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.views import remade_gangs
+from scheduler.model import reasons
 
 
 @dataclass(slots=True, eq=False)
@@ -29,7 +31,8 @@ class MissingPods:
         waits = any(not member.pod.gone and member.pod.uid not in planned for member in gang.workload.members)
         kept_s = self._kept_s(gang)
         kept_until = gang.incomplete_since + kept_s
-        barred = gang.workload.unbindable  # nothing is kept for successors that are there and can't run
+        # Nothing is kept for successors that can't run.
+        barred = gang.workload.unbindable or self._has_lost_quota(gang.workload)
         ending_until = gang.incomplete_since + patience.ENDING_S
         ends = now >= ending_until and self._ends(gang.workload.identity)
         if now < ending_until:
@@ -52,7 +55,8 @@ class MissingPods:
         if now >= said_at:
             gang.runs_short()
             overdue = self.core.overdue.text(member.pod for member in gang.workload.members)
-            self.core.executor.say_short(gang, messages.short(gang, lost, kept_s) + overdue)
+            text = self._end(gang) if ends else messages.short(gang, lost, kept_s)
+            self.core.executor.say_short(gang, text + overdue)
         else:
             self.core.registry.look_at(gang, said_at)
         if (lost or waits) and kept_s and not over:
@@ -90,6 +94,8 @@ class MissingPods:
         self.core.drop_plan(gang)
         self.core.decide(events.GangCancelled(gang.key), now)
         self.core.room_appeared = True
+        if not gang.workload.complete and any(not member.pod.gone for member in gang.workload.members):
+            self.core.executor.say_lacks(gang)  # its record still names the devices
         self.core.registry.look_again(gang)
 
     def _any_left(self, gang: tracked_gangs.TrackedGang) -> bool:
@@ -101,6 +107,22 @@ class MissingPods:
         """Return whether the owner makes no pods now, as a suspended Job: nothing is kept for the next ones."""
         remade = identity.kind in model_gangs.REMADE
         return remade and not remade_gangs.comes_back(self.core.view, identity)
+
+    def _end(self, gang: tracked_gangs.TrackedGang) -> str:
+        """Say what is left of a gang whose owner has ended, is suspended or is gone."""
+        owner = gang.workload.identity.kind, gang.workload.identity.namespace, gang.workload.identity.owner
+        left = [member.pod for member in gang.workload.members if member.pod.node and not member.pod.gone]
+        if self.core.view.object(*owner) is None and not all(pod.deleting for pod in left):
+            return f"the gang runs on without {observed_gangs.called(*owner)}, which is gone"
+        return f"the gang ends: {reasons.counted(len(left), 'pod still has its', 'pods still have their')} devices"
+
+    def _has_lost_quota(self, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether Kueue has evicted a group of pods: their owner makes the next ones, which wait in its queue."""
+        members = (member.pod for member in workload.members)
+        groups = {pod.annotations.get(marks.KUEUE_GROUP) or pod.labels.get(marks.KUEUE_GROUP, "") for pod in members}
+        stored = self.core.known.store[kueue.WORKLOADS]
+        asked = (stored.get((workload.identity.namespace, group)) for group in groups)
+        return any(each is not None and "Evicted" in each.true for each in asked)
 
     def _kept_s(self, gang: tracked_gangs.TrackedGang) -> float:
         """Return for how long; a Job pauses before it makes a pod again, and other owners do not."""

@@ -11,6 +11,9 @@ from scheduler.kube.reports import reservation_answer
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.model import reasons
 
+ASKS_AGAIN_S = 60.0
+"""Kueue has asked again so long after a Retry, unless the Workload has got no quota since."""
+
 
 @dataclass(slots=True, eq=False)
 class ReservationRequests:
@@ -20,6 +23,8 @@ class ReservationRequests:
     ----------
     _untold : dict of gang key to float
         When it is to be said that devices are kept for a gang.
+    _unasked : dict of gang key to float
+        When it is to be said that a refusal is an old one.
     _ended : set of str
         UIDs of the Workloads that have come to ask for nothing any more since the last turn.
     """
@@ -28,6 +33,7 @@ class ReservationRequests:
     updates: gang_updates.GangUpdates
     asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
     _untold: dict[str, float] = field(default_factory=dict)
+    _unasked: dict[str, float] = field(default_factory=dict)
     _ended: set[str] = field(default_factory=set)
 
     def changed(self, change: mirror.Change) -> None:
@@ -61,9 +67,11 @@ class ReservationRequests:
                 self.core.executor.answer(gang.reserver, answer)
                 if isinstance(answer, reservation_answer.Wait):
                     self.core.declined[key] = gang.reserver, gang
+                    self._unasked[key] = now + ASKS_AGAIN_S
                 self._withdraw(gang, now, keep_record=True)
         self._forget_ended()
         self._say_kept(now)
+        self._say_unasked(now)
         if self.core.answers:  # what was given back started some, and was too little for others
             self.core.known.wake.set()
 
@@ -75,6 +83,17 @@ class ReservationRequests:
                 del self.core.declined[key]
                 if key not in self.core.registry.gangs:
                     self.core.executor.finished(gang)
+
+    def _say_unasked(self, now: float) -> None:
+        """Say that Kueue does not ask any more: what the gang lacked may be free by now."""
+        for key, due in list(self._unasked.items()):
+            _, gang = self.core.declined.get(key, ("", None))
+            if gang is not None and now < due:
+                self.core.registry.look_at(gang, due)
+                continue
+            del self._unasked[key]
+            if gang is not None and key not in self.core.registry.gangs:
+                self.core.executor.say_unasked(gang)
 
     def _say_kept(self, now: float) -> None:
         """Say that devices are kept for pods which Kueue does not let start yet: another check may take minutes."""

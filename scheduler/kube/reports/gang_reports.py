@@ -154,6 +154,12 @@ class GangReports:
         text = f"devices are kept for it, but {obstacle}"
         self._say(gang, kubernetes_events.Reason.GANG_WAITING, "Reserved", text)
 
+    def say_unasked(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Kueue was told that there is no room, and has not asked since; its Workload says why."""
+        text = f"waits until Kueue asks for room again, see its Workload; the last answer was {gang.said}"
+        gang.says(text)
+        self._write_status(gang, "WaitsForKueue", text)
+
     async def say_occupied(self, gang: tracked_gangs.TrackedGang, problem: str, grows: bool) -> None:
         """Others still have the devices of the gang's plan; waits until that is said, since the plan is written next."""
         text = f"waiting: {problem}"

@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
-from scheduler.kube.gangs import identities, observed_gangs, recognition
-from scheduler.model import gangs, names, requests
+from scheduler.kube.gangs import identities, marks, observed_gangs, recognition
+from scheduler.kube.objects import node_selection
+from scheduler.model import gangs, names, node_admission, requests
 from tests.kube.gangs import bodies
 
 RACK = "example.com/rack"
@@ -199,6 +200,24 @@ def test_leaders_of_an_exclusive_topology_go_first_one_to_a_domain_and_followers
     next_leader = replace(leaders[0], name="train-workers-0-0-y", uid="uid-y", node="n8")
     _, followers, _ = cluster.gangs(*(replace(pod, deleting=pod.node == "n7") for pod in bound), next_leader)
     assert followers.within == (observed_gangs.AssignedDomain("workers", RACK, node="n8"),)
+
+
+def test_followers_wait_for_no_leader_that_has_finished() -> None:
+    cluster = bodies.Cluster(bodies.jobset({"workers": bodies.role(1, 2)}, {marks.JOBSET_EXCLUSIVE: RACK}))
+    leader, follower = bodies.jobset_pods("workers", [0], 2)
+    _, followers = cluster.gangs(replace(leader, node="n7", phase="Succeeded"), follower)
+    assert followers.complete
+
+
+def test_pods_are_no_contradiction_while_kueue_writes_their_hosts_into_them() -> None:
+    notes = {marks.KUEUE_REQUIRED: RACK}
+    cluster = bodies.Cluster(bodies.jobset({"driver": bodies.role(1, 1), "workers": bodies.role(1, 2, notes)}))
+    first, second = bodies.jobset_pods("workers", [0], 2, annotations=notes)
+    host = node_admission.Admission(node_selection.selector({"kubernetes.io/hostname": "n7"}))
+    cluster.requests[first.name] = requests.PodRequest(gpus=8, nodes=host)
+    workers = replace(first, nodes=host), replace(second, gates=(marks.KUEUE_TOPOLOGY_GATE, names.GATE))
+    gang = cluster.gang(*bodies.jobset_pods("driver", [0], 1), *workers)
+    assert not gang.problem and marks.KUEUE_TOPOLOGY_GATE in gang.waiting_for
 
 
 def test_nodes_that_were_labelled_beforehand_are_refused() -> None:

@@ -12,7 +12,9 @@ from scheduler.kube.gangs.owners import leader_worker_sets
 from scheduler.kube.loop import patience
 from tests.demo import jobset
 from tests.kube import live
+from tests.kube.kueue_admission import test_kueue_whole
 from tests.kube.loop.test_members_and_bindings import status
+from tests.patience import until
 
 PODS = paths.of("v1", "pods", "default")
 
@@ -82,3 +84,45 @@ async def test_a_gang_of_which_no_pod_runs_waits_whole_and_holds_nothing(
         await home.api.delete(f"{PODS}/other", grace_s=0)
         await home.api.patch(closed, {"spec": {"unschedulable": False}}, client.MERGE)
         await home.bound("new-0", "new-1")
+
+
+@pytest.mark.parametrize("end", ["failed", "deleted"])
+async def test_a_gang_whose_owner_has_ended_is_not_said_to_wait(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
+) -> None:
+    """Pods take their grace period, which is longer than Muster is silent."""
+    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    monkeypatch.setattr(patience, "ENDING_S", 0.1)
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await home.start()
+        spec = {"completionMode": "Indexed", "template": {"spec": live.pod("x", gated=False)["spec"]}}
+        owner = await created(home, "batch/v1", "Job", spec)
+        await home.create(member("last", owner, {marks.COMPLETION_INDEX: "0"}))
+        await home.bound("last")
+        job = paths.of("batch/v1", "jobs", "default", "first")
+        if end == "failed":
+            failed = {"conditions": [{"type": "FailureTarget", "status": "True"}]}
+            await home.api.patch(f"{job}/status", {"status": failed}, client.MERGE)
+        await home.api.delete(f"{PODS}/last", grace_s=live.LONG_S)
+        if end == "deleted":
+            await home.api.delete(job)
+        gang = test_kueue_whole.shell(home).tracked["default/job-first"]
+        await until(lambda: gang.said.startswith("the gang ends: 1 pod still has its devices"))
+
+
+async def test_pods_that_run_on_without_their_owner_do_not_wait_for_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    monkeypatch.setattr(patience, "ENDING_S", 0.1)
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await define_sets(home)
+        await home.start()
+        await created(home, leader_worker_sets.API, marks.LWS, {"leaderWorkerTemplate": {"size": 1}})
+        leader = live.pod("first-0")
+        leader["metadata"]["labels"] = {marks.LWS_NAME: "first", marks.LWS_WORKER: "0"}
+        await home.create(leader)
+        await home.bound("first-0")
+        path = paths.of(leader_worker_sets.API, "leaderworkersets", "default", "first")
+        await home.api.delete(path)
+        await home.until(status(home, "lws-first-0", "the gang runs on without LeaderWorkerSet default/first"))

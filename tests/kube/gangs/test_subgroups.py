@@ -15,6 +15,7 @@ from tests.kube import live
 from tests.kube.gangs.test_kept_devices import created, define_sets, member
 from tests.kube.kueue_admission import test_kueue_whole
 from tests.kube.objects.test_node_selection import change, nodes
+from tests.patience import until
 
 POOL, KEY = "example.com/pool", marks.LWS_SUBGROUP
 
@@ -117,9 +118,10 @@ async def test_subgroups_are_parted_where_many_domains_could_hold_them_all(tmp_p
         await check(home, pools, 4, 2)
 
 
-async def test_kueue_is_told_of_room_on_the_nodes_of_the_flavour_of_all_workers(tmp_path: Path) -> None:
+@pytest.mark.parametrize("sizes", [(2, 2, 2, 2), (1, 4, 1, 2)], ids=["even", "one-could-hold-all"])
+async def test_kueue_is_told_of_room_for_each_subgroup_in_its_flavour(tmp_path: Path, sizes: tuple[int, ...]) -> None:
     async with live.cluster(tmp_path, "hgx-h100=8") as home:
-        pools = await pooled(home, 2, 2, 2, 2)
+        pools = await pooled(home, *sizes)
         for node in (node for node, pool in pools.items() if pool in ("p1", "p3")):
             await change(home, node, metadata={"labels": {"tier": "spot"}})
         kinds = ("workloads", "Workload", "Namespaced"), ("admissionchecks", "AdmissionCheck")
@@ -162,3 +164,24 @@ async def test_kueue_is_told_of_room_on_the_nodes_of_the_flavour_of_all_workers(
         kept = [pools[loop.compiled.topology.nodes[grant.node].name] for grant in placement.grants]
         assert kept in (["p1", "p1", "p3", "p3"], ["p3", "p3", "p1", "p1"])
         assert all(role.request.nodes.selector for role in placement.gang.roles)
+
+
+@pytest.mark.parametrize(("before", "after"), [("LeaderReady", "LeaderCreated"), ("LeaderCreated", "LeaderReady")])
+async def test_a_group_that_runs_stays_as_it_is_under_another_startup_policy(
+    tmp_path: Path, before: str, after: str
+) -> None:
+    """The controller makes no new pods for that change."""
+    async with live.cluster(tmp_path, "hgx-h100=3") as home:
+        pools = await pooled(home, 3)
+        await home.start(level_labels=POOL)
+        owner = await with_subgroups(home, 2, 2, startup=before)
+        await home.create(*(pod(owner, index, 2, 2) for index in range(2)))
+        await check(home, pools, 2, 2)
+        loop = test_kueue_whole.shell(home)
+        gangs = set(loop.tracked)
+        path = paths.of(leader_worker_sets.API, "leaderworkersets", "default", "first")
+        await home.api.patch(path, {"spec": {"startupPolicy": after}})
+        await until(lambda: loop.view.object(marks.LWS, "default", "first")["spec"]["startupPolicy"] == after)
+        await home.create(live.pod("other"))
+        await home.bound("other")
+        assert set(loop.tracked) - {"default/pod-other"} == gangs

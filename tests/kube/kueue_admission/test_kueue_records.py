@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from scheduler.apiserver import client
-from scheduler.kube.loop import patience
+from scheduler.kube.loop import patience, reservation_requests
 from tests.kube import live
 from tests.kube.kueue_admission.test_kueue_whole import admit, come, evict, forgotten, home, job, state, workload_path
 from tests.kube.loop.test_members_and_bindings import status
@@ -94,5 +94,19 @@ async def test_nor_is_it_after_a_change_of_leader(home: live.Cluster, asks: bool
     await home.stop()
     assert await home.placement("job-ring") is not None
     await home.start()
+    await home.api.delete(workload_path("ring"))
+    await no_record(home)
+
+
+async def test_a_refusal_is_not_told_as_news_while_kueue_does_not_ask(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its queue was stopped, or others got the quota: there may be room by now."""
+    monkeypatch.setattr(reservation_requests, "ASKS_AGAIN_S", 0.5)
+    await declined(home)
+    said = await home.until(status(home, "job-ring", "waits until Kueue asks for room again"))
+    assert "lacks 8 GPUs" in str(said)
+    await admit(home, "ring", 4)
+    await state(home, "ring", "Retry")
     await home.api.delete(workload_path("ring"))
     await no_record(home)

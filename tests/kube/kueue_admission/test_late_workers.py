@@ -7,6 +7,7 @@ import pytest
 from scheduler.apiserver import paths
 from scheduler.kube.gangs import marks
 from scheduler.kube.gangs.owners import leader_worker_sets
+from scheduler.kube.objects import kueue
 from scheduler.model import names
 from tests.kube import live
 from tests.kube.gangs.test_kept_devices import created, define_sets, member
@@ -21,6 +22,7 @@ from tests.kube.kueue_admission.test_kueue_whole import (
     template,
     workload_path,
 )
+from tests.kube.loop.test_members_and_bindings import status
 from tests.kube.objects.test_node_selection import change, nodes
 from tests.patience import until
 
@@ -139,3 +141,25 @@ async def test_workers_of_another_flavour_need_no_room_on_that_of_their_leader(h
     ungated = {"spec": {"nodeSelector": {"tier": "spot"}, "schedulingGates": [{"name": names.GATE}]}}
     await home.api.patch(paths.of("v1", "pods", "default", "first-0-0"), ungated)
     await home.bound("first-0-0")
+
+
+async def test_nothing_is_kept_for_a_replica_that_kueue_has_evicted(home: live.Cluster) -> None:
+    """The set makes the next pods at once, which wait in Kueue's queue while its quota is another's."""
+    await define_sets(home)
+    await home.start(reservation_s=live.LONG_S)
+    hosts = sorted(await nodes(home))
+    owner = await asked(home, {"main": hosts[:1]})
+    await state(home, "first", "Ready")
+    labels = {marks.LWS_NAME: "first", marks.LWS_GROUP: "0", marks.LWS_WORKER: "0", marks.KUEUE_GROUP: "job-first"}
+    await home.create(member("first-0", owner, labels))
+    host = (await home.bound("first-0"))["first-0"]
+    evicted = {"conditions": [{"type": "Evicted", "status": "True"}], "admission": None}
+    await home.api.patch(workload_path("first", "status"), {"status": evicted})
+    await until(lambda: "Evicted" in shell(home).known.store[kueue.WORKLOADS]["default", "job-first"].true)
+    await home.api.delete(paths.of("v1", "pods", "default", "first-0"), grace_s=0)
+    successor, other = member("first-0", owner, labels), live.pod("other")
+    successor["spec"]["schedulingGates"].append({"name": "kueue.x-k8s.io/admission"})
+    other["spec"]["nodeSelector"] = {HOST: host}
+    await home.create(successor, other)
+    await home.bound("other")
+    await home.until(status(home, "lws-first-0", "not planned yet: waiting for"))

@@ -232,14 +232,17 @@ def _leaders(job: _Replicated) -> outlines.RoleOutline:
 def _followers(
     identity: observed_gangs.Identity, whole: outlines.GangOutline, job: _Replicated, stage: Sequence[_Replicated]
 ) -> Iterator[outlines.GangOutline]:
-    """Yield the followers of each Job that has any, in the domain that its leader is in."""
+    """Yield the followers of each Job that has any, in the domain that its leader is in.
+
+    Where the leader has finished, only the node selector holds that JobSet's webhook has written into them.
+    """
     part, stride = job.part, job.stride
     before = sum(other.part.span for other in stage[: stage.index(job)] if other.part.claims)
     for number in sorted({slot // stride for slot in part.slots if slot % stride}):
         first = number * stride
         seated = tuple(seat for seat in part.seated if seat.index is not None and first < seat.index < first + stride)
         slots = tuple(slot for slot in part.slots if first < slot < first + stride)
-        node = ranks.node_of_leader(part.seated, first)
+        near = observed_gangs.AssignedDomain(part.role, job.exclusive, node=ranks.node_of_leader(part.seated, first))
         mine = identities.staged(identity, f"{part.role}.{number}")
         numbers = tuple(before + slot for slot in slots)  # they are counted with the leaders, as one JobSet
         followers = replace(part, slots=slots, seated=seated, full=len(slots), numbers=numbers)
@@ -247,5 +250,5 @@ def _followers(
             whole,
             identity=mine,
             parts=(replace(followers, slice_size=0, segment=None),),
-            within=(observed_gangs.AssignedDomain(part.role, job.exclusive, node=node),),
+            within=(near,) if first in part.slots else (),
         )

@@ -39,7 +39,10 @@ def read(
     alone = exclusive or level
     apart = gangs.Apart(alone, f"LeaderWorkerSets of namespace {identity.namespace}") if alone else None
     whole = outlines.GangOutline(identity, owner, where, (), item, required=exclusive, apart=apart)
-    if group.size < 2 or not (exclusive or spec.get("startupPolicy") == "LeaderReady"):
+    late = _came_late(group, identity)
+    if late is None:
+        late = bool(exclusive) or spec.get("startupPolicy") == "LeaderReady"
+    if group.size < 2 or not late:
         return (_together(whole, group, level),)
     return _in_stages(whole, group, level)
 
@@ -69,6 +72,18 @@ def _group(template: JsonObject, where: str, members: Sequence[pods.Pod]) -> _Gr
     return _Group(template, where, size, tuple(replace(seat, pod=_undrawn(seat.pod, leader)) for seat in seated))
 
 
+def _came_late(group: _Group, identity: observed_gangs.Identity) -> bool | None:
+    """Return whether the workers that run were placed after their leader; None if none of them tells.
+
+    A new ``startupPolicy`` makes no new pods, so it holds only for the next ones.
+    """
+    workers = (seat.pod for seat in group.seated if seat.index and not (seat.pod.gone or seat.pod.deleting))
+    placed = {pod.labels.get(names.GANG) for pod in workers if pod.released}
+    if identities.staged(identity, WORKERS).name in placed:
+        return True
+    return False if identity.name in placed else None
+
+
 def of_subgroup(term: pod_spreading.AffinityTerm) -> bool:
     """Return whether a term is one that the set's webhook writes for a subgroup."""
     return any(label.key == marks.LWS_SUBGROUP for label in term.pods.labels)
@@ -96,6 +111,8 @@ def _together(whole: outlines.GangOutline, group: _Group, level: str) -> outline
         part = _part(group, "pods", range(group.size), group.template.get("workerTemplate") or {})
         return replace(whole, parts=(_exclusively(part, segment),))
     parts = (_leader(group), *_workers(group, level))
+    if segment and _includes_leader(group) and parts[-1].role == WORKER:
+        whole = replace(whole, roles_apart=tuple(gangs.RolesApart(level, (part.role, WORKER)) for part in parts[:-1]))
     if not beside:
         return replace(whole, parts=parts)
     if beside == group.size - 1:

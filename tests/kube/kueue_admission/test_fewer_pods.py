@@ -1,0 +1,71 @@
+"""Kueue admits fewer pods than a Job has asked for, or has assigned places to more than are left."""
+
+from typing import Any
+
+import pytest
+
+from scheduler.apiserver import client, paths
+from scheduler.kube.gangs import marks
+from scheduler.model import names
+from tests.kube import live
+from tests.kube.gangs.test_kept_devices import member
+from tests.kube.kueue_admission.test_kueue_whole import (
+    HOST,
+    admit,
+    home,
+    job,
+    shell,
+    state,
+    template,
+    workload_path,
+)
+from tests.kube.objects.test_node_selection import nodes
+from tests.patience import until
+
+__all__ = ["home"]
+
+JOB = paths.of("batch/v1", "jobs", "default", "ring")
+
+
+@pytest.mark.parametrize(("notes", "answer"), [({}, "Retry"), ({names.MIN_MEMBER: "2"}, "Ready")])
+async def test_all_pods_that_are_admitted_in_part_need_room(
+    home: live.Cluster, notes: dict[str, str], answer: str
+) -> None:
+    """Kueue's minimum bounds the parallelism that it writes into the Job; that many pods are one gang."""
+    await home.start()
+    await home.create(live.pod("a"), live.pod("b"))
+    await home.bound("a", "b")
+    await job(home, "ring", 4)
+    await home.api.patch(JOB, {"metadata": {"annotations": notes}}, client.MERGE)
+    podset = {"name": "main", "count": 4, "minCount": 3 if notes else 2, "template": template()}
+    await home.api.patch(workload_path("ring"), {"spec": {"podSets": [podset]}}, client.MERGE)
+    await admit(home, "ring", 3)
+    await state(home, "ring", answer)
+
+
+def assigned(name: str, owner: dict[str, Any], index: int, host: str) -> dict[str, Any]:
+    pod = member(name, owner, {marks.KUEUE_POD_SET: "main", marks.COMPLETION_INDEX: str(index)})
+    pod["metadata"]["annotations"][marks.KUEUE_WORKLOAD] = "job-ring"
+    pod["spec"]["nodeSelector"] = {HOST: host}
+    return pod
+
+
+async def test_a_job_of_which_a_pod_has_finished_waits_for_a_lost_one(home: live.Cluster) -> None:
+    """The assignment keeps the place of the finished pod, which is no contradiction."""
+    await home.start()
+    hosts = sorted(await nodes(home))[:3]
+    owner = await job(home, "ring", 3)
+    await admit(home, "ring", 3, dict.fromkeys(hosts, 1))
+    await state(home, "ring", "Ready")
+    await home.api.patch(JOB, {"spec": {"suspend": False}}, client.MERGE)
+    await home.create(*(assigned(f"ring-{index}", owner, index, host) for index, host in enumerate(hosts)))
+    await home.bound("ring-0", "ring-1", "ring-2")
+    await home.api.patch(f"{JOB}/status", {"status": {"completedIndexes": "0"}}, client.MERGE)
+    for name in ("ring-0", "ring-2"):
+        await home.api.delete(paths.of("v1", "pods", "default", name), grace_s=0)
+    gang = shell(home).tracked["default/job-ring"]
+    await until(lambda: len(gang.workload.members) == 1)
+    await until(lambda: gang.workload.problem or gang.workload.missing == 1)
+    assert not gang.workload.problem
+    await home.create(assigned("next", owner, 2, hosts[2]))
+    assert await home.bound("next") == {"next": hosts[2]}
