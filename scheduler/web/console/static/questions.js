@@ -4,7 +4,7 @@ import * as clock from "./clock.js";
 import { ofTab } from "./memories.js";
 
 const TOKEN = "muster-token";
-const TRIES = 5; // a proxy takes any replica; so often the leader is hoped for
+const TRIES = 20; // a proxy takes any replica; of two, the leader is missed so often in a row once in a million times
 const PATIENCE_MS = 30_000;
 
 /** A question without an answer. `wantsToken` where the scheduler itself asks for a token, and no proxy on the way to it. */
