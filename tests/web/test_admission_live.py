@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import functools
 import time
 from collections.abc import AsyncIterator
@@ -15,8 +16,11 @@ import yaml
 
 from scheduler.apiserver import client, errors, paths
 from scheduler.apiserver.json_objects import JsonDict
+from scheduler.kube.gangs import plans
+from scheduler.kube.writer import pod_patch
 from scheduler.model import names
 from scheduler.web import server, tls, webhook
+from scheduler.web.pod_rules import former_places
 from tests.testbed import bodies, clusters
 from tests.testbed.assumptions import world
 from tests.testbed.assumptions.conftest import assumed  # noqa: F401  a fixture
@@ -215,3 +219,17 @@ async def test_the_policy_gates_without_a_webhook(here: world.World) -> None:
         assert made["metadata"]["labels"] == {"app": "x", names.TENANT: "red"}
         plain = await here.api.create(here.path("pods"), pod("plain", ""))
         assert "schedulingGates" not in plain["spec"]
+        other_nodes = {"matchFields": [{"key": "metadata.name", "operator": "NotIn", "values": ["broken"]}]}
+        for number, terms in enumerate([[], [test_admission.ONE_ZONE, other_nodes]]):
+            wish = {former_places.REQUIRED: {"nodeSelectorTerms": terms}} if terms else {}
+            restored = pod(f"restored-{number}", annotations={"mine": "1", names.TERM: "99"})
+            restored["spec"] |= {"affinity": {"nodeAffinity": copy.deepcopy(wish)}}
+            restored["spec"]["schedulingGates"] = [{"name": names.GATE}]
+            pod_patch.release(restored, "gang-ring", plans.PlannedPod(0, "worker", "w-0", "uid", "old-node"))
+            made = await here.api.create(here.path("pods"), restored)
+            assert made["spec"]["affinity"]["nodeAffinity"] == wish
+            assert made["spec"]["schedulingGates"] == [{"name": names.GATE}]
+            assert (made["metadata"]["annotations"], made["metadata"]["labels"]) == (
+                {"mine": "1"},
+                {names.TENANT: "blue"},
+            )

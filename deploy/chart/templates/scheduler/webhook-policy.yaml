@@ -40,7 +40,37 @@ spec:
       ? namespaceObject.metadata.labels['muster.dev/only-tenant']
       : has(object.metadata.labels) && 'muster.dev/tenant' in object.metadata.labels
       ? object.metadata.labels['muster.dev/tenant'] : variables.space
+  # A pod that is restored from a backup, or copied, has what a plan gave an earlier one. The plan has added the node as the last
+  # field of each term, and a term of its own where the pod had none.
+  - name: planned
+    expression: >-
+      ['muster.dev/planned-rank', 'muster.dev/planned-size', 'muster.dev/planned-devices', 'muster.dev/term']
+      .filter(key, has(object.metadata.annotations) && key in object.metadata.annotations)
+  - name: terms
+    expression: >-
+      'muster.dev/planned-rank' in variables.planned
+      ? object.spec.?affinity.?nodeAffinity.?requiredDuringSchedulingIgnoredDuringExecution.?nodeSelectorTerms.orValue([]) : []
+  - name: pinned
+    expression: >-
+      variables.terms.transformList(index, term, has(term.matchFields) && size(term.matchFields) > 0
+      && term.matchFields[size(term.matchFields) - 1].key == 'metadata.name'
+      && term.matchFields[size(term.matchFields) - 1].operator == 'In', index)
+  - name: pins
+    expression: >-
+      variables.pinned.exists(index, size(variables.terms[index].matchFields) == 1
+      && size(variables.terms[index].?matchExpressions.orValue([])) == 0) ? ['']
+      : variables.pinned.map(index, '/nodeSelectorTerms/' + string(index) + '/matchFields/'
+      + string(size(variables.terms[index].matchFields) - 1))
   mutations:
+  - patchType: JSONPatch
+    jsonPatch:
+      expression: >-
+        !variables.claims ? [] : (
+          variables.planned.map(key, '/metadata/annotations/' + jsonpatch.escapeKey(key))
+          + variables.pins.map(pin, '/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution' + pin)
+          + (size(variables.planned) > 0 && has(object.metadata.labels) && 'muster.dev/gang' in object.metadata.labels
+            ? ['/metadata/labels/muster.dev~1gang'] : [])
+        ).map(path, JSONPatch{op: 'remove', path: path})
   - patchType: ApplyConfiguration
     applyConfiguration:
       expression: >-
