@@ -7,6 +7,7 @@ so that no device is ever in two claims.
 import asyncio
 import math
 import time
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from scheduler.apiserver import timestamps
@@ -70,10 +71,39 @@ def holders(known: world.World, new: plans.Plan) -> list[Holder]:
         if machine is None:
             continue
         mine = claims.held(machine.topology, allocations)
-        for key, claim in known.on_pool.get(node, {}).items():
-            if claim.uid not in own and overlap(mine, _held(claim.rows or (), machine.topology)):
-                others.append(Holder(node, key, claim))
+        there = [Holder(node, key, claim) for key, claim in known.on_pool.get(node, {}).items() if claim.uid not in own]
+        crowding = _crowding(known, allocations, there)
+        for holder in there:
+            if holder.key in crowding or overlap(mine, _held(holder.claim.rows or (), machine.topology)):
+                others.append(holder)
     return others
+
+
+def _crowding(known: world.World, wanted: list[claims.Allocation], there: list[Holder]) -> set[mirror.Key]:
+    """Return the claims that have to go before some shares fit on their GPUs, beside all that stay.
+
+    Those of pods that end, where that suffices. Otherwise the deletion of pods that have to leave was not seen yet.
+    """
+    crowding: set[mirror.Key] = set()
+    for device in {row.device for row in wanted if row.share_id}:
+        taken = {holder.key: _milli(holder.claim.rows or (), device) for holder in there}
+        excess = sum(taken.values()) + _milli(wanted, device) - devices.WHOLE_GPU_MILLI
+        if excess <= 0:
+            continue
+        ending, unplanned = set(), set()
+        for holder in (holder for holder in there if taken[holder.key]):
+            users = [pod for pod in map(known.pod, known.gangs.users(holder.claim)) if pod is not None]
+            if all(pod.deleting or pod.finished for pod in users):
+                ending.add(holder.key)
+            elif not any(pod.uid in known.holders for pod in users):
+                unplanned.add(holder.key)
+        crowding |= ending if sum(taken[key] for key in ending) >= excess else ending | unplanned
+    return crowding
+
+
+def _milli(rows: Iterable[claims.Allocation], device: str) -> int:
+    """Return what some rows have of a GPU as shares."""
+    return sum(dict(row.consumed).get(claims.MILLI, 0) for row in rows if row.share_id and row.device == device)
 
 
 def _may_end(known: world.World, holding: list[Holder]) -> bool:
