@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
 from scheduler.gang import effects, events, holdings, machine_state, replacements, room_search, serving
-from scheduler.gang.node_choice import followed_gangs, short_gangs
+from scheduler.gang.node_choice import followed_gangs, growing_gangs, short_gangs
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, scorings
 from scheduler.placement.evictions import victim_search
@@ -93,7 +93,8 @@ class Machine(machine_state.MachineState):
 
         gang, opens = asked(()), asked if self.config.edition > 2 else None
         search = self.search_for(gang)
-        offers = (room_search.find_offer(search, gang, holders, way, opens) for way in self.config.offers)
+        shrink = self.config.shrink
+        offers = (room_search.find_offer(search, gang, holders, way, opens, shrink) for way in self.config.offers)
         return next((offer for offer in offers if offer is not None), None)
 
     # What happened. Each handler returns whether room may have appeared.
@@ -295,6 +296,8 @@ class Machine(machine_state.MachineState):
         opened = resized or (before is not None and bool(before.nodes))
         if holding.gang == gang and stays == tuple(range(len(grants))):
             return opened
+        if event.evicts:
+            opened |= self._clear_for(event, now)
         beyond = self.beyond_quota(gang)
         if beyond is not None and not stays and self.config.edition > 4:
             # None of its pods runs yet: it starts with as many as are allowed, or waits without devices.
@@ -311,6 +314,16 @@ class Machine(machine_state.MachineState):
             self.short[gang.name] = asks
             return (self.config.edition > 4 and self._end_standstill(gang.name, now)) or opened
         return opened
+
+    def _clear_for(self, event: events.GangChanged, now: float) -> bool:
+        """Have others make room for the new pods of a gang that runs; return whether any did."""
+        leaving = growing_gangs.Growth(self, event.gang, event.stays).leaving(now)
+        for other in leaving:
+            if other.pods:
+                self.shrink(self.held[other.name], other.pods, other.reason, now)
+            else:
+                self.evict(self.held[other.name], other.reason, now)
+        return bool(leaving)
 
     def _resize(self, event: events.GangChanged) -> bool:
         """Have the pods that stay hold the CPU, memory and other amounts that they ask for now; return whether any did not."""

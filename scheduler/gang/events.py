@@ -121,12 +121,15 @@ class GangChanged:
         Ranks that the gang had before whose devices an ending pod still has.
     overdue : bool
         They were waited for too long: any other devices will do.
+    evicts : bool
+        Other gangs leave for the new pods as they would for a gang that waits.
     """
 
     gang: gangs.Gang
     stays: tuple[int, ...] = ()
     ending: tuple[int, ...] = ()
     overdue: bool = False
+    evicts: bool = False
 
 
 @dataclass(frozen=True, slots=True)

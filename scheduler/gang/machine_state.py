@@ -171,7 +171,7 @@ class MachineState:
         Parameters
         ----------
         key : tuple of int, optional
-            Its place in the queue; a gang that runs already is not kept out of nodes that drain.
+            Its place in the queue; a gang that runs already is kept out of nodes that drain only with new spare pods.
         lasts_s : int, optional
             `Shape.lasts_s`, which is looked up for a gang that waits.
         gone : collection of str
@@ -185,12 +185,22 @@ class MachineState:
             entry = self.queue.waiting.get(gang.name)
             lasts_s = entry.shape.lasts_s if lasts_s is None and entry is not None else lasts_s
             closed |= self.drain.nodes if self.is_kept_out(gang, key, lasts_s) else frozenset()
+        elif self.drain is not None and self._grows_behind(gang, self.drain.key, self.drain.until):
+            closed |= self.drain.nodes
         if key is not None:
             gang = self.ledger.startable(gang, own=bool(gone) or self._owners_wait(gang))
             others = [other for name, other in self.followed.items() if not gang.name.startswith(f"{name}.")]
             others += self.short.values()
             closed.update(*(other.nodes for other in others if -other.gang.priority <= key[0]))
         return gangs.closed_to(gang, closed)
+
+    def _grows_behind(self, gang: gangs.Gang, key: queues.Key, until: float) -> bool:
+        """Return whether a gang that runs asks for more spare pods, and has to leave what is kept for one in the queue."""
+        if self.config.edition < 7 or gang.name not in self.held or -gang.priority < key[0]:
+            return False
+        holding = self.held[gang.name]
+        spare = 0 < gang.min_member <= len(holding.placement.grants) < gang.size
+        return spare and (self.config.mode != "quick" or self.expected_end(holding) > until)
 
     def standing(self, gang: gangs.Gang, key: queues.Key) -> queues.Key:
         """Return a gang's place in the queue now: of equally important ones, those come last that borrow from other tenants."""
@@ -390,7 +400,15 @@ class MachineState:
     def beyond_quota(self, gang: gangs.Gang) -> reasons.Rejection | None:
         """Return why a gang that runs may not become larger, as far as that is up to its tenant's quota."""
         edition = self.config.edition
-        return self.ledger.refusal(gang, self.held[gang.name].counted(edition)) if edition > 3 else None
+        had = self.held[gang.name].counted(edition)
+        refused = self.ledger.refusal(gang, had) if edition > 3 else None
+        for kept in self.kept_quotas.values() if refused is None else ():
+            rival = kept.gang.tenant == gang.tenant and kept.gang.name in self.queue.waiting
+            if rival and self._grows_behind(gang, kept.key, kept.until):
+                both = self.ledger.need(gang) - self.ledger.need(had) + self.ledger.least(kept.gang)
+                if not self.ledger.allows_more(gang.tenant, both):
+                    return _behind_quota(gang, kept)
+        return refused
 
     def holders(self, now: float, waits: gangs.Gang | None = None) -> room_search.Holders:
         """Return who holds devices, as the searches for victims and moves need it for a gang that waits."""
@@ -410,8 +428,7 @@ class MachineState:
         """Return what keeps a gang waiting, without the details of its place in the queue."""
         refused = self.ledger.refusal(entry.gang)
         if refused is None and (kept := self.quota_kept_from(entry)) is not None:
-            detail = f"behind gang {kept.gang.name}, for which the quota of tenant {kept.gang.tenant} is kept"
-            return reasons.Rejection(entry.gang.name, reasons.Reason.QUEUED, detail=detail)
+            return _behind_quota(entry.gang, kept)
         return refused or self._refusal(entry, asks) or _behind(entry, self.queue.head())
 
     def _detailed(self, entry: queues.Waiting, refused: reasons.Rejection) -> reasons.Rejection:
@@ -690,6 +707,12 @@ def tolerated_by_all(gang: gangs.Gang) -> tuple[node_admission.Toleration, ...]:
     """Return the device taints that every pod of a gang puts up with."""
     several = [pod.device_tolerations for role in gang.roles for pod in (role.request, *role.request.alternatives)]
     return tuple(toleration for toleration in several[0] if all(toleration in other for other in several))
+
+
+def _behind_quota(gang: gangs.Gang, kept: quotas.Kept) -> reasons.Rejection:
+    """Return the refusal of a gang that has to leave quota to another one."""
+    detail = f"behind gang {kept.gang.name}, for which the quota of tenant {kept.gang.tenant} is kept"
+    return reasons.Rejection(gang.name, reasons.Reason.QUEUED, detail=detail)
 
 
 def _behind(entry: queues.Waiting, head: queues.Waiting | None) -> reasons.Rejection:

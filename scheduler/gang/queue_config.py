@@ -87,6 +87,9 @@ class QueueConfig:
           important one of its tenant whose quota is used up. Pods that are resized hold what they asked for at first. Devices
           stay kept for pods to come that need more than there is. A gang that has to borrow by now is kept out of the nodes that
           are kept for it. Nodes are kept for leaders alone, without their followers.
+        - up to 6: only a tenant's newest gangs count as borrowed, also where they can't leave or their devices don't suit the
+          owner. Borrowers do not leave together with less important gangs of the owner. Elastic gangs grow into the nodes
+          and the quota that are kept for a gang that waits.
     """
 
     mode: Mode = "skip"

@@ -53,6 +53,8 @@ class Offer:
         Of the gang itself.
     lost_gpu_s : tuple of int
         What each gang would lose, as `Holders.lost_gpu_s` has it.
+    keeps : tuple of int
+        The pods with which each gang would run on, 0 for one that would leave whole; empty where all would.
     """
 
     way: queue_config.Way
@@ -60,6 +62,7 @@ class Offer:
     moves: tuple[defragmentation.Move, ...]
     placement: placements.Placement
     lost_gpu_s: tuple[int, ...] = ()
+    keeps: tuple[int, ...] = ()
 
 
 Eviction = Literal[effects.Eviction.PREEMPTED, effects.Eviction.RECLAIMED]
@@ -137,12 +140,20 @@ class Holders:
         return max(1, self.held[name].unsaved_gpu_s(self.now)) if self.edition > 2 else 0
 
 
-def victim_sets(gang: gangs.Gang, holders: Holders) -> Iterator[tuple[Eviction, Sequence[victim_search.Running]]]:
+def victim_sets(
+    gang: gangs.Gang, holders: Holders, widely: bool = False
+) -> Iterator[tuple[Eviction, Sequence[victim_search.Running]]]:
     """Yield who may be evicted for a gang: first lower priorities, then what other tenants borrowed.
 
     With quotas priority counts inside a tenant only: across tenants it could undo a reclaim for ever. What was borrowed is
     taken back from the least important gangs first: each set has the gangs of one more priority, up to the gang's own.
     A gang that is held back can take it only once its own tenant's gangs have left.
+
+    Parameters
+    ----------
+    widely : bool
+        The last set has all gangs of the tenants that borrow, and the less important ones of the gang's own: the newest may
+        not be where room is needed. Victims of this set have to pass `is_fair`.
     """
     held, ledger, staying = holders.held, holders.ledger, pool_replicas.warm(holders.held)
     lower = [
@@ -165,19 +176,33 @@ def victim_sets(gang: gangs.Gang, holders: Holders) -> Iterator[tuple[Eviction, 
     if holders.edition == 1:
         yield from _borrowed_of_any_priority(gang, holders, newest)
         return
-    others = ledger.borrowed(sorted(newest, key=lambda other: other.priority))
-    others = [other for other in others if other.tenant != gang.tenant and other.preemptible]
-    for priority in sorted({other.as_victim for other in others if other.as_victim <= gang.priority}):
+
+    def yields(other: gangs.Gang) -> bool:
+        return other.tenant != gang.tenant and other.preemptible and other.as_victim <= gang.priority
+
+    def running(other: gangs.Gang) -> victim_search.Running:
         # `preempt` takes lower priorities only, and a borrower of the same priority yields too.
-        weaker = [other for other in others if other.as_victim <= priority]
-        yield (
-            effects.Eviction.RECLAIMED,
-            leaving
-            + [
-                holders.running(other, replace(other, priority=min(other.priority, gang.priority - 1)))
-                for other in weaker
-            ],
-        )
+        return holders.running(other, replace(other, priority=min(other.priority, gang.priority - 1)))
+
+    newest.sort(key=lambda other: other.priority)
+    if holders.edition > 6:  # what can't leave is within its tenant's own quota, and then what budgets protect
+        newest.sort(key=lambda other: (not yields(other), bool(holders.broken.get(other.name))))
+    others = [other for other in ledger.borrowed(newest) if yields(other)]
+    for priority in sorted({other.as_victim for other in others}):
+        yield effects.Eviction.RECLAIMED, leaving + [running(other) for other in others if other.as_victim <= priority]
+    if widely and others and holders.edition > 6:
+        every = lower + [running(other) for other in newest if yields(other) and ledger.borrows(other.tenant)]
+        if len(every) > len(leaving) + len(others):
+            yield effects.Eviction.RECLAIMED, every
+
+
+def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders: Holders) -> bool:
+    """Return whether other tenants lose only gangs without which they still borrow, and one more."""
+    if holders.edition < 7 or not holders.ledger.quotas:
+        return True
+    counted = (holders.held[victim.gang.name].counted(holders.edition) for victim in victims)
+    others = sorted((other for other in counted if other.tenant != gang.tenant), key=holders.ledger.need)
+    return len(holders.ledger.borrowed(others)) == len(others)
 
 
 def _borrowed_of_any_priority(
@@ -361,6 +386,7 @@ def find_offer(
     holders: Holders,
     way: queue_config.Way,
     asked: leaving_gangs.Asked | None = None,
+    shrink: bool = False,
 ) -> Offer | None:
     """Return what would make room for a gang in one way, None if nothing would.
 
@@ -368,6 +394,8 @@ def find_offer(
     ----------
     asked : callable, optional
         Without it, nodes that are closed to the gang because of others stay closed when these leave.
+    shrink : bool
+        See `QueueConfig.shrink`.
     """
     if way == "defragment":
         if holders.held_back is not None:
@@ -376,12 +404,14 @@ def find_offer(
         if plan is None:
             return None
         return _offer(way, [move.running for move in plan.moves], holders, plan)
-    for _, weaker in victim_sets(gang, holders):
+    for _, weaker in victim_sets(gang, holders, widely=True):
         clearing = preempt(search, gang, weaker, holders, OFFER_TRIALS)
         if isinstance(clearing, preemption.Preemption) and clearing.victims:
-            return _offer(way, clearing.victims, holders, clearing)
+            clearing = lessened(search, gang, clearing, weaker, holders) if shrink else clearing
+            if is_fair(gang, clearing.victims, holders):
+                return _offer(way, clearing.victims, holders, clearing)
         opening = open_nodes(search, asked, weaker, holders) if asked is not None else None
-        if opening is not None:
+        if opening is not None and is_fair(gang, opening.victims, holders):
             return _offer(way, opening.victims, holders, opening)
     return None
 
@@ -395,4 +425,6 @@ def _offer(
     names = [leaving.gang.name for leaving in gone]
     moves = plan.moves if isinstance(plan, defragmentation.Defragmentation) else ()
     lost_gpu_s = tuple(map(holders.lost_gpu_s, names))
-    return Offer(way, tuple(holders.held[name] for name in names), moves, plan.placement, lost_gpu_s)
+    held = tuple(holders.held[name] for name in names)
+    keeps = tuple(len(whole.placement.grants) - len(part.grants) for whole, part in zip(held, gone, strict=True))
+    return Offer(way, held, moves, plan.placement, lost_gpu_s, keeps if any(keeps) else ())

@@ -332,7 +332,7 @@ class Service:
         holders = state.holders(self.now, entry.gang)
         if not gang.preempts or self._fits_soon(gang, holders.held_back is not None):
             return False
-        for reason, weaker in room_search.victim_sets(gang, holders) if state.config.preempt else ():
+        for reason, weaker in room_search.victim_sets(gang, holders, widely=True) if state.config.preempt else ():
             plan = room_search.preempt(state.search_for(gang), gang, weaker, holders)
             if isinstance(plan, preemption.Preemption) and self._is_uneven(gang, plan):
                 plan = self._preempt_evenly(gang, weaker, holders)
@@ -341,10 +341,12 @@ class Service:
                 continue
             if state.config.shrink:
                 plan = room_search.lessened(state.search_for(gang), gang, plan, weaker, holders)
+            if not room_search.is_fair(gang, plan.victims, holders):
+                continue
             soon = not followed and self._is_free_soon(entry, plan)
             if soon or self._stands(entry, plan):
                 contested = followed or (bool(state.foreign.short) and not soon)
-                names = self._clear(plan, reason, weaker, holders)
+                names = self._clear(plan, reason, weaker, holders, gang.tenant)
                 if followed or (contested and state.config.edition > 2):
                     state.queue.unblock(state.snapshot.free_gpus)
                 # Foreign pods may have had a right to what is free now, and followers take nothing yet.
@@ -363,16 +365,17 @@ class Service:
         reason: effects.Eviction,
         weaker: Sequence[victim_search.Running],
         holders: room_search.Holders,
+        tenant: str,
     ) -> list[str]:
-        """Take from the victims what they lose; return those that leave whole."""
-        state, waits = self.state, holders.held_back
+        """Take from the victims what they lose for a gang of a tenant; return those that leave whole."""
+        state = self.state
         left = {
             each.gang.name: len(state.held[each.gang.name].placement.grants) - len(each.grants) for each in plan.victims
         }
         why = {name: room_search.spared(name, left, weaker, holders) for name in left}
         for name, pods in left.items():
             holding = state.held[name]
-            cause = effects.Eviction.PREEMPTED if waits is not None and holding.gang.tenant == waits.tenant else reason
+            cause = effects.Eviction.PREEMPTED if holding.gang.tenant == tenant else reason
             if pods:
                 state.shrink(holding, pods, cause, self.now)
             else:

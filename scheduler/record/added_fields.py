@@ -41,7 +41,7 @@ ADDED: dict[type, tuple[str, ...]] = {
     events.Adopted: ("ran_s",),
     events.BudgetsChanged: ("cover",),
     events.DeviceFailed: ("evict",),
-    events.GangChanged: ("ending", "overdue"),
+    events.GangChanged: ("ending", "overdue", "evicts"),
     events.GangSubmitted: ("waited_s",),
     events.NodeCordoned: ("entrance",),
     events.Occupied: ("device_taints", "waits", "yields"),

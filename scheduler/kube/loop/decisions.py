@@ -81,6 +81,7 @@ class Decisions:
     def decide(self, event: events.Event, now: float) -> None:
         """Let the machine decide, and have its effects carried out."""
         kept = {name: other.nodes for name, other in self.machine.short.items()}
+        drain, quotas = self.machine.drain, set(self.machine.kept_quotas)
         began = time.perf_counter()
         follows = self.journal.handle(event, now)
         self.executor.observer.decided(event, follows, time.perf_counter() - began)
@@ -88,6 +89,10 @@ class Decisions:
             other.nodes and other.nodes != kept.get(name) for name, other in self.machine.short.items()
         )
         self.room_appeared |= any(isinstance(effect, LEAVES_ROOM) for effect in follows)
+        still = self.machine.drain.nodes if self.machine.drain is not None else frozenset()
+        self.room_appeared |= bool(
+            (drain is not None and drain.nodes - still) or quotas - self.machine.kept_quotas.keys()
+        )
         if isinstance(event, events.TopologyChanged):
             self._renumber()
         for turn, effect in enumerate(follows):

@@ -126,7 +126,8 @@ class GangUpdates:
             stands = self.core.executor.unbegun.get(gang.task)
             holders = devices_free.holders(self.core.known, gang.plan) if gang.plan else ()
             occupied = {holder.node for holder in holders}
-            yielding = other_devices.find(self.core.machine, gang, stands, occupied, gangs.values())
+            unbegun = self.core.executor.unbegun
+            yielding = other_devices.find(self.core.machine, gang, stands, occupied, gangs.values(), unbegun)
             if yielding is not None:
                 self.core.place_again(gang, now, yielding)
         self._late = set(late)
@@ -411,11 +412,14 @@ class GangUpdates:
             self._grow_partly(gang, able, now)
 
     def _grow_partly(self, gang: tracked_gangs.TrackedGang, seen: observed_gangs.ObservedGang, now: float) -> None:
-        """Let those new pods join for which there is room; the next are looked at when these are written."""
-        part = None if gang.sheds(seen) else partial_growths.find(self.core.machine, gang, seen)
+        """Let those new pods join for which there is room, or others make some; the next come when these are written."""
+        if gang.sheds(seen):
+            return
+        fitting = partial_growths.find(self.core.machine, gang, seen)
+        part = fitting or partial_growths.contested(self.core.machine, gang, seen, now)
         if part is not None and part.gang is not None:
             with gang.seen_as(part):
-                self.core.decide(events.GangChanged(part.gang, gang.stays(gang.uids)), now)
+                self.core.decide(events.GangChanged(part.gang, gang.stays(gang.uids), evicts=fitting is None), now)
 
     def _running(self, gang: tracked_gangs.TrackedGang) -> set[str]:
         """Return the pods by UID that had devices of a gang, exist and have not finished."""

@@ -61,7 +61,7 @@ class RoomSearch:
         name = next((name for name, at in self._waiting(core) if at <= now), "")
         if not name or now < self._free_at:
             return
-        self._asked[name] = core.snapshot.version, now
+        self._asked[name] = _state(core), now
         began = self.clock()
         offer = core.offer(name, now)
         self._free_at = now + max(GAP_S, SHARE * (self.clock() - began))
@@ -93,5 +93,10 @@ class RoomSearch:
         """Yield the first waiting gangs with the time from which they may be looked at."""
         for _, entry in zip(range(LOOKED), core.queue.in_order(), strict=False):
             asked, at = self._asked.get(entry.gang.name, (-1, -math.inf))
-            if asked != core.snapshot.version:
+            if asked != _state(core):
                 yield entry.gang.name, at + AGAIN_S
+
+
+def _state(core: decision_machine.Machine) -> int:
+    """Return a number that changes with what is free, and with who may leave: a gang can get protected where it runs."""
+    return hash((core.snapshot.version, core.decisions, frozenset(core.budgets.items())))

@@ -123,8 +123,10 @@ def offered(offer: room_search.Offer) -> str:
             f"{entry.running.gang.name} to {entry.placement.level} {entry.placement.domain}" for entry in offer.moves
         ]
         return f"{place} other gangs moved: {_some(moves)}; --defragment execute does that"
-    each = zip(offer.gone, offer.lost_gpu_s, strict=True)
-    victims = [f"{entry.gang.name} (priority {entry.gang.priority}) at a loss of {work(lost)}" for entry, lost in each]
+    victims = []
+    for entry, lost, keeps in zip(offer.gone, offer.lost_gpu_s, offer.keeps or (0,) * len(offer.gone), strict=True):
+        name, pods = f"{entry.gang.name} (priority {entry.gang.priority})", len(entry.placement.grants)
+        victims.append(f"{pods - keeps} of the {pods} pods of {name}" if keeps else f"{name} at a loss of {work(lost)}")
     return f"{place} others were evicted: {_some(victims)}; --preempt execute does that"
 
 

@@ -1,6 +1,7 @@
 """Whether a gang that waits for devices of pods that end could start on others that became free meanwhile."""
 
-from collections.abc import Collection, Iterator
+import asyncio
+from collections.abc import Collection, Iterator, Mapping
 
 from scheduler.gang import decision_machine, replacements, room_search
 from scheduler.kube.gangs import plans
@@ -17,6 +18,7 @@ def find(
     stands: plans.Plan | None,
     occupied: Collection[str],
     others: Collection[tracked_gangs.TrackedGang],
+    unbegun: Mapping[asyncio.Task[None] | None, plans.Plan | None] | None = None,
 ) -> Names | None:
     """Return which gangs have to yield so that the pods that are not written yet fit on other devices; None if they don't.
 
@@ -28,6 +30,8 @@ def find(
         Nodes where other pods have devices of the gang.
     others : collection of TrackedGang
         Those that have devices and no pods for them yet may yield, if they are less important.
+    unbegun : Mapping, optional
+        As in `Executor`: gangs of which nothing is written yet may yield too.
 
     Notes
     -----
@@ -52,7 +56,9 @@ def find(
         return ()
     if stands is not None:
         return None
-    for yielding in _reservations(machine, gang, others):
+    new = {task for task, before in (unbegun or {}).items() if before is None}
+    unused = {other.key for other in others if (other.plan is None or other.task in new) and not other.reserver}
+    for yielding in _reservations(machine, gang, unused):
         trial = room.copy()
         bulk.release_all(trial, [grant for name in yielding for grant in machine.held[name].placement.grants])
         if fits(trial):
@@ -61,10 +67,9 @@ def find(
 
 
 def _reservations(
-    machine: decision_machine.Machine, gang: tracked_gangs.TrackedGang, others: Collection[tracked_gangs.TrackedGang]
+    machine: decision_machine.Machine, gang: tracked_gangs.TrackedGang, unused: Collection[str]
 ) -> Iterator[Names]:
     """Yield sets of gangs that may yield: each alone, the least important first, and then all of them."""
-    unused = {other.key for other in others if other.plan is None and not other.reserver}
     if not (machine.config.preempt and unused):
         return
     for _, weaker in room_search.victim_sets(machine.held[gang.key].gang, machine.holders(machine.now)):

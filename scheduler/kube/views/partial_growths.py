@@ -7,6 +7,7 @@ their devices and wait. A gang of which no pod is left starts as a new one does.
 from collections.abc import Iterator
 
 from scheduler.gang import decision_machine, replacements
+from scheduler.gang.node_choice import growing_gangs
 from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.kube.views import running_parts
@@ -39,6 +40,30 @@ def find(
         *larger, smallest = (running_parts.some(seen, members) for members in sizes)
         if _fits(machine, gang, smallest):  # mostly there is no room at all: that costs one search
             return next((part for part in larger if _fits(machine, gang, part)), smallest)
+    return None
+
+
+def contested(
+    machine: decision_machine.Machine, gang: tracked_gangs.TrackedGang, seen: observed_gangs.ObservedGang, now: float
+) -> observed_gangs.ObservedGang | None:
+    """Return the gang with those of its new pods for which others would leave; None for none, and while pods end that suffice."""
+    if not machine.config.preempt or gang.plan is None or not gang.settled or seen.gang is None:
+        return None
+    had = frozenset(gang.ranked)
+    if gang.key not in machine.held or had.isdisjoint(member.pod.uid for member in seen.members):
+        return None
+    least = seen.gang.min_member or min(seen.gang.size, len(gang.ranked))
+    grouped = any(role.segment or role.places for role in seen.gang.roles)
+    choices = [] if grouped else list(_choices(seen, had, least))
+
+    def growth(part: observed_gangs.ObservedGang) -> growing_gangs.Growth:
+        assert part.gang is not None
+        return growing_gangs.Growth(machine, part.gang, gang.stays(tuple(member.pod.uid for member in part.members)))
+
+    for sizes in choices or [[seen.members]]:
+        *larger, smallest = (running_parts.some(seen, members) if choices else seen for members in sizes)
+        if not growth(smallest).is_possible_soon() and growth(smallest).leaving(now):
+            return next((part for part in larger if growth(part).leaving(now)), smallest)
     return None
 
 

@@ -112,7 +112,7 @@ def offer(offered: room_search.Offer) -> JsonDict:
     """Return what would let a gang start: where, whom it would cost its place, and where those would run then."""
     moves = {holding.running.gang.name: holding.placement for holding in offered.moves}
     gone: list[JsonDict] = []
-    for holding in offered.gone[:VICTIMS]:
+    for turn, holding in enumerate(offered.gone[:VICTIMS]):
         victim: JsonDict = {
             "gang": holding.gang.name,
             "priority": holding.gang.priority,
@@ -120,6 +120,8 @@ def offer(offered: room_search.Offer) -> JsonDict:
         }
         if holding.gang.name in moves:
             victim["movesTo"] = moves[holding.gang.name].domain
+        if offered.keeps and offered.keeps[turn]:
+            victim["keepsPods"] = offered.keeps[turn]
         gone.append(victim)
     return {"way": offered.way, "level": offered.placement.level, "domain": offered.placement.domain, "gangs": gone}
 

@@ -159,6 +159,7 @@ spec:
                           priority: {type: integer, format: int32}
                           domain: {type: string, maxLength: 1024, description: Where it runs}
                           movesTo: {type: string, maxLength: 1024}
+                          keepsPods: {type: integer, format: int32, description: An elastic gang would run on with so many}
                 observedDecision: {type: integer, format: int64, description: 'The plan that the status is about'}
                 conditions:
                   type: array
