@@ -352,12 +352,9 @@ class World:
         self.fleet_changed = self.foreign_changed = True
         if change.kind in ("nodes", "csinodes"):
             self.unregistered.clear()
-        if change.kind == "csinodes":
-            self.gangs.mark_sensitive()
+            self.gangs.mark_sensitive()  # their requests name nodes, or hold the labels of those where other pods are
         if change.kind == "nodes":
             self.roomy.clear()
-            if change.after and change.after.features != (change.before.features if change.before else ()):
-                self.gangs.mark_sensitive()
         self.devices_changed |= change.kind in ("slices", "taintrules", "classes")
         before, after, limited = change.before, change.after, self.live.limited_drivers
         if before is not None and (after is None or _moved(before, after)):

@@ -13,7 +13,7 @@ from scheduler.kube.cluster import fleet, world
 from scheduler.kube.gangs import plans
 from scheduler.kube.loop import executors
 from scheduler.kube.objects import pods
-from scheduler.kube.reports import device_holders, reservation_answer
+from scheduler.kube.reports import device_holders, empty_domains, reservation_answer
 from scheduler.kube.tracking import gang_registry, messages, overdue_pods, tracked_gangs
 from scheduler.kube.views import gang_views, node_demand, plan_builder
 from scheduler.model import reasons
@@ -199,7 +199,8 @@ class Decisions:
         """Say what else keeps GPUs from a gang that waits: closed nodes, pods that do not end, and who has the few that suit."""
         asked, lacks_gpus = gang.workload.gang, refusal.reason is reasons.Reason.GPUS
         holders = device_holders.text(self.known, self.machine, asked) if asked and lacks_gpus else ""
-        return f"{holders}{messages.closed(self.compiled)}{self.overdue.text()}"
+        empty = empty_domains.text(self.known, self.machine, asked, refusal) if asked else ""
+        return f"{holders}{empty}{messages.closed(self.compiled)}{self.overdue.text()}"
 
     def _apply(self, gang: tracked_gangs.TrackedGang, effect: effects.Effect, now: float) -> None:
         match effect:

@@ -1,0 +1,47 @@
+"""Domains that a topology spread counts although its pods can't run there: they keep the pods out of all others."""
+
+from collections.abc import Iterator
+
+import numpy as np
+
+from scheduler.gang import decision_machine
+from scheduler.gang.node_choice import closed_domains
+from scheduler.kube.cluster import world
+from scheduler.model import gangs, node_admission, reasons
+
+NAMED = 3
+"""Domains that are named."""
+
+
+def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:
+    """Name the emptiest domains of a spread that holds a gang back, if taints or a lack of GPUs keep them empty; "" else."""
+    fleet = machine.snapshot.topology
+    for rule in gang.balances:
+        if rule.soft or not rule.skew or fleet.tree.level_index(rule.level) is None:
+            continue
+        counts = closed_domains.pods_by_domain(gang, rule, machine.held, fleet)
+        least = min(counts.values(), default=0)
+        if refusal.reason is not reasons.Reason.SPREAD and max(counts.values(), default=0) - least < rule.skew:
+            continue
+        above = fleet.tree.ancestor[fleet.tree.levels.index(rule.level)]
+        said = []
+        for vertex in (vertex for vertex, pods in counts.items() if pods == least):
+            causes = [next(_causes(known, machine, gang, row), "") for row in np.flatnonzero(above == vertex).tolist()]
+            said += [f"{fleet.tree.names[vertex]} ({causes[0]})"] if all(causes) else []
+            if len(said) == NAMED:
+                break
+        if said:
+            remedy = "leave such nodes out with a nodeSelector, or tainted ones with nodeTaintsPolicy: Honor"
+            return f"; its topology spread also counts {', '.join(said)}, where its pods can't run: {remedy}"
+    return ""
+
+
+def _causes(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang, row: int) -> Iterator[str]:
+    """Yield why no pod of a gang can run on a node."""
+    fleet, asked = machine.snapshot.topology, [role.request for role in gang.roles]
+    node = known.live.node(fleet.nodes[row].name)
+    for taint in node.taints if node is not None else ():
+        if not any(request.nodes.tolerates((taint.plain,)) for request in asked):
+            yield f"has taint {node_admission.spelled(taint.plain)}"
+    if not fleet.gpus[row] and all(request.gpus for request in asked):
+        yield "has no GPUs"

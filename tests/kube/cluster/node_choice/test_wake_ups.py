@@ -1,0 +1,50 @@
+"""A change of a node or a claim starts the pod that has waited for it."""
+
+from typing import Any
+
+from scheduler.apiserver import paths
+from tests.kube import live
+from tests.kube.cluster import test_free_storage
+from tests.kube.cluster.test_pods_beside_others import nodes, notes, storage
+from tests.kube.cluster.test_refusals_foreseen import beside_itself, label, with_disk
+
+home = test_free_storage.home
+
+ROOM = "example.com/room"
+
+
+async def waits(home: live.Cluster, pod: dict[str, Any]) -> None:
+    await home.create(pod)
+    await home.until(lambda: notes(home, pod["metadata"]["name"]))
+
+
+async def test_a_node_gets_the_label_by_which_free_storage_selects_it(home: live.Cluster) -> None:
+    await test_free_storage.driver(home, True)
+    await test_free_storage.free(home, "east", {"matchLabels": {ROOM: "east"}}, capacity="1Ti")
+    await home.start()
+    await waits(home, await with_disk(home, live.pod("w", claim="one")))
+    await label(home, ROOM, n2="east")
+    assert await home.bound("w") == {"w": (await nodes(home))[2]}
+
+
+async def test_the_node_of_a_pod_that_draws_another_gets_another_label(home: live.Cluster) -> None:
+    await label(home, ROOM, n0="east")
+    await home.start()
+    await home.create(beside_itself(live.pod("first"), ROOM))
+    await home.bound("first")
+    await waits(home, beside_itself(live.pod("w"), ROOM))
+    await label(home, ROOM, n0="west", n2="west")
+    assert await home.bound("w") == {"w": (await nodes(home))[2]}
+
+
+async def test_a_pod_has_no_node_before_the_claim_of_its_ephemeral_volume_is_made(home: live.Cluster) -> None:
+    node, spec = (await nodes(home))[2], {"storageClassName": "disks"}
+    pod = live.pod("w", claim="one")
+    pod["spec"]["volumes"] = [{"name": "data", "ephemeral": {"volumeClaimTemplate": {"spec": spec}}}]
+    await home.start()
+    await home.create(pod, live.pod("later", claim="one"))
+    await home.bound("later")
+    claim = storage("PersistentVolumeClaim", "w-data", spec=spec)
+    claim["metadata"]["annotations"] = {"volume.kubernetes.io/selected-node": node}
+    await home.api.create(paths.of("v1", "persistentvolumeclaims", "default"), claim)
+    assert await home.bound("w") == {"w": node}
