@@ -220,6 +220,15 @@ def test_pods_are_no_contradiction_while_kueue_writes_their_hosts_into_them() ->
     assert not gang.problem and marks.KUEUE_TOPOLOGY_GATE in gang.waiting_for
 
 
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_job_that_was_scaled_by_itself_has_its_own_size(size: int) -> None:
+    scaled = bodies.job("train-workers-0", bodies.job_spec(size, size), **_of_train())
+    cluster = bodies.Cluster(bodies.jobset({"workers": bodies.role(2, 2)}), scaled)
+    pods = [*bodies.jobset_pods("workers", [0], size), *bodies.jobset_pods("workers", [1], 2)]
+    gang = cluster.gang(*pods)
+    assert gang.complete and bodies.names_by_rank(gang) == [pod.name for pod in pods]
+
+
 def test_nodes_that_were_labelled_beforehand_are_refused() -> None:
     prefix = "alpha.jobset.sigs.k8s.io/"
     notes = {f"{prefix}exclusive-topology": RACK, f"{prefix}node-selector": "true"}

@@ -22,6 +22,9 @@ from scheduler.model import gangs
 
 API = "jobset.x-k8s.io/v1alpha2"
 
+SCALED = ("parallelism", "completions")
+"""Fields in which a Job may come to differ from its template."""
+
 
 @dataclass(frozen=True, slots=True)
 class _Replicated:
@@ -132,13 +135,16 @@ def _part(
     pods_by_job: dict[int | None, list[pods.Pod]] = {}
     for pod in members:
         pods_by_job.setdefault(outlines.index(pod, marks.JOBSET_JOB), []).append(pod)
-    slots: list[int] = []
-    seated: list[outlines.IndexedPod] = []
+    each_job = []
     for number in range(replicas):
-        made = objects(marks.JOB, metadata.get("namespace", ""), f"{metadata['name']}-{job['name']}-{number}")
-        left = jobs.work(spec, _status(made, pods_by_job.get(number, ()), metadata), pods_by_job.get(number, ()), where)
-        slots += [number * left.stride + slot for slot in left.slots]
-        seated += _seated(left, number * left.stride)
+        mine = pods_by_job.get(number, ())
+        named = objects(marks.JOB, metadata.get("namespace", ""), f"{metadata['name']}-{job['name']}-{number}")
+        made = _of_attempt(named, mine, metadata)
+        scaled = {field: value for field, value in (made.get("spec") or {}).items() if field in SCALED}
+        each_job.append(jobs.work({**spec, **scaled}, made.get("status") or {}, mine, where))
+    stride = max(left.stride for left in (empty, *each_job))
+    slots = [number * stride + slot for number, left in enumerate(each_job) for slot in left.slots]
+    seated = [seat for number, left in enumerate(each_job) for seat in _seated(left, number * stride)]
     part = outlines.RoleOutline(
         role=job["name"],
         where=f"{where}, template.spec.template",
@@ -146,12 +152,12 @@ def _part(
         seated=tuple(seated),
         full=replicas * empty.full,
         numbers=tuple(slots),
-        span=replicas * empty.stride,
+        span=replicas * stride,
         template=spec.get("template") or {},
         segment=_own_level(spec, where, empty.full),
         slice_size=empty.full,
     )
-    return part, empty.stride
+    return part, stride
 
 
 def _own_level(spec: JsonObject, where: str, size: int) -> gangs.Segment | None:
@@ -160,8 +166,8 @@ def _own_level(spec: JsonObject, where: str, size: int) -> gangs.Segment | None:
     return gangs.Segment(size, level) if level and size else None
 
 
-def _status(made: JsonObject | None, members: Sequence[pods.Pod], metadata: JsonObject) -> JsonObject:
-    """Return the status of a Job of this JobSet and of the attempt that its pods are of; empty for any other.
+def _of_attempt(made: JsonObject | None, members: Sequence[pods.Pod], metadata: JsonObject) -> JsonObject:
+    """Return a Job if it is of this JobSet and of the attempt that its pods are of; empty for any other.
 
     Empty for a failed one too: the JobSet starts it anew, with all others or alone, so its pods are still to come. What
     is left of the others meanwhile is no gang.
@@ -170,8 +176,7 @@ def _status(made: JsonObject | None, members: Sequence[pods.Pod], metadata: Json
         return {}
     if members and outlines.labels(made).get(marks.JOBSET_ATTEMPT) != members[0].labels.get(marks.JOBSET_ATTEMPT):
         return {}
-    status: JsonObject = made.get("status") or {}
-    return {} if jobs.failed(status) else status
+    return {} if jobs.failed(made.get("status") or {}) else made
 
 
 def _seated(left: jobs.RemainingPods, first: int) -> Iterator[outlines.IndexedPod]:
