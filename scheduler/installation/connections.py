@@ -14,7 +14,7 @@ from typing import Literal
 import aiohttp
 
 from scheduler.apiserver import client, errors, paths, timestamps
-from scheduler.model import claims, names
+from scheduler.model import claims, names, reasons
 
 LEASE_SILENCE_S = 30.0
 ANSWER_S = 10.0
@@ -121,7 +121,7 @@ async def _records(installation: Installation, _now: datetime.datetime) -> Findi
         if not error.missing:
             raise
         return Finding("records", "fail", f"the server has no {names.PLURAL}", "apply deploy/scheduler/crd.yaml")
-    return Finding("records", "ok", f"{len(items)} gangs")
+    return Finding("records", "ok", reasons.counted(len(items), "gang"))
 
 
 async def _devices(installation: Installation, _now: datetime.datetime) -> Finding:
@@ -135,7 +135,7 @@ async def _devices(installation: Installation, _now: datetime.datetime) -> Findi
             f"see kubectl -n {installation.namespace} get pods, and `muster-dra-driver doctor` in one of the driver's"
         )
         return Finding("driver", "warn", "no devices are published", remedy)
-    return Finding("driver", "ok", f"{devices} devices on {len(nodes)} nodes")
+    return Finding("driver", "ok", f"{reasons.counted(devices, 'device')} on {reasons.counted(len(nodes), 'node')}")
 
 
 async def _webhook(installation: Installation, _now: datetime.datetime) -> Finding:

@@ -13,7 +13,7 @@ from scheduler.apiserver import client, errors, paths
 from scheduler.installation import admission_names
 from scheduler.kube.kueue_admission import admission_check
 from scheduler.kube.objects import kueue
-from scheduler.model import claims, names
+from scheduler.model import claims, names, reasons
 
 CHECK = "muster-placement"
 """The admission check that comes with Muster. Others that name it as their controller are the user's."""
@@ -132,6 +132,7 @@ async def _name_users(api: client.Client, report: Report) -> None:
             users |= {f"{claim['metadata']['namespace']}/{name}" for name in pods}
     if users:
         report(
-            f"{len(users)} pods have devices, first {min(users)}. Keep the driver until they have ended: "
+            f"{reasons.counted(len(users), 'pod has', 'pods have')} devices, first {min(users)}. "
+            "Keep the driver until they have ended: "
             "without it they stay Terminating"
         )

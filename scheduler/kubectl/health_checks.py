@@ -15,7 +15,7 @@ from scheduler.apiserver import client, errors, paths, timestamps
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.installation import connections
 from scheduler.kubectl import reach
-from scheduler.model import claims
+from scheduler.model import claims, reasons
 
 Finding = connections.Finding
 
@@ -185,7 +185,7 @@ async def _fleet(examined: Examined) -> AsyncIterator[Finding]:
     if left_out:
         remedy = "correct the labels or slices that are named: docs/workloads.md"
         why = f"{left_out[0]['node']}: {left_out[0]['why']}"
-        yield Finding("fleet", "warn", f"{len(left_out)} nodes can't be planned on; {why}", remedy)
+        yield Finding("fleet", "warn", f"{reasons.counted(len(left_out), 'node')} can't be planned on; {why}", remedy)
     if devices["failed"]:
         remedy = "kubectl muster topology shows where; docs/driver.md has the remedy of each fault"
         yield Finding("fleet", "warn", f"{devices['failed']} of {devices['gpus']} GPUs have failed", remedy)

@@ -6,6 +6,7 @@ from typing import Any
 
 from scheduler.apiserver import timestamps
 from scheduler.kubectl import tables
+from scheduler.model import reasons
 
 Answer = Mapping[str, Any]
 
@@ -140,7 +141,8 @@ def whatif(paper: tables.Paper, answer: Answer) -> None:
         fits = "would fit now" if gang["fits"] else "can never fit" if never else "would not fit now"
         style = "bold green" if gang["fits"] else "bold red"
         paper.line(f"{gang['kind']} {gang['namespace']}/{gang['name']}: {fits}", style)
-        ahead = f"{gang['ahead']} gangs wait with the same or a higher priority" if gang["ahead"] else ""
+        others = reasons.counted(gang["ahead"] or 0, "gang waits", "gangs wait")
+        ahead = f"{others} with the same or a higher priority" if gang["ahead"] else ""
         speed = f"{gang['bandwidthMbS'] / 1000:.0f} GB/s predicted" if gang["bandwidthMbS"] else ""
         asks = "; ".join(_role(each) for each in gang["roles"])
         _facts(paper, {"answer": gang["text"], "asks": asks, "bandwidth": speed, "queue": ahead})
@@ -249,7 +251,7 @@ def _role(role: Answer) -> str:
 def _refusal(paper: tables.Paper, refusal: Answer | None) -> None:
     if refusal is None or not refusal["nearest"]:
         return
-    lacks = f"{refusal['missing']} {refusal['resource']}"
+    lacks = reasons.amount(refusal["missing"], refusal["resource"])
     paper.line(f"  Nearest is {refusal['nearest']}, which lacks {lacks}.")
 
 
@@ -257,7 +259,10 @@ def _clearing(paper: tables.Paper, clearing: Answer | None) -> None:
     if clearing is None:
         return
     who = "Muster would evict for it" if clearing["allowed"] else "It would fit without"
-    listed = (f"{each['gang']} ({each['gpus']} GPUs, priority {each['priority']})" for each in clearing["gangs"])
+    listed = (
+        f"{each['gang']} ({reasons.counted(each['gpus'], 'GPU')}, priority {each['priority']})"
+        for each in clearing["gangs"]
+    )
     loses = f" They would lose {clearing['loses']} of work." if clearing.get("loses") else ""
     paper.line(f"  {who}: {', '.join(listed)}.{loses}")
 

@@ -63,10 +63,19 @@ class Rejection:
         place = f"no {self.level} can" if self.level else "the fleet cannot"
         words = f"{self.reason.value}: {place} hold gang {self.gang} {'even when empty' if self.permanent else 'now'}"
         if self.nearest:
-            room = f"room for {self.missing} {'pod' if self.missing == 1 else 'pods'}"
-            lacks = room if self.resource == "pods" else f"{self.missing} {self.resource}"
-            words += f"; nearest is {self.nearest}, which lacks {lacks}"
+            room = "room for " if self.resource == "pods" else ""
+            words += f"; nearest is {self.nearest}, which lacks {room}{amount(self.missing, self.resource)}"
         return words + (f" ({self.detail})" if self.detail else "")
+
+
+def amount(number: int, resource: str) -> str:
+    """Return a number with a `Rejection.resource`; the names of extended resources stay as they are.
+
+    >>> amount(1, "GPUs"), amount(1, "pod slots"), amount(1, "example.com/nics")
+    ('1 GPU', '1 pod slot', '1 example.com/nics')
+    """
+    own = resource.rpartition(" ")[2] in ("pods", "GPUs", "NICs", "slots", "partitions")
+    return counted(number, resource.removesuffix("s") if own else resource, resource)
 
 
 def counted(number: int, singular: str, plural: str = "") -> str:

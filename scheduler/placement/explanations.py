@@ -154,7 +154,7 @@ def _lines(story: Explanation) -> Iterator[str]:
     if isinstance(story.decision, placements.Placement):
         answer = story.decision
         pods = f"{len(answer.grants)} of {answer.gang.size} pods"
-        yield f"placed: {pods} on {len(answer.nodes)} nodes of {answer.level} {answer.domain}"
+        yield f"placed: {pods} on {reasons.counted(len(answer.nodes), 'node')} of {answer.level} {answer.domain}"
         yield f"predicted bandwidth: {answer.bandwidth_mb_s} MB/s"
     else:
         yield f"refused: {story.decision}"

@@ -434,7 +434,7 @@ def test_an_elastic_gang_starts_with_as_many_pods_as_its_quota_allows_and_counts
     assert started.gang.size == started.placement.gang.size == 5
     waits = only(machine.handle(events.GangSubmitted(elastic("next", 5)), 1), effects.Wait)
     assert (waits.rejection.reason, waits.rejection.missing) == (reasons.Reason.QUOTA, 4)
-    assert waits.rejection.detail == "uses 8 of 8+0 GPUs; 4 more for its minimum of 1 pods exceed its quota"
+    assert waits.rejection.detail == "uses 8 of 8+0 GPUs; 4 more for its minimum of 1 pod exceed its quota"
     never = only(machine.handle(events.GangSubmitted(elastic("large", 5, 3)), 1), effects.Reject)
     assert (never.rejection.reason, never.rejection.missing) == (reasons.Reason.QUOTA, 4)
     larger = only(machine.handle(events.GangChanged(elastic("g", 5), (0, 1, -1, -1, -1)), 2), effects.Wait)

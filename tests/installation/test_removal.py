@@ -67,7 +67,7 @@ async def test_pods_that_cannot_end_without_the_driver_are_named(api):
     said = []
     await removal.leave(api, "muster-scheduler", said.append)
     assert said == [
-        "1 pods have devices, first default/ours-0. Keep the driver until they have ended: "
+        "1 pod has devices, first default/ours-0. Keep the driver until they have ended: "
         "without it they stay Terminating"
     ]
 

@@ -120,7 +120,7 @@ async def test_what_if_tells_by_its_exit_code_too(home: live.Cluster, server: st
     (tmp_path / "one.yaml").write_bytes(manifest(1))
     said = await plugin.call("whatif", "-f", tmp_path / "one.yaml", "-n", "default", "--server", server)
     assert said.code == 0 and "would fit now" in said.out and "gpu-7" in said.out
-    assert "1 gangs wait with the same or a higher priority" in said.out
+    assert "1 gang waits with the same or a higher priority" in said.out
     said = await plugin.call("whatif", "-f", "-", "-n", "default", "--server", server, stdin=manifest(2))
     assert said.code == 5 and "would not fit now" in said.out
     assert "It would fit without: default/gang-first (24 GPUs, priority 0)." in said.out

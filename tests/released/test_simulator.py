@@ -44,7 +44,7 @@ class Edition4(queue_config.QueueConfig):
 
 def comparable(decisions: str) -> list[str]:
     """Return decisions without the amounts in sentences about quotas: 0.1.0 counted a MIG partition as a whole GPU there."""
-    return [re.sub(r"lacks \d+ GPUs \(uses [\d.]+ of", "(uses of", line) for line in decisions.splitlines()]
+    return [re.sub(r"lacks \d+ GPUs? \(uses [\d.]+ of", "(uses of", line) for line in decisions.splitlines()]
 
 
 def test_a_replay_makes_the_same_decisions_and_the_same_tables(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

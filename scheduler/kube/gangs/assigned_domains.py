@@ -8,7 +8,7 @@ import numpy as np
 
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import pod_spreading
-from scheduler.model import fabrics, gangs, levels, requests
+from scheduler.model import fabrics, gangs, levels, reasons, requests
 from scheduler.snapshot import admissions, topologies, trees
 
 
@@ -39,8 +39,9 @@ def confined(
         if places and sum(place.count for place in places) != role.count:
             total = sum(place.count for place in places)
             where = f"{observed.identity.kind} {observed.identity.key}, role {role.name}"
+            chosen = f"places were chosen for {reasons.counted(total, 'pod')}"
             return replace(
-                observed, problem=f"{where}: places were chosen for {total} pods, but {role.count} have to run"
+                observed, problem=f"{where}: {chosen}, but {reasons.counted(role.count, 'has', 'have')} to run"
             )
         roles.append(replace(role, places=places))
     return replace(observed, gang=replace(observed.gang, roles=tuple(roles)))

@@ -14,7 +14,7 @@ from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import marks, observed_gangs, outlines, roles
 from scheduler.kube.objects import kueue, pods
-from scheduler.model import gangs
+from scheduler.model import gangs, reasons
 from scheduler.model.levels import HOSTNAME
 
 
@@ -153,7 +153,7 @@ def places(
         return
     if waiting and ((room != wanted and not part) or waiting > sum(count for count in left.values() if count > 0)):
         raise bad_input.BadInput(
-            f"has places for {room} pods, but {wanted} have to run",
+            f"has places for {reasons.counted(room, 'pod')}, but {wanted} have to run",
             file=where,
             field="status.admission.podSetAssignments.topologyAssignment",
             remedy="let Kueue evict the Workload and admit it again",

@@ -6,7 +6,7 @@ from dataclasses import replace
 from scheduler import bad_input
 from scheduler.kube.gangs import marks, outlines, roles, templates, topology_requests
 from scheduler.kube.objects import pods
-from scheduler.model import annotations, gangs, names
+from scheduler.model import annotations, gangs, names, reasons
 
 Constraint = gangs.TopologyConstraint
 
@@ -196,7 +196,7 @@ def _minimum(
     minimum = topology_requests.agreed(wishes, outline.where, names.MIN_MEMBER, updated) or 0
     if minimum > max(size, outline.full):
         raise bad_input.BadInput(
-            f"is more than the gang's {size} pods",
+            f"is more than the gang's {reasons.counted(size, 'pod')}",
             file=outline.where,
             field=f"metadata.annotations[{names.MIN_MEMBER}]",
             value=str(minimum),

@@ -138,5 +138,6 @@ def _placed(search: searches.Search, gang: gangs.Gang, victims: Sequence[victim_
 
 def _also(detail: str, count: int, word: str = "would not help") -> str:
     """Say that eviction would not help either."""
-    words = f"evicting all {count} gangs of lower priority {word}" if count else "no gang of lower priority"
+    victims = "the gang" if count == 1 else f"all {count} gangs"
+    words = f"evicting {victims} of lower priority {word}" if count else "no gang of lower priority"
     return f"{detail}; {words}" if detail else words

@@ -69,7 +69,10 @@ def no_room(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, role: gangs.Role, pod: demands.Demand, vertex: int, need: int
 ) -> reasons.Rejection:
     """Return the refusal of a gang for which a place lacks room: what the place lacks."""
-    tree, bound = snapshot.topology.tree, f"{need} pods of role {role.name} are bound to it"
+    tree = snapshot.topology.tree
+    bound = reasons.counted(
+        need, f"pod of role {role.name} is bound to it", f"pods of role {role.name} are bound to it"
+    )
     low, high = int(tree.first_node[vertex]), int(tree.last_node[vertex])
     free = node_capacity.pods_that_fit(snapshot, pod, low, high)
     level = int(tree.level[vertex])

@@ -99,7 +99,7 @@ async def test_gpus_that_a_driver_publishes_beside_the_pods_of_a_device_plugin_a
     await home.create(live.pod("all"))
     assert await home.bound("all") == {"all": second}
     await home.create(live.pod("new", claim="one"))
-    assert "lacks 1 GPUs" in " ".join(await home.until(lambda: notes(home, "new")))
+    assert "lacks 1 GPU" in " ".join(await home.until(lambda: notes(home, "new")))
     for part in parts:
         await home.api.create(SLICES, {**part, "metadata": {"name": part["metadata"]["name"]}})
     assert home.scheduler and home.scheduler.loop
