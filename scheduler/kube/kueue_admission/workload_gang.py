@@ -210,9 +210,7 @@ def _of_owner(
 
     def completed(kind: str, namespace: str, name: str) -> JsonObject | None:
         item: JsonObject | None = pod_defaults.applied(view.object(kind, namespace, name), defaults)
-        if item is not None and kind == identity.kind == marks.JOB:  # Kueue lowers it to what it has admitted
-            return {**item, "spec": {**jobs.defaulted(item["spec"]), "parallelism": asked.podsets[0].count}}
-        return item
+        return _as_admitted(item, asked) if item is not None and kind == identity.kind == marks.JOB else item
 
     stages = [
         stage
@@ -229,6 +227,13 @@ def _of_owner(
     flavors, assignments = [each.flavors for each in asked.podsets], [each.assignment for each in asked.podsets]
     spread = any(kueue_domains.has_spread(role.followers, flavors, assignments) for role in first)
     return None if spread else stages[0]
+
+
+def _as_admitted(job: JsonObject, asked: kueue.Workload) -> JsonObject:
+    """Return a Job with the parallelism that Kueue will write into it where it admits only a part."""
+    spec, count = jobs.defaulted(job["spec"]), asked.podsets[0].count
+    left = jobs.work(spec, job.get("status") or {}, (), f"Job {asked.namespace}/{asked.owner.name}")
+    return {**job, "spec": {**spec, "parallelism": count}} if count < len(left.slots) else job
 
 
 def _minimum(asked: kueue.Workload) -> int:

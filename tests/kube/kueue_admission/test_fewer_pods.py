@@ -43,6 +43,17 @@ async def test_all_pods_that_are_admitted_in_part_need_room(
     await state(home, "ring", answer)
 
 
+async def test_a_job_with_segments_is_admitted_again_after_a_pod_has_finished(home: live.Cluster) -> None:
+    """Its segments do not divide what is left, and Kueue would deactivate it for good if that were refused."""
+    await job(home, "ring", 4)
+    notes = {names.SEGMENT_SIZE: "2", names.SEGMENT_LEVEL: "rack"}
+    await home.api.patch(JOB, {"metadata": {"annotations": notes}}, client.MERGE)
+    await home.api.patch(f"{JOB}/status", {"status": {"completedIndexes": "0"}}, client.MERGE)
+    await home.start()
+    await admit(home, "ring", 3)
+    await state(home, "ring", "Ready")
+
+
 def assigned(name: str, owner: dict[str, Any], index: int, host: str) -> dict[str, Any]:
     pod = member(name, owner, {marks.KUEUE_POD_SET: "main", marks.COMPLETION_INDEX: str(index)})
     pod["metadata"]["annotations"][marks.KUEUE_WORKLOAD] = "job-ring"
