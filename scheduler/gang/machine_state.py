@@ -402,13 +402,17 @@ class MachineState:
         edition = self.config.edition
         had = self.held[gang.name].counted(edition)
         refused = self.ledger.refusal(gang, had) if edition > 3 else None
-        for kept in self.kept_quotas.values() if refused is None else ():
-            rival = kept.gang.tenant == gang.tenant and kept.gang.name in self.queue.waiting
-            if rival and self._grows_behind(gang, kept.key, kept.until):
-                both = self.ledger.need(gang) - self.ledger.need(had) + self.ledger.least(kept.gang)
-                if not self.ledger.allows_more(gang.tenant, both):
-                    return _behind_quota(gang, kept)
+        for kept in self.quota_kept_before(gang) if refused is None else ():
+            both = self.ledger.need(gang) - self.ledger.need(had) + self.ledger.least(kept.gang)
+            if not self.ledger.allows_more(gang.tenant, both):
+                return _behind_quota(gang, kept)
         return refused
+
+    def quota_kept_before(self, gang: gangs.Gang) -> list[quotas.Kept]:
+        """Return what is kept of its tenant's quota for gangs that go before the new spare pods of one that runs."""
+        own = (kept for kept in self.kept_quotas.values() if kept.gang.tenant == gang.tenant)
+        waiting = (kept for kept in own if kept.gang.name in self.queue.waiting)
+        return [kept for kept in waiting if self._grows_behind(gang, kept.key, kept.until)]
 
     def holders(self, now: float, waits: gangs.Gang | None = None) -> room_search.Holders:
         """Return who holds devices, as the searches for victims and moves need it for a gang that waits."""

@@ -48,6 +48,8 @@ class Growth:
         state, whole = self.state, replace(self.gang, min_member=0)
         if not (state.config.preempt and whole.preempts) or any(role.followers for role in whole.roles):
             return []
+        if state.quota_kept_before(self.gang):
+            return []
         ledger = state.ledger.copy()
         ledger.charge(state.held[whole.name].counted(state.config.edition), -1)
         held_back = None if state.beyond_quota(whole) is None else whole
@@ -114,7 +116,7 @@ class Growth:
 
     def _fill(self, room: snapshots.Snapshot, gone: Collection[str] = ()) -> placements.Placement | None:
         state = self.state
-        asked = state.asked(replace(self.gang, min_member=0), gone=gone)
+        asked = state.asked(self.gang, gone=gone)
         answer = replacements.fill(room, asked, self._kept(), state.scoring, state.tiers)
         return answer if isinstance(answer, placements.Placement) else None
 

@@ -133,6 +133,21 @@ def test_spare_pods_leave_what_is_kept_for_a_gang_that_is_due(
     live(play, nodes, tenants, preempt="never", queue="skip", patience_s=100.0)
 
 
+@pytest.mark.parametrize(("nodes", "tenants"), [(1, None), (2, {"a": (8, 0)})], ids=["nodes", "quota"])
+def test_nobody_leaves_for_spare_pods_that_may_not_use_what_gets_free(
+    live: Live, nodes: int, tenants: dict[str, tuple[int, int]] | None
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await submit(town, Gang("ray", "group", 1, 2, 9, "a"), Gang("peer", "job", 1, 4, 9, "a"))
+        await submit(town, Gang("low", "job", 1, 2, 0, "a"), Gang("due", "job", 1, 4, 9, "a"))
+        await asyncio.sleep(200)
+        await submit(town, Gang("later", "job", 1, 8, 0, "a"))  # room is kept from the next look at the queue on
+        await grow(town, "ray", 2)
+        assert not evictions(town)
+
+    live(play, nodes, tenants, queue="skip", patience_s=100.0)
+
+
 def test_an_older_gang_gives_back_what_a_protected_one_has_borrowed(live: Live) -> None:
     async def play(town: towns.Town) -> None:
         await submit(town, Gang("old", "job", 1, 8, tenant="b"), Gang("new", "job", 1, 8, tenant="b"))
