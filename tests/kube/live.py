@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import time
+from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -24,6 +25,7 @@ from tests.testbed.fleet import nodes, presets
 CRD = Path(__file__).parents[2] / "deploy/scheduler/crd.yaml"
 WAIT_S = patient(20.0)
 LONG_S = 600
+SPIN = 500
 GPU_CLASS = "gpu.muster.dev"
 
 
@@ -64,11 +66,17 @@ def pod(
 
 
 def checked(turn: Callable[[control_loop.ControlLoop], None]) -> Callable[[control_loop.ControlLoop], None]:
-    """Have the state of every tracked gang checked after each turn; an illegal one ends the scheduler, and so the test."""
+    """Have the state of every tracked gang checked after each turn; an illegal one ends the scheduler, and so the test.
+
+    So does a loop that takes turn after turn while no time passes, which only virtual time can show.
+    """
+    moments: deque[tuple[int, float]] = deque(maxlen=SPIN)
 
     def both(loop: control_loop.ControlLoop) -> None:
         turn(loop)
         loop.check()
+        moments.append((id(loop), loop.clock()))
+        assert len(moments) < SPIN or moments[0] != moments[-1], "the control loop spins"
 
     return both
 

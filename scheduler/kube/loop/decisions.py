@@ -241,6 +241,8 @@ class Decisions:
                 self._choose_again(gang, now)
             else:
                 self.write(gang, now)
+        elif gang.plan is not None and gang.workload.gang == gang.placement.gang and _is_part(gang.plan, gang.uids):
+            self._narrow(gang, gang.plan, gang.uids)  # pods that are being deleted take no write, and need none
         elif gang.reserver:
             self.executor.reserved(gang)
             self.decide(events.Bound(gang.key), now)  # kept until pods come or Kueue takes it back, not for a time
@@ -255,16 +257,23 @@ class Decisions:
             left, unwritten = tuple(gang.ranked[rank] for rank in effect.keeps), gang.unwritten
             gang.placed(effect.placement, effect.decision, effect.because)
             self._replace_lost_pods(gang)
-            plan = replace(before, pods=tuple(pod for pod in before.pods if pod.uid in left))
-            gang.keeps(plan)
-            gang.ranks(left)
-            self.executor.forget(before)
-            self.executor.remember(plan, gang.key)
-            others = [pod for pod in before.pods if pod.uid not in left]
-            self.recount(before.identity.namespace, others)
+            others = self._narrow(gang, before, left)
             if effect.shrunk is not None:
                 self._shrink(gang, others, effect.shrunk, unwritten)
         self.registry.look_again(gang)
+
+    def _narrow(
+        self, gang: tracked_gangs.TrackedGang, before: plans.Plan, left: tuple[str, ...]
+    ) -> list[plans.PlannedPod]:
+        """Have a plan in force for some of its pods only, given by rank; return the others."""
+        plan = replace(before, pods=tuple(pod for pod in before.pods if pod.uid in left))
+        gang.keeps(plan)
+        gang.ranks(left)
+        self.executor.forget(before)
+        self.executor.remember(plan, gang.key)
+        others = [pod for pod in before.pods if pod.uid not in left]
+        self.recount(before.identity.namespace, others)
+        return others
 
     def _shrink(
         self, gang: tracked_gangs.TrackedGang, others: list[plans.PlannedPod], reason: effects.Eviction, unwritten: bool
@@ -308,3 +317,8 @@ class Decisions:
         if plan is not None:
             self.executor.forget(plan)
             self.recount(plan.identity.namespace, plan.pods)
+
+
+def _is_part(plan: plans.Plan, uids: tuple[str, ...]) -> bool:
+    """Return whether these pods are a part of a plan, and not the whole."""
+    return bool(uids) and set(uids) < {pod.uid for pod in plan.pods}
