@@ -1,33 +1,75 @@
-"""GangPlacements that somebody deleted while their gangs ran: a new leader writes them again."""
+"""Keeps one GangPlacement for each gang: people delete records, Kubernetes those of owners that go, and writes get lost."""
 
+import asyncio
+from collections import ChainMap
 from collections.abc import Mapping
+from typing import Any
 
 import structlog
 
 from scheduler.apiserver import errors, paths
+from scheduler.apiserver.json_objects import JsonDict
+from scheduler.kube.loop import control_loop
+from scheduler.kube.reports import gang_statuses
 from scheduler.kube.tracking import tracked_gangs
-from scheduler.kube.writer import fenced_client, plan_writer
+from scheduler.kube.writer import fenced_client, plan_writer, recovery
 from scheduler.model import names
+
+LOOK_S = 60.0
+"""Records are listed so often. A watch would send the leader each of its own writes back, plans of a megabyte too."""
+
+PER_SECOND = 20
+"""Records that the lists may cost on average: where there are thousands, the pauses are longer."""
+
+RECORDS = paths.of(names.API_VERSION, names.PLURAL)
+FAILED = (errors.ApiError, *fenced_client.UNANSWERED, fenced_client.Fenced, fenced_client.Refused)
 
 log = structlog.get_logger()
 
 
-async def restore(writer: plan_writer.PlanWriter, tracked: Mapping[str, tracked_gangs.TrackedGang]) -> None:
-    """Write the records that running gangs lack.
+async def keep(loop: control_loop.ControlLoop) -> None:
+    """Delete the records of gangs that are gone and write those that are missing, until cancelled."""
+    writer = loop.executor.writer
+    known: ChainMap[str, Any] = ChainMap(loop.tracked, loop.core.declined)
+    while True:
+        listed: list[JsonDict] = []
+        try:
+            listed = await writer.fenced.listed(RECORDS)
+        except FAILED as error:
+            log.warning("records of gangs not listed", problem=f"{type(error).__name__}: {error}")
+        else:
+            await recovery.sweep(writer.fenced, known, listed)
+            await restore(writer, loop.tracked, listed)
+        await asyncio.sleep(max(LOOK_S, len(listed) / PER_SECOND))
+
+
+async def restore(
+    writer: plan_writer.PlanWriter,
+    tracked: Mapping[str, tracked_gangs.TrackedGang],
+    listed: list[JsonDict] | None = None,
+) -> None:
+    """Write the records that gangs lack.
 
     Parameters
     ----------
     tracked : mapping
         The gangs that have pods, by key, as of any moment from now on.
+    listed : list, optional
+        All records, if they were just listed.
     """
     try:
-        listed = await writer.fenced.listed(paths.of(names.API_VERSION, names.PLURAL))
-        recorded = {f"{item['metadata']['namespace']}/{item['metadata']['name']}" for item in listed}
-        for key in sorted(tracked.keys() - recorded):
-            gang = tracked.get(key)
-            if gang is None or gang.plan is None or not gang.recorded or gang.state is not tracked_gangs.State.RUNNING:
-                continue
-            if await writer.records.read(gang.workload.identity) is None:
-                await writer.say_running(await writer.records.write(gang.workload, gang.plan))
-    except (errors.ApiError, *fenced_client.UNANSWERED, fenced_client.Fenced, fenced_client.Refused) as error:
-        log.warning("lost records of gangs not written", problem=f"{type(error).__name__}: {error}")
+        listed = await writer.fenced.listed(RECORDS) if listed is None else listed
+    except FAILED as error:
+        log.warning("records of gangs not listed", problem=f"{type(error).__name__}: {error}")
+        return
+    recorded = {f"{item['metadata']['namespace']}/{item['metadata']['name']}" for item in listed}
+    for key in sorted(tracked.keys() - recorded):
+        gang = tracked.get(key)
+        try:
+            lost = gang is not None and gang.recorded and await writer.records.read(gang.workload.identity) is None
+            if lost and gang is not None and tracked.get(key) is gang:
+                await gang_statuses.write_again(writer.records, gang)
+        except (
+            FAILED
+        ) as error:  # a namespace that is being deleted takes none, and must not keep the others from theirs
+            log.warning("lost record not written", gang=key, problem=f"{type(error).__name__}: {error}")

@@ -134,8 +134,7 @@ class Term:
             tasks = [group.create_task(recorder.run(), name="recorder")]
             if self.number:
                 tasks.append(group.create_task(check.run(), name="kueue"))
-                tasks.append(group.create_task(recovery.sweep(writer.fenced, loop.tracked), name="sweep"))
-                tasks.append(group.create_task(lost_records.restore(writer, loop.tracked), name="lost records"))
+                tasks.append(group.create_task(lost_records.keep(loop), name="lost records"))
                 keeping = run_time_records.keep(hasty, self.config.namespace, loop)
                 tasks.append(group.create_task(keeping, name="run times"))
                 tasks.append(group.create_task(forecasts.Forecasts(loop).run(), name="forecasts"))

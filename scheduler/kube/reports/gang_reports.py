@@ -13,7 +13,7 @@ from scheduler.apiserver.json_objects import JsonDict
 from scheduler.gang import room_search
 from scheduler.gang.forecasts import start_times
 from scheduler.kube.cluster import world
-from scheduler.kube.reports import annotation_advice, inference_pools
+from scheduler.kube.reports import annotation_advice, gang_statuses, inference_pools
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.writer import event_recorder, fenced_client, gang_placement, kubernetes_events, plan_writer
 from scheduler.model import reasons
@@ -123,7 +123,7 @@ class GangReports:
         """The pods run on under another owner: the record goes with the one before."""
         if gang.recorded:
             plan = gang.plan
-            self._until_written(f"record {gang.key}", lambda: self._restore(gang, ""), lambda: gang.plan is plan)
+            self._until_written(f"record {gang.key}", lambda: self._restore(gang), lambda: gang.plan is plan)
 
     def say_short(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
         """The gang runs without some of its pods."""
@@ -147,7 +147,7 @@ class GangReports:
             return
         self._record(gang, kubernetes_events.Reason.GANG_INCOMPLETE, text)
         gang.gets_record()
-        self._remark(gang, "DevicesNotPublished", text)
+        self._remark(gang, gang_statuses.HIDDEN, text)
 
     def say_reserved(self, gang: tracked_gangs.TrackedGang, obstacle: str) -> None:
         """The gang has devices that its pods can't get yet."""
@@ -209,8 +209,8 @@ class GangReports:
         if gang.lone:
             return
         gang.gets_record()
-        rejected = gang.state is tracked_gangs.State.REJECTED
-        phase = gang_placement.Phase.REJECTED if rejected else gang_placement.Phase.WAITING
+        gang.gives_reason(word, offer)
+        phase = gang_statuses.phase(gang)
         self._until_written(
             f"say {gang.key}",
             lambda: self.writer.records.say(gang.workload, phase, word, text, offer),
@@ -219,26 +219,23 @@ class GangReports:
 
     def _remark(self, gang: tracked_gangs.TrackedGang, word: str, text: str) -> None:
         """Write the status of a gang whose plan stands."""
+        gang.gives_reason(word)
         if gang.recorded:
-            begun = gang.state is tracked_gangs.State.WRITING
-            phase = gang_placement.Phase.ALLOCATING if begun else gang_placement.Phase.RUNNING
-            plan = gang.plan
+            phase, plan = gang_statuses.phase(gang), gang.plan
 
             def holds() -> bool:
                 return gang.said == text and gang.plan is plan
 
             async def remark() -> None:
                 if not await self.writer.records.remark(gang.workload.identity, phase, word, text) and holds():
-                    await self._restore(gang, word)
+                    await self._restore(gang)
 
             self._until_written(f"say {gang.key}", remark, holds)
 
-    async def _restore(self, gang: tracked_gangs.TrackedGang, word: str) -> None:
-        """Write the record of a gang that runs, which has gone with its owner; a plan that is being written brings its own."""
-        if gang.plan is None or gang.state is not tracked_gangs.State.RUNNING or not gang.runs_in(gang.workload):
-            return
-        text, record = gang.said, await self.writer.records.write(gang.workload, gang.plan)
-        await self.writer.records.update_status(record, gang_placement.Phase.RUNNING, word if text else "", text)
+    async def _restore(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Write the record of a gang with a plan, which has gone with its owner."""
+        if gang.plan is not None:
+            await gang_statuses.write_again(self.writer.records, gang)
 
     def _record(self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, text: str) -> None:
         """Record an Event on the owner, on the first pods, and on the inference pools that these serve.

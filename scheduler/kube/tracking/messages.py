@@ -215,6 +215,8 @@ def short(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float) -> st
     text = f"the gang {'runs, and ' if any(run) else ''}waits for {workload.waiting_for or f'{workload.missing} more pods'}"
     if gang.growth:
         text = gang.growth
+    elif workload.members and all(member.pod.deleting for member in workload.members):
+        text = "all pods that are left of the gang are being deleted"
     elif workload.missing and all(run) and not lost:  # maybe for good: it was made smaller
         text = f"the gang runs with {len(run)} of {len(run) + workload.missing} pods; more join it when they are made"
     if not lost:

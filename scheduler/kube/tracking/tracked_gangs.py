@@ -10,6 +10,7 @@ from collections.abc import Container, Iterator
 from dataclasses import dataclass, field
 from enum import Enum
 
+from scheduler.apiserver.json_objects import JsonDict
 from scheduler.kube.gangs import observed_gangs, plans
 from scheduler.kube.gangs.owners import namesakes
 from scheduler.placement import placements
@@ -107,6 +108,8 @@ class TrackedGang:
         UIDs of the pods whose devices another gang has got, while the others run on.
     owners : Owners
         Those for whose pods it has its devices; kept when they are gone.
+    reason, offer
+        What the status of its record has beside the last message.
     """
 
     workload: observed_gangs.ObservedGang
@@ -142,6 +145,8 @@ class TrackedGang:
     given_up: frozenset[str] = frozenset()
     owners: namesakes.Owners = field(default_factory=dict)
     shown_at: float = -math.inf
+    reason: str = ""
+    offer: JsonDict | None = None
 
     @property
     def key(self) -> str:
@@ -457,6 +462,10 @@ class TrackedGang:
         if changed:
             self.said, self.said_of = text, frozenset(self.uids)
         return changed
+
+    def gives_reason(self, reason: str, offer: JsonDict | None = None) -> None:
+        """Take what the status has beside the last message."""
+        self.reason, self.offer = reason, offer
 
     def shows(self, now: float) -> None:
         """The conditions of its pods get the last message."""

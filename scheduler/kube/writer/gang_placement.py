@@ -51,12 +51,13 @@ def body(gang: observed_gangs.ObservedGang, planned: plans.Plan | None, term: in
 
 
 def _owners(gang: observed_gangs.ObservedGang) -> list[JsonDict]:
-    """Return the objects with which the record goes; pods without another owner own it together, until the last is gone."""
+    """Return the objects with which the record goes; pods without another owner own it together, until the last is gone.
+
+    So do pods that are all being deleted: their owner may be gone, and the record says what they still hold.
+    """
     owner = gang.owner
-    if not owner.uid:
-        return []
-    owners = {owner.uid: owner}
-    if owner.kind == "Pod":
+    owners = {owner.uid: owner} if owner.uid else {}
+    if owner.kind == "Pod" or all(member.pod.deleting for member in gang.members):
         alive = (member.pod for member in gang.members if not member.pod.gone)
         owners = {pod.uid: pods.Owner("v1", "Pod", pod.name, pod.uid) for pod in alive} or owners
     return [

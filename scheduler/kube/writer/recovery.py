@@ -184,16 +184,18 @@ def _says_running(item: JsonDict) -> bool:
     return gang_placement.phase(item) == gang_placement.Phase.RUNNING.value and not remark
 
 
-async def sweep(api: fenced_client.FencedClient, tracked: Container[str]) -> None:
-    """Delete the records of gangs that ended while no scheduler led: no pod of theirs is left.
+async def sweep(api: fenced_client.FencedClient, tracked: Container[str], listed: list[JsonDict] | None = None) -> None:
+    """Delete the records of gangs that ended while no scheduler led, or while the API server took no writes.
 
     Parameters
     ----------
     tracked : container of str
         Keys of the gangs that have pods, as of any moment from now on.
+    listed : list, optional
+        All records, if they were just listed.
     """
     try:
-        for item in await _records(api):
+        for item in await _records(api) if listed is None else listed:
             metadata = item["metadata"]
             if f"{metadata['namespace']}/{metadata['name']}" not in tracked:
                 await _end(api, metadata)

@@ -3,6 +3,7 @@
 import random
 from typing import Any
 
+from tests.kube import live
 from tests.kube.days import towns
 from tests.testbed.fleet import presets
 
@@ -93,6 +94,13 @@ def _step(dice: random.Random, gangs: list[str], nodes: list[str]) -> Step:
         (1, ("broken", node, False)),
         (2, ("refuse", dice.choice([409, 429, 500]), dice.randint(1, 12))),
         (2, ("restart",)),
+        (2, ("unrecord",)),
+        (3, ("resize", gang, member + 1)),
+        (3, ("apply again", gang)),
+        (2, ("unclaim", gang, member)),
+        (1, ("template", dice.choice([1, 2, 4, 8]))),
+        (2, ("move", node, dice.choice(["r-x", "r-y"]))),
+        (1, ("rejoin", node)),
     ]
     return dice.choices([step for _, step in choices], [weight for weight, _ in choices])[0]
 
@@ -140,6 +148,35 @@ def take(town: towns.Town, step: Step) -> None:
             town.taint_device(node, value)
         case "refuse", int(code), int(count):
             town.failing += [code] * count
+        case _:
+            _meddle(town, step)
+
+
+def _meddle(town: towns.Town, step: Step) -> None:
+    """Do what people do to objects that others depend on."""
+    match step:
+        case ("unrecord",):
+            for record in town.of(towns.RECORDS):
+                town.delete(towns.RECORDS, record["metadata"]["name"])
+        case "resize", str(gang), int(size):
+            town.resize(gang, size)
+        case "apply again", str(gang):
+            if (before := town.gangs.get(gang)) is not None:
+                town.end(gang)
+                town.submit(before)
+        case "unclaim", str(gang), int(which):
+            names = {pod["metadata"]["name"] for pod in town.pods(gang)[which : which + 1]}
+            for claim in town.of(towns.CLAIMS):
+                if claim["metadata"]["ownerReferences"][0]["name"] in names:
+                    town.delete(towns.CLAIMS, claim["metadata"]["name"])
+        case "template", int(gpus):
+            town.delete(towns.TEMPLATES, f"gpus-{gpus}")
+            town.create(towns.TEMPLATES, live.template(f"gpus-{gpus}", gpus))
+        case "move", str(node), str(rack):
+            town.patch("nodes", node, {"metadata": {"labels": {"muster.dev/rack": rack}}})
+        case "rejoin", str(node):
+            town.remove(node)
+            town.bring_back(node)
         case _:
             raise ValueError(step)
 

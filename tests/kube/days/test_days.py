@@ -56,6 +56,29 @@ KNOWN = {
         [("submit", Gang("shrinks", "bare", 2, 8, least=1)), ("pause", 30), ("lose", "shrinks", 0, 0), ("pause", 30)]
         + [("submit", Gang("grows", "bare", 2, 8, least=1)), ("settle",)],
     ),
+    "records-that-somebody-deletes": days.Day(
+        "hgx-h100=2", [*FULL, ("submit", Gang("late", "job", 2, 8)), ("pause", 30), ("unrecord",), ("settle",)]
+    ),
+    "a-record-that-the-api-server-does-not-delete-at-once": days.Day(
+        "hgx-h100=2",
+        [
+            ("submit", Gang("group", "group", 2, 8)),
+            ("pause", 30),
+            ("succeed", "group"),
+            ("refuse", 500, 400),
+            ("pause", 300),
+        ]
+        + [("settle",)],
+    ),
+    "the-only-pod-with-devices-hangs-on-a-dead-node": days.Day(
+        "hgx-h100=2",
+        [("submit", Gang("first", "bare", 1, 8)), ("pause", 30), ("submit", Gang("elastic", "bare", 2, 8, least=1))]
+        + [("pause", 30), ("ready", N1, False), ("settle",)],
+    ),
+    "a-pod-hangs-on-a-dead-node-and-its-job-is-deleted": days.Day(
+        "hgx-h100=2",
+        [("submit", Gang("job", "job", 2, 8)), ("pause", 30), ("ready", N1, False), ("end", "job"), ("settle",)],
+    ),
 }
 """Days on which something was wrong once."""
 

@@ -5,7 +5,7 @@ import contextlib
 import itertools
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from scheduler import app, config
@@ -19,6 +19,9 @@ from tests.testbed.embedded.requests.paths import Target
 
 Item = dict[str, Any]
 MERGE = "application/merge-patch+json"
+CLAIMS = "resourceclaims.resource.k8s.io"
+TEMPLATES = "resourceclaimtemplates.resource.k8s.io"
+RECORDS = "gangplacements.muster.dev"
 SLOW = "test/slow"
 UNREACHABLE = {"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}
 CORDONED = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
@@ -167,6 +170,16 @@ class Town:
             if gang.kind == "job":
                 labels["batch.kubernetes.io/job-name"] = gang.name
         self.create("pods", pod)
+
+    def resize(self, name: str, size: int) -> None:
+        """Scale a Job, whose controller deletes the newest pods that are too many."""
+        gang = self.gangs.get(name)
+        if gang is None or gang.kind != "job" or any(pod["status"].get("phase") in DONE for pod in self.pods(name)):
+            return
+        self.gangs[name] = replace(gang, size=size)
+        self.patch("jobs.batch", name, {"spec": {"parallelism": size, "completions": size}})
+        for pod in [pod for pod in self.pods(name) if not pod["metadata"].get("deletionTimestamp")][size:]:
+            self.delete("pods", pod["metadata"]["name"])
 
     def end(self, name: str) -> None:
         """Delete a gang with its owner."""
@@ -324,7 +337,11 @@ class Town:
         owner = self.store.get(storage, "default", gang.name)
         if owner is None:
             return
-        pods = self.pods(gang.name)
+        pods = [
+            pod
+            for pod in self.pods(gang.name)
+            if pod["metadata"]["ownerReferences"][0]["uid"] == owner["metadata"]["uid"]
+        ]
         alive = [
             pod
             for pod in pods

@@ -9,9 +9,8 @@ from typing import Any
 from scheduler.model import names
 from tests.kube.days import towns
 
-CLAIMS = "resourceclaims.resource.k8s.io"
+CLAIMS, RECORDS = towns.CLAIMS, towns.RECORDS
 SLICES = "resourceslices.resource.k8s.io"
-RECORDS = "gangplacements.muster.dev"
 
 Record = tuple[str, str, str]
 """Phase, reason and message."""
@@ -152,6 +151,8 @@ def faults(town: towns.Town) -> Iterator[str]:
         if town.pods(gang.name):
             live.add(key)
         if not workers:
+            if written.get(key, ("",))[0] == "Running" and not pods:
+                yield f"{gang.name}: no pod runs, and its record says {written[key]}"
             continue
         wait = [pod for pod in workers if gated(pod)]
         unbound = [pod for pod in workers if not gated(pod) and not pod["spec"].get("nodeName")]
@@ -160,7 +161,7 @@ def faults(town: towns.Town) -> Iterator[str]:
             yield f"{gang.name}: released and not bound: {[pod['metadata']['name'] for pod in unbound]}; {record}"
         if key and len(wait) == len(workers) and (record is None or record[0] not in ("Waiting", "Rejected")):
             yield f"{gang.name}: waits, and its record says {record}"
-        if key and not wait and not unbound and record is not None and record[0] != "Running":
+        if key and not wait and not unbound and (record is None or record[0] != "Running"):
             yield f"{gang.name}: runs, and its record says {record}"
         if wait:
             waiting.append((gang, wait, workers))
@@ -169,6 +170,8 @@ def faults(town: towns.Town) -> Iterator[str]:
         if wait and len(wait) < len(workers) and (record is None or not record[2]):
             yield f"{gang.name}: {len(wait)} of {len(workers)} pods wait without a word: {record}"
     for name in written.keys() - live:
+        if "should have ended" in written[name][2]:
+            continue  # it says what a pod still holds
         if not any(record_of(town, gang) == name for gang in town.gangs.values()):
             yield f"record {name} of a gang that is gone: {written[name]}"
     yield from _waits_in_vain(town, waiting)

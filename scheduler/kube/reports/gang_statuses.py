@@ -1,0 +1,28 @@
+"""The status that the GangPlacement of a tracked gang has to have."""
+
+from scheduler.kube.tracking import tracked_gangs
+from scheduler.kube.writer import gang_placement, placement_writer
+
+HIDDEN = "DevicesNotPublished"
+"""The reason of a gang that runs by the plan of an earlier leader, which this one can not read yet."""
+
+
+def phase(gang: tracked_gangs.TrackedGang) -> gang_placement.Phase:
+    """Return how far a gang is; one that says what it lacks does not run by pods that are being deleted."""
+    if gang.state is tracked_gangs.State.REJECTED:
+        return gang_placement.Phase.REJECTED
+    if gang.state is tracked_gangs.State.WRITING:
+        return gang_placement.Phase.ALLOCATING
+    runs = gang.reason == HIDDEN if gang.plan is None else not gang.said or gang.runs_in(gang.workload)
+    return gang_placement.Phase.RUNNING if runs else gang_placement.Phase.WAITING
+
+
+async def write_again(records: placement_writer.PlacementWriter, gang: tracked_gangs.TrackedGang) -> None:
+    """Write a record that is gone, with what was said last; a plan that is being written brings its own."""
+    if gang.state is tracked_gangs.State.WRITING or all(member.pod.gone for member in gang.workload.members):
+        return
+    if gang.plan is not None:
+        record = await records.write(gang.workload, gang.plan)
+        await records.update_status(record, phase(gang), gang.reason if gang.said else "", gang.said)
+    elif gang.said:
+        await records.say(gang.workload, phase(gang), gang.reason, gang.said, gang.offer)

@@ -1,0 +1,32 @@
+"""What a gang's record says while its last pod hangs on a node that does not answer."""
+
+import asyncio
+
+import pytest
+
+from tests.kube.days import clocks, days, towns, truths
+
+DEAD = "sim-b00-r00-n01"
+
+
+@pytest.mark.parametrize("kind", ["job", "owned", "bare", "group"])
+def test_a_deleted_gang_holds_and_names_only_what_its_last_pod_has(kind, tmp_path, monkeypatch):
+    async def live_through():
+        async with days.lived_in(tmp_path, "hgx-h100=2", {}) as town:
+            town.submit(towns.Gang("old", kind, 2, 8))
+            await asyncio.sleep(30)
+            town.ready(DEAD, False)
+            town.end("old")
+            town.submit(towns.Gang("next", "bare", 1, 8))
+            await asyncio.sleep(400)
+            assert town.pods("next")[0]["spec"]["nodeName"]
+            [(phase, _, message)] = truths.records(town).values()
+            assert phase == "Waiting"
+            assert f"keeps its devices, since node {DEAD} does not answer" in message
+            assert "successor" not in message
+            town.delete("pods", town.pods("old")[0]["metadata"]["name"], 0)
+            await asyncio.sleep(30)
+            assert not truths.records(town)
+
+    towns.quiet_scheduler(monkeypatch)
+    clocks.run(live_through(), monkeypatch)
