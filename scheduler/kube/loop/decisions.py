@@ -200,7 +200,8 @@ class Decisions:
         asked, lacks_gpus = gang.workload.gang, refusal.reason is reasons.Reason.GPUS
         holders = device_holders.text(self.known, self.machine, asked) if asked and lacks_gpus else ""
         empty = empty_domains.text(self.known, self.machine, asked, refusal) if asked else ""
-        return f"{holders}{empty}{messages.closed(self.compiled)}{self.overdue.text()}"
+        overdue = self.overdue.in_the_way(asked, self.compiled.topology) if asked else self.overdue.text()
+        return f"{holders}{empty}{messages.closed(self.compiled)}{overdue}"
 
     def _apply(self, gang: tracked_gangs.TrackedGang, effect: effects.Effect, now: float) -> None:
         match effect:

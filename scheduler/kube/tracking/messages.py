@@ -60,13 +60,15 @@ def running(gang: tracked_gangs.TrackedGang) -> str:
     planned = {pod.uid for pod in gang.plan.pods}  # a lost pod stays in the plan until its successor has its devices
     present = [member.pod.uid in planned for member in gang.workload.members if not member.pod.gone]
     running, waiting = sum(present), max(len(present) - sum(present), 1)
-    return f"{running} {'pod runs' if running == 1 else 'pods run'}, {waiting} more {'waits' if waiting == 1 else 'wait'}: "
+    return (
+        f"{reasons.counted(running, 'pod runs', 'pods run')}, {reasons.counted(waiting, 'more waits', 'more wait')}: "
+    )
 
 
 def grows(gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None) -> str:
     """Say whether there is room for more pods of a gang that runs."""
     count = len(gang.plan.pods) if gang.plan else 0
-    runs = f"{count} {'pod runs' if count == 1 else 'pods run'}"
+    runs = reasons.counted(count, "pod runs", "pods run")
     return (
         f"{runs}, and there is no room for {more} more: {refusal}" if refusal else f"{runs}, and {more} more may come"
     )
@@ -74,9 +76,8 @@ def grows(gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection
 
 def unreleased(waiting: list[pods.Pod], after_s: float, why: str) -> str:
     """Say which pods keep their gate although they have their devices."""
-    return (
-        f"{len(waiting)} pods could not be released for {after_s:.0f} s, {_some([pod.name for pod in waiting])}: {why}"
-    )
+    which = _some([pod.name for pod in waiting])
+    return f"{reasons.counted(len(waiting), 'pod')} could not be released for {after_s:.0f} s, {which}: {why}"
 
 
 def remedy(rejection: reasons.Rejection) -> str:
@@ -98,12 +99,14 @@ def where(gang: tracked_gangs.TrackedGang) -> str:
 def placed(placement: placements.Placement) -> str:
     """Say where a placement is."""
     pods, nodes = len(placement.grants), len(placement.nodes)
-    place = f"{pods} {'pod' if pods == 1 else 'pods'} on {nodes} {'node' if nodes == 1 else 'nodes'}"
+    place = f"{reasons.counted(pods, 'pod')} on {reasons.counted(nodes, 'node')}"
     gpus = sum(len(grant.gpus) if grant.milli else len(grant.partitions) for grant in placement.grants)
     speed = (
         f", predicted {placement.bandwidth_mb_s / 1000:.0f} GB/s for a collective" if placement.bandwidth_mb_s else ""
     )
-    return f"{place} in {placement.level} {placement.domain}, {gpus} devices{speed}{_served(placement)}"
+    return (
+        f"{place} in {placement.level} {placement.domain}, {reasons.counted(gpus, 'device')}{speed}{_served(placement)}"
+    )
 
 
 def _served(placement: placements.Placement) -> str:
@@ -175,7 +178,8 @@ def unbound(waiting: list[pods.Pod], after_s: float, closed: str = "", cause: st
     """
     reason = cause or next((pod.unbound for pod in waiting if is_refused(pod)), closed)
     which = _some([pod.name for pod in waiting])
-    said = f"{len(waiting)} pods were released and are not bound after {after_s:.0f} s, {which}"
+    count = reasons.counted(len(waiting), "pod was released and is", "pods were released and are")
+    said = f"{count} not bound after {after_s:.0f} s, {which}"
     return f"{said}: {reason}" if reason else said
 
 
@@ -203,7 +207,7 @@ def unheard(waiting: list[pods.Pod], for_s: float) -> str:
 
 def unbound_count(waiting: list[pods.Pod]) -> str:
     """Say which released pods are not bound yet."""
-    count = f"{len(waiting)} released {'pod is' if len(waiting) == 1 else 'pods are'} not bound"
+    count = f"{reasons.counted(len(waiting), 'released pod is', 'released pods are')} not bound"
     return f"{count}, {_some([pod.name for pod in waiting])}"
 
 
@@ -235,7 +239,7 @@ def evicted(gang: tracked_gangs.TrackedGang, reason: effects.Eviction, lost_gpu_
 
 def shrunk(reason: effects.Eviction, pods: int) -> str:
     """Say why a gang gives up pods, and with how many it runs on."""
-    return f"{EVICTIONS[reason]}; the gang runs on with {pods} {'pod' if pods == 1 else 'pods'}, and grows again when it can"
+    return f"{EVICTIONS[reason]}; the gang runs on with {reasons.counted(pods, 'pod')}, and grows again when it can"
 
 
 def why_evicted(reason: effects.Eviction, lost_gpu_s: int, spared: str = "") -> str:

@@ -8,9 +8,13 @@ import time
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+import numpy as np
+
 from scheduler.apiserver import timestamps
 from scheduler.kube.cluster import mirror, world
 from scheduler.kube.objects import pods
+from scheduler.model import gangs
+from scheduler.snapshot import admissions, topologies
 
 LATE_S = 60.0
 """A pod ends within its grace period; its kubelet needs some time to say so."""
@@ -69,6 +73,15 @@ class OverduePods:
         late = [self._late[key] for key in keys if key in self._late]
         more = f"; {len(late) - NAMED} more pods don't end either" if len(late) > NAMED else ""
         return "".join(f"; {said}" for said in late[:NAMED]) + more
+
+    def in_the_way(self, gang: gangs.Gang, fleet: topologies.Topology) -> str:
+        """Say `text` of the pods on nodes that a gang may choose, whatever their taints: a dead node has some."""
+        if not self._late:
+            return ""
+        asked = {each.nodes for role in gang.roles for each in (role.request, *role.request.alternatives)}
+        chosen = np.logical_or.reduce([admissions.admitted(fleet, nodes).selected for nodes in asked])
+        late = filter(None, map(self.known.pod, self._late))
+        return self.text(pod for pod in late if pod.node not in fleet.row or chosen[fleet.row[pod.node]])
 
     def _said(self, pod: pods.Pod) -> str:
         node = self.known.live.node(pod.node)

@@ -30,3 +30,20 @@ def test_a_deleted_gang_holds_and_names_only_what_its_last_pod_has(kind, tmp_pat
 
     towns.quiet_scheduler(monkeypatch)
     clocks.run(live_through(), monkeypatch)
+
+
+@pytest.mark.parametrize("node", [DEAD, "sim-b00-r00-n00"])
+def test_a_pod_that_hangs_is_named_only_to_gangs_that_may_use_its_node(node, tmp_path, monkeypatch):
+    async def live_through():
+        async with days.lived_in(tmp_path, "hgx-h100=2", {}) as town:
+            town.submit(towns.Gang("old", "bare", 2, 8))
+            await asyncio.sleep(30)
+            town.ready(DEAD, False)
+            town.submit(towns.Gang("next", "bare", 2, 1, node=node))
+            await asyncio.sleep(600)
+            return truths.records(town)["gang-next"][2]
+
+    towns.quiet_scheduler(monkeypatch)
+    message = clocks.run(live_through(), monkeypatch)
+    assert "lacks" in message
+    assert ("should have ended" in message) == (node == DEAD)

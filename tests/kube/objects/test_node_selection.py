@@ -174,7 +174,7 @@ async def test_pods_that_are_not_bound_in_time_are_told_of_or_made_anew(home: li
         return [event["note"] for event in items if event["reason"] == word and event["regarding"]["name"] == name]
 
     [note] = await home.until(lambda: events("GangNotBound", "alone"))
-    assert "1 pods were released and are not bound after" in note and "keep their devices" in note
+    assert "1 pod was released and is not bound after" in note and "keep their devices" in note
     assert "alone" in await home.pods() and len((await home.claims())["alone"]) == 8
     text = await reason(home, "gang-alone", "NotBound")
     assert text == note
