@@ -41,7 +41,7 @@ def test_a_pod_that_hangs_is_named_only_to_gangs_that_may_use_its_node(node, tmp
             town.ready(DEAD, False)
             town.submit(towns.Gang("next", "bare", 2, 1, node=node))
             await asyncio.sleep(600)
-            return truths.records(town)["gang-next"][2]
+            return town.store.get(towns.RECORDS, "default", "gang-next")["status"]["message"]
 
     towns.quiet_scheduler(monkeypatch)
     message = clocks.run(live_through(), monkeypatch)
