@@ -11,6 +11,9 @@ ENGINES_SHIFT = 4
 WHOLE_GPU_MILLI = 1000
 """A whole GPU in milli-shares; shared GPUs are requested in this unit."""
 
+BESIDE = ","
+"""Joins the profiles of partitions that are on one GPU together; no profile has it in its name."""
+
 
 @dataclass(frozen=True, slots=True)
 class Engines:
@@ -106,6 +109,23 @@ class GpuModel:
     def profile(self, name: str) -> MigProfile | None:
         """Return the MIG profile called `name`, or None."""
         return next((p for p in self.mig if p.name == name), None)
+
+    def layouts(self, profiles: str) -> dict[int, tuple[int, ...]]:
+        """Return where a GPU can hold a profile, or several joined by `BESIDE`, best first.
+
+        Returns
+        -------
+        dict of int to tuple of int
+            The slices of all partitions together, and those of each.
+        """
+        layouts: dict[int, tuple[int, ...]] = {0: ()}
+        for name in profiles.split(BESIDE):
+            profile = self.profile(name)
+            places = [self.slices(profile, start) for start in profile.starts_best_first()] if profile else []
+            layouts = {
+                used | place: (*each, place) for used, each in layouts.items() for place in places if not used & place
+            }
+        return layouts
 
     def precedes(self, generation: int) -> bool:
         """Return whether the model is known to be from before a generation, such as `AMPERE`."""

@@ -122,7 +122,7 @@ class PodRequest:
     gpu_milli : int
         Share of each GPU in milli; below 1000 only with ``gpus == 1`` and without `mig`.
     mig : str
-        MIG profile name, "" for none.
+        MIG profile name, "" for none. Several, joined by `devices.BESIDE`, are on one GPU and count as one in `gpus`.
     nics : int
         NICs held exclusively, chosen nearest to the GPUs.
     gpu_models : tuple of str

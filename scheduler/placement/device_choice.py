@@ -7,7 +7,7 @@ from operator import or_
 
 import numpy as np
 
-from scheduler.model import requests
+from scheduler.model import devices, requests
 from scheduler.placement import scoring_policies
 from scheduler.placement.feasibility import device_capacity, partitions
 from scheduler.snapshot import demands, shapes, snapshots
@@ -182,6 +182,8 @@ def _partitioned(
     usable = partitions.usable(snapshot, node, int(pod.eligible[node]))
     used: list[int] = snapshot.slices_used[node].tolist()
     held = [_take_partitions(shape, pod.gpus, used, usable, placements, rule) for _ in range(count)]
+    if devices.BESIDE in pod.request.mig:
+        held = [_one_by_one(shape, pod.request.mig, instances) for instances in held]
     masks = [_mask(instances) for instances in held]
     nics = _nics(snapshot, pod, node, masks)
     cpu, memory, more, rest = pod.cpu_milli, pod.memory_mib, pod.request.accelerators, pod.request.resources
@@ -189,6 +191,14 @@ def _partitioned(
         snapshots.Grant(node, mask, 0, cpu, memory, instances, (), nic_mask, more, 1, rest)
         for mask, instances, nic_mask in zip(masks, held, nics, strict=True)
     ]
+
+
+def _one_by_one(
+    shape: shapes.NodeShape, profiles: str, places: Sequence[tuple[int, int]]
+) -> tuple[tuple[int, int], ...]:
+    """Return the single partitions in places that were chosen for several profiles together."""
+    gpus = shape.machine.gpus
+    return tuple((gpu, own) for gpu, slices in places for own in gpus[gpu].model.layouts(profiles)[slices])
 
 
 def _agreeing(

@@ -109,13 +109,7 @@ def _compile(gpus: tuple[devices.Gpu, ...], pod: requests.PodRequest) -> tuple[i
         suitable = [gpu for gpu in suitable if gpu.shareable and not gpu.mig_enabled]
     if pod.kind is not requests.RequestKind.MIG:
         return sum(1 << gpu.index for gpu in suitable), ()
-    placements = {gpu.index: _placements(gpu, pod.mig) for gpu in suitable if gpu.mig_enabled}
+    placements = {gpu.index: tuple(gpu.model.layouts(pod.mig)) for gpu in suitable if gpu.mig_enabled}
     # One name can mean two shapes (1g.10gb of A100-40 and of A100-80): a node with both offers only its first kind.
     offered = next((masks for masks in placements.values() if masks), ())
     return sum(1 << index for index, masks in placements.items() if masks and masks == offered), offered
-
-
-def _placements(gpu: devices.Gpu, name: str) -> tuple[int, ...]:
-    """Return the slice masks at which a GPU can hold a MIG profile, best start first."""
-    profile = gpu.model.profile(name)
-    return tuple(gpu.model.slices(profile, start) for start in profile.starts_best_first()) if profile else ()

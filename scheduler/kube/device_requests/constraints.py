@@ -70,6 +70,19 @@ def of(
     )
 
 
+def on_one_gpu(specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need]) -> bool:
+    """Return whether a pod asks for partitions of several profiles and no other GPUs, all with the same parent."""
+    gpus = [need for need in wanted if need.kind in ("gpu", "mig")]
+    if {need.kind for need in gpus} != {"mig"} or len({need.sort for need in gpus}) == 1:
+        return False
+    return any(
+        all(need.claim == name and concerns(constraint, need.request) for need in gpus)
+        for name, spec in specs.items()
+        for constraint in spec.constraints
+        if str(constraint.get("matchAttribute")).endswith("/parentUUID")
+    )
+
+
 def concerns(constraint: Mapping[str, Any], request: str) -> bool:
     """Return whether a constraint is about a request, or an alternative of one."""
     named = constraint.get("requests") or ()

@@ -1,5 +1,7 @@
 """Allocation rows: the devices of a grant dealt to the requests of a pod's claims."""
 
+import itertools
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -14,7 +16,7 @@ from scheduler.kube.device_requests import (
     pod_requests,
 )
 from scheduler.kube.objects import node_devices
-from scheduler.model import claims, devices
+from scheduler.model import claims, devices, nodes
 
 
 @dataclass(slots=True, eq=False)
@@ -192,13 +194,12 @@ def _dealt(
         if need.kind == "gpu" and need.milli != grant.milli:
             problem = f"{need.milli} milli of each GPU are needed, and the plan has {grant.milli}"
             raise needs.RequestError(need.where, problem, passing=True)
-    profile = next((need.sort for need in wanted if need.kind == "mig"), "")
     free: dict[str, list[str]] = {}
     for accelerator in machine.accelerators:
         if accelerator.device_name not in granted.taken:
             free.setdefault(accelerator.kind, []).append(accelerator.device_name)
     try:
-        parts = [claims.find_partition(machine, gpu, profile, slices) for gpu, slices in grant.partitions]
+        parts = _partitions(machine, grant, wanted)
     except claims.ClaimError as error:
         raise needs.RequestError(f"node {machine.name}", str(error), passing=True) from error
     return _Deal(
@@ -208,6 +209,37 @@ def _dealt(
         accelerators=free,
         share_ids=list(granted.share_ids),
     )
+
+
+def _partitions(
+    machine: nodes.NodeTopology, grant: claims.Holding, wanted: Sequence[needs.Need]
+) -> list[claims.Partition]:
+    """Return the partitions of a grant, which only has their slices.
+
+    Raises
+    ------
+    ClaimError
+    """
+    profiles = [need.sort for need in wanted if need.kind == "mig" for _ in range(need.count)]
+    places = list(grant.partitions)
+    if len(set(profiles)) < 2 or not places:
+        return [claims.find_partition(machine, gpu, next(iter(profiles), ""), slices) for gpu, slices in places]
+    possible = {
+        profile: [
+            part
+            for gpu in sorted({gpu for gpu, _ in places})
+            for part in claims.partitions_of(machine.gpus[gpu])
+            if part.profile.name == profile and (gpu, part.slices) in places
+        ]
+        for profile in profiles
+    }
+    # Profiles can have the same slices, as 3g and 4g do, so a place may suit several.
+    each = (itertools.combinations(possible[profile], count) for profile, count in Counter(profiles).items())
+    for picks in itertools.product(*each):
+        parts = [part for pick in picks for part in pick]
+        if sorted((part.gpu.index, part.slices) for part in parts) == sorted(places):
+            return parts
+    raise claims.ClaimError(f"the planned slices are not those of partitions {', '.join(profiles)}")
 
 
 def _row(

@@ -1,7 +1,7 @@
 """What a pod asks of one node, from its claims, their templates and its extended resources."""
 
 import itertools
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol
 
@@ -80,7 +80,9 @@ def of(
     merged: list[requests.PodRequest] = []
     for wanted in choices(planned, classes, catalog):
         try:
-            merged.append(_merged(pod, [*wanted, *plugged], constraints.of(planned, wanted, catalog)))
+            rules = constraints.of(planned, wanted, catalog)
+            together = _together(wanted) if constraints.on_one_gpu(planned, wanted) else wanted
+            merged.append(_merged(pod, [*together, *plugged], rules))
         except RequestError:
             if not merged:
                 raise
@@ -167,6 +169,15 @@ def _of_resources(
     return devices_of, counted
 
 
+def _together(wanted: Sequence[needs.Need]) -> list[needs.Need]:
+    """Return needs in which the partitions count as one, whose profile names them all."""
+    parts = [need for need in wanted if need.kind == "mig"]
+    profiles = devices.BESIDE.join(sorted(need.sort for need in parts for _ in range(need.count)))
+    closed = tuple(sorted({name for need in parts for name in need.closed}))
+    joined = replace(parts[0], count=1, sort=profiles, models=needs.narrowed(parts), closed=closed)
+    return [joined, *(need for need in wanted if need.kind != "mig")]
+
+
 def _merged(
     pod: pods.Pod, wanted: list[needs.Need], rules: tuple[requests.DeviceConstraint, ...]
 ) -> requests.PodRequest:
@@ -182,9 +193,10 @@ def _merged(
     count = sum(need.count for need in gpus)
     if len(kinds) > 1:
         listed = " and ".join(sorted(f"{need.where} ({_described(need)})" for need in gpus))
-        raise RequestError(
-            f"pod {pod.key}", f"{listed} can't be planned by Muster in one pod: use one kind, or two pods"
-        )
+        remedy = "use one kind, or two pods"
+        if all(need.kind == "mig" for need in gpus):
+            remedy += ", or keep them on one GPU by one claim with matchAttribute on parentUUID"
+        raise RequestError(f"pod {pod.key}", f"{listed} can't be planned by Muster in one pod: {remedy}")
     for alike, name_of in ((gpus, "GPUs"), ([need for need in wanted if need.kind == "nic"], "NICs")):
         if len({tuple(name for name in need.closed if "/" in name) for need in alike}) > 1:
             several = " and ".join(sorted(need.where for need in alike))

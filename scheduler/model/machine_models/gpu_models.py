@@ -207,6 +207,8 @@ def named(name: str) -> devices.GpuModel:
 @functools.cache
 def part_of_gpu(profile: str) -> Fraction:
     """Return which part of a GPU's compute slices a MIG partition has, by the name of its profile; 1 where none is known."""
+    if devices.BESIDE in profile:
+        return min(sum(map(part_of_gpu, profile.split(devices.BESIDE)), Fraction(0)), Fraction(1))
     parts = (
         Fraction(listed.compute, model.compute_slices)
         for model in MODELS.values()

@@ -10,7 +10,7 @@ from functools import lru_cache
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.model import reasons, requests
+from scheduler.model import devices, reasons, requests
 from scheduler.placement.feasibility import device_capacity
 from scheduler.snapshot import demands, snapshots, topologies
 
@@ -141,6 +141,8 @@ def _each(pod: demands.Demand) -> int:
 def _unit(pod: demands.Demand) -> str:
     if pod.kind is requests.RequestKind.SHARE:
         return "GPU milli"
+    if devices.BESIDE in pod.request.mig:
+        return f"GPU places for {pod.request.mig} together"
     return f"{pod.request.mig} partitions" if pod.kind is requests.RequestKind.MIG else "GPUs"
 
 
