@@ -71,7 +71,8 @@ class Forecasts(observers.Listener):
         except (TimeoutError, EOFError, OSError) as problem:
             log.warning("no forecast of starts", problem=str(problem) or type(problem).__name__)
             return
-        waiting = {name: start for name, start in answer.items() if name in machine.queue.waiting}
+        left = {name for name in answer if (gang := self.loop.tracked.get(name)) and gang.left}
+        waiting = {name: start for name, start in answer.items() if name in machine.queue.waiting and name not in left}
         self.loop.expected = self.earlier.say(waiting, asked_at)
         self._write_news()
 

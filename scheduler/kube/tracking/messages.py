@@ -11,7 +11,7 @@ from scheduler.model import reasons, requests
 from scheduler.placement import placements
 
 EVICTIONS = {
-    effects.Eviction.PREEMPTED: "a gang of higher priority needs its devices",
+    effects.Eviction.PREEMPTED: "it is in the way of a gang of higher priority",
     effects.Eviction.RECLAIMED: "a tenant took back what this one had borrowed",
     effects.Eviction.NODE_FAILED: "a node of it failed",
     effects.Eviction.DEVICE_FAILED: "a device of it failed",
@@ -31,6 +31,9 @@ SPARED = {
 NO_NODES = "no node has room for this pod and the rest of its gang; it keeps its scheduling gate until there is some"
 """Begins the condition PodScheduled of gated pods that wait for nodes; what is missing follows."""
 
+NOT_REMADE = "no controller makes them anew: apply them again, or run them by a Job"
+"""Of evicted pods without an owner."""
+
 OFFERED = "it would start in"
 """Begins what others could do for a gang."""
 
@@ -48,6 +51,8 @@ def no_nodes(why: str) -> str:
 
 def incomplete(gang: tracked_gangs.TrackedGang, why: str = "") -> str:
     """Say what a gang still waits for before it can be planned."""
+    if gang.left:
+        return f"evicted: its pods end, and {NOT_REMADE}"
     workload = gang.workload
     what = workload.waiting_for or f"{workload.missing} more pods"
     return f"not planned yet: waiting for {what}{f'; {why}' if why else ''}"
@@ -233,7 +238,7 @@ def evicted(gang: tracked_gangs.TrackedGang, reason: effects.Eviction, lost_gpu_
     """Say why a gang has to leave."""
     follows = "the gang waits for its pods to be made anew"
     if gang.bare:
-        follows = "no controller makes them anew: apply them again, or run them by a Job"
+        follows = NOT_REMADE
     return f"the pods are deleted: {why_evicted(reason, lost_gpu_s, spared)}; {follows}"
 
 

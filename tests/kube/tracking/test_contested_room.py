@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from scheduler.model import names
-from tests.kube.days import steps, test_later_runs, towns, truths
+from tests.kube.days import clocks, days, steps, test_later_runs, towns, truths
 from tests.kube.days.towns import Gang
 from tests.kube.live import template
 
@@ -228,3 +228,25 @@ def test_an_offer_names_the_spare_pods_and_ends_when_their_gang_is_protected(liv
         assert "evicted" not in status(town)["message"] and not status(town).get("offer")
 
     live(play, 2, preempt="offer")
+
+
+@pytest.mark.parametrize("size", [1, 2])
+def test_evicted_pods_that_nobody_makes_anew_are_promised_no_successor_and_no_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int
+) -> None:
+    async def lived() -> None:
+        async with days.lived_in(tmp_path, "hgx-h100=1", {"preempt": "execute"}) as town:
+            await submit(town, Gang("past", "job", 1, 8))
+            steps.take(town, ("succeed", "past"))
+            await submit(town, Gang("low", "bare", size, 4))
+            monkeypatch.setattr(towns, "END_S", 600.0)
+            await submit(town, Gang("high", "job", 1, 8, 9))
+            await asyncio.sleep(120)
+            about = (event for event in town.of("events") if "low" in event["involvedObject"]["name"])
+            said = " ".join(event["message"] for event in about)
+            assert "in the way of a gang of higher priority" in said
+            assert "starts in" not in said
+            assert "successor" not in said
+
+    towns.quiet_scheduler(monkeypatch, looks_ahead=True)
+    clocks.run(lived(), monkeypatch)
