@@ -74,7 +74,7 @@ def amount(number: int, resource: str) -> str:
     >>> amount(1, "GPUs"), amount(1, "pod slots"), amount(1, "example.com/nics")
     ('1 GPU', '1 pod slot', '1 example.com/nics')
     """
-    own = resource.rpartition(" ")[2] in ("pods", "GPUs", "NICs", "slots", "partitions")
+    own = resource.rpartition(" ")[2] in ("pods", "GPUs", "NICs", "slots", "partitions", "sets")
     return counted(number, resource.removesuffix("s") if own else resource, resource)
 
 
