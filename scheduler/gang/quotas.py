@@ -153,6 +153,8 @@ class Ledger:
         least, whole, most = self.least(gang), self.need(gang), min(ceiling, self._pool())
         permanent = (had is None or self.edition < 5) and least > most
         missing = least - most if permanent and self.edition > 4 else self._excess(quota, used + need, need)
+        if not permanent and self.edition > 6:  # within its nominal quota a tenant starts whatever the others hold
+            missing = min(missing, used + need - quota.nominal * WHOLE)
         why = f" for its minimum of {reasons.counted(gang.minimum, 'pod')}" if had is None and least < whole else ""
         return reasons.Rejection(
             gang.name,

@@ -66,6 +66,14 @@ def test_a_refusal_counts_the_gpus_beyond_the_ceiling_and_says_whose_it_is() -> 
     assert part is not None and part.missing == 1, "a part of a GPU that is missing is told as one"
 
 
+def test_a_tenant_lacks_no_more_than_what_would_make_the_gang_its_own() -> None:
+    """All tenants together are above the sum of their quotas where an owner has started beside a borrower."""
+    both = quotas.Ledger({"a": queue_config.Quota("a", 0, 32), "b": queue_config.Quota("b", 16, 16)})
+    both.used |= {"a": 16_000, "b": 16_000}
+    refused = both.refusal(gang("next", "b", 8))
+    assert refused is not None and refused.missing == 8
+
+
 def test_a_refusal_is_permanent_when_an_idle_fleet_would_not_help() -> None:
     assert not ledger(ml=1).refusal(gang("a", "ml", 6)).permanent  # type: ignore[union-attr]
     never = ledger(ml=1).refusal(gang("a", "ml", 7))

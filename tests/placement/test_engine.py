@@ -537,3 +537,13 @@ def test_a_lost_pod_returns_to_the_domain_of_its_group_and_a_lost_group_to_any()
     assert refilled({0: "n00", 1: "n10"}, busy="n11") == ["n00", "n10", "n01"]
     assert isinstance(refilled({0: "n00", 1: "n10"}, busy="n01"), reasons.Rejection), "others are in other racks"
     assert refilled({1: "n20"}, busy="n00") == ["n10", "n20", "n11"], "the node beside the one that runs is too little"
+
+
+def test_a_share_that_fits_on_no_gpu_is_told_in_parts_of_one() -> None:
+    fleet = fleets.racks(1, 1)
+    snapshot = snapshots.empty(fleet)
+    for row in range(len(fleet.nodes)):
+        snapshot.take(snapshots.Grant(row, int(fleet.all_gpus[row]), 900))
+    answer = engine.place(snapshot, fleets.workers(1, gpus=1, gpu_milli=300), fleets.compiled(fleet))
+    assert isinstance(answer, reasons.Rejection)
+    assert answer.detail == "a pod needs 300 GPU milli of one GPU, and no GPU has that much free"

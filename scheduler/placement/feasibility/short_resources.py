@@ -6,7 +6,7 @@ from dataclasses import replace
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.model import reasons
+from scheduler.model import reasons, requests
 from scheduler.placement.feasibility import blocks, node_capacity
 from scheduler.snapshot import demands, snapshots
 
@@ -66,8 +66,7 @@ def short(
         return blocks.Block(limit.reason, nearest=nearest, missing=need - together, detail=detail)
     free, pods = _amounts(snapshot, limit, domain)
     if limit.reason is reasons.Reason.GPUS and int(limit.free.sum()) >= need * limit.each:
-        most = int(limit.free.max())
-        detail = f"a pod needs {limit.each} GPUs of one node, and no node has more than {most} free" if not pods else ""
+        detail = "" if pods else _scattered(pod, limit)
         return blocks.Block(reasons.Reason.SHAPE, nearest=nearest, missing=need - pods, detail=detail)
     if free < need * limit.each:
         return blocks.Block(limit.reason, nearest=nearest, missing=need * limit.each - free, resource=limit.unit)
@@ -75,6 +74,13 @@ def short(
 
 
 POD_SLOTS = reasons.Reason.PODS
+
+
+def _scattered(pod: demands.Demand, limit: node_capacity.Limit) -> str:
+    """Say why no pod fits although enough is free in all."""
+    if pod.kind is requests.RequestKind.SHARE:
+        return f"a pod needs {limit.each} {limit.unit} of one GPU, and no GPU has that much free"
+    return f"a pod needs {limit.each} GPUs of one node, and no node has more than {int(limit.free.max())} free"
 
 
 def _oversized(snapshot: snapshots.Snapshot, empty: Limits) -> blocks.Block | None:
