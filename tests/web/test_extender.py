@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import json
 
 import hypothesis
 import pytest
@@ -108,6 +109,18 @@ def test_a_gang_is_a_victim_whole_or_not_at_all() -> None:
     assert decided.preempt(given.pod(3), {"n-0": ["a"]}) == {}
     assert decided.preempt(given.pod(3), {"n-0": ["b", "a"]}) == {"n-0": ["b", "a"]}
     assert decided.preempt(given.pod(), {"n-0": ["a"]}) == {}, "neither for a pod that asks nothing of us"
+
+
+@pytest.mark.parametrize(
+    ("owner", "priority", "evicts"),
+    [("DaemonSet", 10, True), ("Job", 2_000_000_000, True), ("Job", 1_000_000_000, False)],
+)
+def test_what_a_node_or_the_cluster_needs_may_evict_a_part_of_a_gang(owner: str, priority: int, evicts: bool) -> None:
+    gang = answers.Holder(("a", "b"), ())
+    decided = dataclasses.replace(given.decided(2), held={"a": gang, "b": gang}, plans={"a": "n-0", "b": "n-1"})
+    pod = {"metadata": {"uid": "u", "ownerReferences": [{"kind": owner}]}, "spec": {"priority": priority}}
+    asked = messages.read_preemption(json.dumps({"Pod": pod}).encode())
+    assert decided.preempt(asked.pod, {"n-0": ["a"]}) == ({"n-0": ["a"]} if evicts else {})
 
 
 def test_prioritize_ranks_as_the_engine_does_scarcity_and_all() -> None:

@@ -130,12 +130,15 @@ class Answers:
         -----
         A pod with a plan has its devices already: only its node is left, and no pod has to leave it unless the node is
         short. For any other pod of ours a candidate falls whose victims are a part of a gang, or of one that must stay.
+        An essential pod gets such candidates where no other is left: it would wait for as long as the gang runs.
         """
         planned = self.plans.get(pod.metadata.uid)
         if planned is not None:
             return {planned: self._crowded(planned, victims[planned])} if planned in victims else {}
         asked, held = self.wanted(pod), self._holders(victims)
         able = {name: uids for name, uids in victims.items() if self._spares_gangs(uids, held)}
+        if not able and pod.essential:
+            able = dict(victims)
         return able if asked is None else self._opened(self.score.demand(asked), able, held)
 
     def _crowded(self, node: str, uids: Sequence[str]) -> Sequence[str]:

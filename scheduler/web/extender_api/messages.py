@@ -19,12 +19,23 @@ class BadRequest(ValueError):
     """A request that was refused; the message names the field and the remedy."""
 
 
-class Metadata(msgspec.Struct, gc=False):
+CRITICAL = 2_000_000_000
+"""The priority of ``system-cluster-critical``. Classes of users end at half of it."""
+
+
+class Owner(msgspec.Struct, gc=False):
+    """What has made a pod."""
+
+    kind: str = ""
+
+
+class Metadata(msgspec.Struct, rename="camel", gc=False):
     """Who a pod is."""
 
     name: str = ""
     namespace: str = ""
     uid: str = ""
+    owner_references: tuple[Owner, ...] | None = None
 
 
 class Resources(msgspec.Struct):
@@ -69,6 +80,7 @@ class PodSpec(msgspec.Struct, rename="camel"):
     init_containers: list[Container] | None = None
     resource_claims: list[PodClaim] | None = None
     scheduling_gates: list[Gate] | None = None
+    priority: int | None = None
 
 
 class PodStatus(msgspec.Struct, rename="camel"):
@@ -88,6 +100,12 @@ class Pod(msgspec.Struct):
     def key(self) -> str:
         """Return namespace and name, for messages."""
         return f"{self.metadata.namespace}/{self.metadata.name}"
+
+    @property
+    def essential(self) -> bool:
+        """Return whether its node or the cluster needs the pod: it is of a DaemonSet, or of a critical priority class."""
+        priority = (self.spec.priority or 0) if self.spec else 0
+        return priority >= CRITICAL or any(owner.kind == "DaemonSet" for owner in self.metadata.owner_references or ())
 
 
 class Victim(msgspec.Struct):
