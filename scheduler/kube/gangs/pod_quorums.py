@@ -1,4 +1,4 @@
-"""PodGroups of Kubernetes of which too few pods live: kube-scheduler binds no other pod of such a group.
+"""PodGroups of Kubernetes of which kube-scheduler binds no pod: too few of them live, or one has a gate.
 
 It does not count pods that have ended. The last pods of a Job that asks for a gang can't be replaced for that reason, unless
 the minimum is lowered.
@@ -7,6 +7,7 @@ the minimum is lowered.
 from collections.abc import Iterable
 
 from scheduler.kube.gangs import marks, outlines
+from scheduler.kube.gangs.owners import composite_pod_groups
 from scheduler.kube.objects import pods
 
 
@@ -30,3 +31,24 @@ def lacking(waiting: Iterable[pods.Pod], members: Iterable[pods.Pod], objects: o
                 "none before, and counts no pod that has ended; lower the minCount of the group, or of its Job"
             )
     return ""
+
+
+def gated(waiting: Iterable[pods.Pod], others: Iterable[pods.Pod], objects: outlines.Objects) -> list[pods.Pod]:
+    """Return those of other pods whose gates keep kube-scheduler from pods that are to be bound.
+
+    Its queue has one entry for all pods below a topmost group, whatever the policies are. One gate holds that entry back.
+    """
+    tops = {_top(pod, objects) for pod in waiting if pod.group}
+    held = (pod for pod in others if pod.group and pod.gates and not (pod.gone or pod.deleting)) if tops else ()
+    return sorted((pod for pod in held if _top(pod, objects) in tops), key=lambda pod: pod.name)
+
+
+def _top(pod: pods.Pod, objects: outlines.Objects) -> tuple[str, str, str]:
+    """Return kind, namespace and name of the topmost group of a pod."""
+    top = (marks.POD_GROUP, pod.namespace, pod.group)
+    for _ in range(composite_pod_groups.DEEPEST):
+        parent = ((objects(*top) or {}).get("spec") or {}).get("parentCompositePodGroupName")
+        if not parent:
+            break
+        top = (marks.COMPOSITE_POD_GROUP, pod.namespace, parent)
+    return top

@@ -1,8 +1,9 @@
 """Watches whether kube-scheduler binds the pods that were released; says why it does not, and has them placed elsewhere."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from scheduler.gang import events
+from scheduler.kube.cluster import ownership
 from scheduler.kube.gangs import identities, plans, pod_quorums
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import pods
@@ -95,9 +96,31 @@ class Bindings:
         if not why and now >= late:
             why = messages.unheard(waiting, self.patience.bind_s)
             late = now + self.patience.bind_s
+        if now >= said:  # until then a pod that has just come may get a plan, and with it its pin
+            why = self._open_groups(waiting) or why
         if why and now >= said:
             self.core.executor.say_not_bound_yet(gang, why)
         self.core.registry.look_at(gang, late if now >= said else min(said, late))
+
+    def _open_groups(self, waiting: list[pods.Pod]) -> str:
+        """Take our gate off the pods without a plan that hold up the PodGroups of released pods; say which gate stays.
+
+        Such a pod waits on without its gate, provided that the taint keeps kube-scheduler from choosing devices for it.
+        """
+        known = self.core.known
+        others = (pod for pod in known.store["pods"].values() if pod.uid not in known.planned)
+        gated = pod_quorums.gated(waiting, others, self.core.view.object)
+        tainted = bool(gated) and not ownership.Owned().missing(known)
+        for pod in gated:
+            if pod.gates != (names.GATE,) or not tainted or ownership.left_alone(replace(pod, gates=()), known):
+                return (
+                    f"{messages.unbound_count(waiting)}: they wait for pod {pod.key} to lose its gate, since kube-scheduler "
+                    f"binds no pod of its PodGroup before; Muster takes its own gate off a pod without room only where the "
+                    f"taint {ownership.TAINT} keeps that pod off all devices"
+                )
+        for pod in gated:
+            self.core.executor.let_go(pod)
+        return ""
 
     def _give_up(self, gang: tracked_gangs.TrackedGang, late: set[str], now: float, cause: str = "") -> None:
         """Delete pods that were not bound in time, or can't be for a known cause, if their owner recreates them."""

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import yaml
 
 from scheduler.apiserver import client, errors, paths
 from scheduler.kube.gangs import plans
@@ -414,6 +415,36 @@ async def test_no_node_is_closed_to_pods_that_wait_for_others_of_their_group(hom
         del member["spec"]["schedulerName"]
     await home.create(*every)
     await home.bound(*(f"all-{i}" for i in range(4)))
+
+
+@pytest.mark.parametrize("tainted", [True, False])
+@pytest.mark.parametrize("gang", ["", "other"], ids=["above-the-minimum", "of-another-gang"])
+async def test_no_gate_keeps_the_released_pods_of_its_group_from_their_nodes(
+    home: live.Cluster, gang: str, tainted: bool
+) -> None:
+    """kube-scheduler looks at no pod of a PodGroup while one of them has a gate."""
+    await test_kinds_live.install(home, test_kinds_live.NATIVE, "PodGroup")
+    group = {"apiVersion": test_kinds_live.NATIVE, "kind": "PodGroup", "metadata": {"name": "g"}}
+    group["spec"] = {"schedulingPolicy": {"gang": {"minCount": 2}}}
+    await home.api.create(paths.of(test_kinds_live.NATIVE, "podgroups", "default"), group)
+    if tainted:
+        rule = yaml.safe_load((live.CRD.parent / "ownership.yaml").read_text())
+        await home.api.create(paths.of(paths.RESOURCE, "devicetaintrules"), rule)
+    made = [*(live.pod(f"w-{i}") for i in range(4)), live.pod("w-4", gang, 2)]
+    for pod in made:
+        pod["spec"] |= {"schedulingGroup": {"podGroupName": "g"}, "schedulerName": "nobody"}
+    await home.create(*made)
+    await home.start()
+
+    async def ungated() -> bool:
+        return not (await home.pods())["w-4"]["spec"].get("schedulingGates")
+
+    if tainted:
+        await home.until(ungated)
+    else:
+        await home.until(said_once(home, "podgroup-g", "they wait for pod default/w-4 to lose its gate"))
+        assert not await ungated(), "kube-scheduler would choose its devices"
+    assert set(await home.claims()) == {f"w-{i}" for i in range(4)}
 
 
 @pytest.mark.parametrize("gang", ["", "pair"])
