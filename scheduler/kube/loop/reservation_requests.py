@@ -1,15 +1,16 @@
 """Keeps devices for gangs whose pods do not exist yet, as Kueue's admission check asks."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from scheduler.gang import events, replacements
 from scheduler.kube.cluster import mirror
-from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.gangs import identities, observed_gangs
 from scheduler.kube.loop import decisions, gang_updates, patience
-from scheduler.kube.objects import kueue
+from scheduler.kube.objects import kueue, pods
 from scheduler.kube.reports import reservation_answer
 from scheduler.kube.tracking import tracked_gangs
-from scheduler.model import reasons
+from scheduler.model import gangs, names, reasons
 
 ASKS_AGAIN_S = 60.0
 """Kueue has asked again so long after a Retry, unless the Workload has got no quota since."""
@@ -105,14 +106,19 @@ class ReservationRequests:
                 self.core.registry.look_at(gang, due)
             elif gang.placement is not None:
                 del self._untold[key]
-                self.core.executor.say_reserved(gang, "its pods have still to be started by Kueue")
+                members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
+                self.core.executor.say_reserved(gang, _held_by(members))
 
     def _reserve(self, workload: observed_gangs.ObservedGang, reserver: str, now: float) -> None:
         """Ask for devices for a gang without pods."""
         self.updates.catch_up(workload, now)
         gang = self.updates.track(workload)
+        moves = self._moves(gang, workload)
+        if moves:
+            self.updates.end(gang, now, keep_record=True)
+            gang = self.updates.track(workload)
         waited = self.core.declined.pop(gang.key, None) is not None  # its record says that there is no room
-        self._untold[gang.key] = now if waited else now + patience.SAY_S
+        self._untold[gang.key] = now if waited or moves else now + patience.SAY_S
         more = self._more(gang, workload)
         if more:
             refusal = self._no_room_to_grow(gang, workload)
@@ -129,6 +135,16 @@ class ReservationRequests:
         elif not self.core.machine.knows(gang.key) and workload.gang is not None:
             gang.see(workload)
             self.core.decide(events.GangSubmitted(workload.gang), now)
+
+    def _moves(self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether the pods of a gang end, and the next ones can't have their places.
+
+        Kueue admits an evicted Workload again while its pods still end, maybe for other nodes.
+        """
+        if gang.plan is None or gang.placement is None or workload.gang is None or gang.runs_in(gang.workload):
+            return False
+        lost = any(self.core.known.live.node(pod.node) is None for pod in gang.plan.pods)
+        return lost or _demands(gang.placement.gang) != _demands(workload.gang)
 
     def _more(self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> int:
         """Return how many more pods are asked for than run; 0 for a gang that does not run."""
@@ -170,6 +186,20 @@ class ReservationRequests:
             gang.reopen()
             self.core.decide(events.GangCancelled(gang.key), now)
         self.core.registry.look_again(gang)
+
+
+def _demands(gang: gangs.Gang) -> tuple[object, ...]:
+    """Return what an admission can change: domains, counts, and the nodes of flavours."""
+    return gang.within, *((role.count, role.places, role.request.nodes) for role in gang.roles)
+
+
+def _held_by(members: Iterable[pods.Pod]) -> str:
+    """Say who keeps the pods from their devices: Kueue removes only its own gates."""
+    for pod in members:
+        for gate in () if pod.deleting else pod.gates:
+            if gate != names.GATE and not gate.startswith(f"{kueue.GROUP}/"):
+                return f"the gate {gate} of pod {pod.name} has still to be taken away by its owner"
+    return "its pods have still to be started by Kueue"
 
 
 def _has_ended(workload: kueue.Workload) -> bool:
