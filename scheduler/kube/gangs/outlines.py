@@ -251,11 +251,13 @@ def written(text: str | None, where: str, key: str, least: int = 1) -> int | Non
 
 
 def index(pod: pods.Pod, key: str) -> int | None:
-    """Return the index in a label of a pod, set by its controller; None where there is none."""
-    text = pod.labels.get(key)
-    if text is None:
-        text = pod.annotations.get(key)
-    return None if text is None else written(text, f"pod {pod.key}", f"metadata.labels[{key}]", 0)
+    """Return the index that a controller has set on a pod; None where there is none.
+
+    Where label and annotation differ, that counts which the controller reads: for a Job it is the annotation.
+    """
+    annotated = key in pod.annotations and (key == marks.COMPLETION_INDEX or key not in pod.labels)
+    source, values = ("annotations", pod.annotations) if annotated else ("labels", pod.labels)
+    return written(values.get(key), f"pod {pod.key}", f"metadata.{source}[{key}]", 0)
 
 
 def has_succeeded(pod: pods.Pod) -> bool:

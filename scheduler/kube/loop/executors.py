@@ -213,6 +213,12 @@ class Executor(gang_reports.GangReports):
 
         self._later(f"release {pod.key}", release())
 
+    def say_unranked(self, pod: pods.Pod, identity: observed_gangs.Identity) -> None:
+        """The pod is in no plan, whatever room there is. Its gang is not affected, so only the pod gets an Event."""
+        why = f"{identity.where} has no such index to run now, or a newer pod has it"
+        text = f"pod {pod.name} has no rank and keeps its gate: {why}; delete the pod, or scale the {identity.kind}"
+        self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INVALID, text)
+
     def mark_unschedulable(self, waiting: Sequence[pods.Pod], why: str = "") -> None:
         """Have gated pods look like those that kube-scheduler has no node for."""
         for pod in waiting:

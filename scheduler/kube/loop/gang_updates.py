@@ -1,5 +1,6 @@
 """Compares what a gang is with what the machine knows of it: submitted, adopted, changed, or at its end."""
 
+import math
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
@@ -50,6 +51,8 @@ class GangUpdates:
         When this term did: gangs whose pods are older have waited since before it.
     _paused : dict of str to tuple of float
         Since when gangs had waited that were evicted, and until when their owners may make the next pods.
+    _unranked : dict of gang key to dict of UID to float
+        When it is to be said that a pod has no rank; infinite once it is said.
     """
 
     core: decisions.Decisions
@@ -63,6 +66,7 @@ class GangUpdates:
     began: str = field(default_factory=timestamps.timestamp)
     _late: set[str] = field(default_factory=set)
     _paused: dict[str, tuple[float, float]] = field(default_factory=dict)
+    _unranked: dict[str, dict[str, float]] = field(default_factory=dict)
 
     def adopt_running(self, now: float) -> None:
         """Take over the gangs that have devices, before other gangs get any."""
@@ -111,7 +115,23 @@ class GangUpdates:
     def _look(self, identity: observed_gangs.Identity, now: float) -> None:
         for pod in self.core.view.strays(identity):
             self.core.executor.let_go(pod)
-        self._stages(identity, list(self.core.view.see(identity, self.core.compiled)), now)
+        seen = list(self.core.view.see(identity, self.core.compiled))
+        self._stages(identity, seen, now)
+        self._say_unranked(identity, seen, now)
+
+    def _say_unranked(
+        self, identity: observed_gangs.Identity, seen: list[observed_gangs.ObservedGang], now: float
+    ) -> None:
+        """Say after a while which pods have no rank: an owner that scales deletes them, or gives them one, in moments."""
+        before = self._unranked.pop(identity.key, {})
+        for pod in self.core.view.unranked(identity, seen):
+            due = before.get(pod.uid, now + patience.SAY_S)
+            if now >= due:
+                self.core.executor.say_unranked(pod, identity)
+                due = math.inf
+            self._unranked.setdefault(identity.key, {})[pod.uid] = due
+            for gang in filter(None, (self.core.registry.gangs.get(stage.identity.key) for stage in seen)):
+                self.core.registry.look_at(gang, due)
 
     def choose_again(self, now: float) -> None:
         """Have gangs placed anew whose devices other pods still have, where others are free.

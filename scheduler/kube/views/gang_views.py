@@ -2,7 +2,7 @@
 
 import functools
 import math
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -135,6 +135,21 @@ class GangView:
             pod
             for pod in gated
             if served or ownership.foreign(pod, self.known) or shared_claims.follows(pod, self.known)
+        ]
+
+    def unranked(
+        self, identity: observed_gangs.Identity, seen: Sequence[observed_gangs.ObservedGang]
+    ) -> list[pods.Pod]:
+        """Return the pods that only our gate holds, and for which no stage has a rank; none while ranks are not known."""
+        if not seen or any(stage.gang is None for stage in seen):
+            return []
+        ranked = {member.pod.uid for stage in seen for member in stage.members}
+        others = (pod for pod in self.known.gangs.members(identity.key) if pod.uid not in ranked)
+        return [
+            pod
+            for pod in others
+            if set(pod.gates) == {names.GATE} and not (pod.gone or pod.deleting)
+            if not ownership.foreign(pod, self.known) and shared_claims.holder(pod, self.known) is None
         ]
 
     def left_alone(self, workload: observed_gangs.ObservedGang) -> bool:

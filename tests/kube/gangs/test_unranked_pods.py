@@ -1,0 +1,54 @@
+"""Pods whose index is not what their owner gave them, or not one that it has to run."""
+
+from typing import Any
+
+from scheduler.apiserver import paths
+from scheduler.kube.gangs import marks
+from tests.kube import live
+from tests.kube.loop.test_members_and_bindings import home
+
+__all__ = ["home"]
+
+
+async def job(home: live.Cluster, completions: int) -> dict[str, Any]:
+    """Create a Job that runs one pod at a time, and return the reference to it."""
+    spec = {"parallelism": 1, "completions": completions, "completionMode": "Indexed", "template": {}}
+    body = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "ring"}, "spec": spec}
+    uid = (await home.api.create(paths.of("batch/v1", "jobs", "default"), body))["metadata"]["uid"]
+    return {"apiVersion": "batch/v1", "kind": "Job", "name": "ring", "uid": uid, "controller": True}
+
+
+def indexed(name: str, owner: dict[str, Any], index: int) -> dict[str, Any]:
+    pod, mark = live.pod(name), {marks.COMPLETION_INDEX: str(index)}
+    pod["metadata"] |= {"ownerReferences": [owner], "labels": mark, "annotations": mark}
+    return pod
+
+
+async def test_the_annotation_says_which_index_has_succeeded_as_for_the_job_controller(home: live.Cluster) -> None:
+    owner = await job(home, 2)
+    await home.start()
+    await home.create(indexed("first", owner, 0))
+    await home.bound("first")
+    pod = paths.of("v1", "pods", "default", "first")
+    await home.api.patch(pod, {"metadata": {"annotations": {marks.COMPLETION_INDEX: "1"}}})
+    await home.api.patch(f"{pod}/status", {"status": {"phase": "Succeeded"}})
+    await home.api.patch(
+        paths.of("batch/v1", "jobs", "default", "ring", "status"), {"status": {"completedIndexes": "1"}}
+    )
+    await home.create(indexed("second", owner, 0))
+    await home.bound("second")
+
+
+async def test_a_pod_beyond_the_size_of_its_owner_is_told_why_it_keeps_its_gate(home: live.Cluster) -> None:
+    owner = await job(home, 1)
+    await home.start()
+    await home.create(indexed("first", owner, 0))
+    await home.bound("first")
+    await home.create(indexed("extra", owner, 1))
+
+    async def warnings() -> list[tuple[str, str]]:
+        events, _ = await home.api.list(paths.of("events.k8s.io/v1", "events", "default"))
+        return [(event["regarding"]["name"], event["note"]) for event in events if event["reason"] == "GangInvalid"]
+
+    [(pod, note)] = await home.until(warnings)
+    assert pod == "extra" and "has no rank" in note and "Job default/ring" in note
