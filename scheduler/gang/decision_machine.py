@@ -280,10 +280,11 @@ class Machine(machine_state.MachineState):
         gang, stays = event.gang, event.stays
         entry = self.queue.waiting.get(gang.name)
         if entry is not None:
+            returns, entry.absent = entry.absent and self.config.preempt, False
             if entry.gang != gang:
                 self.queue.remove(gang.name)
                 self.admit(gang, entry.number, entry.since)
-            return entry.gang != gang
+            return returns or entry.gang != gang
         if gang.name in self._resting:
             until, _, number = self._resting[gang.name]
             self._resting[gang.name] = until, gang, number

@@ -670,6 +670,7 @@ class MachineState:
     ) -> None:
         """Queue a gang that has lost its devices, in its old place."""
         self.enqueue(holding.gang, holding.number, now)
+        self.queue.waiting[holding.gang.name].absent = self.config.awaits_pods
         self._out.append(effects.Evict(holding.gang, holding.placement, why, self._because, lost_gpu_s, spared))
 
     def check_invariants(self) -> None:

@@ -52,6 +52,9 @@ class QueueConfig:
     shrink : bool
         Elastic gangs give up pods above their minimum where that suffices, instead of leaving whole. For programs that can stop
         single pods, and ask for them again.
+    awaits_pods : bool
+        An evicted gang evicts nobody before a `GangChanged` says that it has pods again. For clusters, where no controller may
+        make them.
     defragment : bool
         Gangs of the same or a lower priority may be put elsewhere where that makes room.
     offers : tuple of str
@@ -89,7 +92,8 @@ class QueueConfig:
           are kept for it. Nodes are kept for leaders alone, without their followers.
         - up to 6: only a tenant's newest gangs count as borrowed, also where they can't leave or their devices don't suit the
           owner. Borrowers do not leave together with less important gangs of the owner. Elastic gangs grow into the nodes
-          and the quota that are kept for a gang that waits.
+          and the quota that are kept for a gang that waits. Nobody leaves for a gang if the first choice of victims has devices
+          that are tainted, or that foreign pods wait for.
     """
 
     mode: Mode = "skip"
@@ -104,6 +108,7 @@ class QueueConfig:
     least_bandwidth: int = 0
     edition: int = EDITION
     shrink: bool = False
+    awaits_pods: bool = False
 
     def __post_init__(self) -> None:
         if self.mode not in get_args(Mode):

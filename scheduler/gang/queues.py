@@ -45,6 +45,8 @@ class Waiting:
         The furthest stage of the reasons given, see `refusal_changes.STAGE`.
     search_after : float
         Until then no moves are looked for again.
+    absent : bool
+        It was evicted and its next pods may never come: nobody leaves for it, see `QueueConfig.awaits_pods`.
     """
 
     gang: gangs.Gang
@@ -56,6 +58,7 @@ class Waiting:
     furthest: int = -1
     search_after: float = 0.0
     gone: bool = False
+    absent: bool = False
 
     @property
     def number(self) -> int:

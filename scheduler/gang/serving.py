@@ -25,6 +25,9 @@ from scheduler.snapshot import bulk, snapshots
 
 ENDING = "pods that are being deleted still hold enough for it"
 
+CONTESTED_SEARCHES = 8
+"""Searches for victims in one pass for one gang; each closes the nodes by which the one before has failed."""
+
 
 @dataclass(slots=True, eq=False)
 class Service:
@@ -178,17 +181,18 @@ class Service:
         in_turn = self.state.in_turn(self.state.queue.in_order())
         for entry in in_turn:
             same = id(entry.shape), entry.gang.priority, entry.gang.tenant
-            if may_evict and same not in asked and self._may_regain_quota(entry):
+            evicts = may_evict and not entry.absent
+            if evicts and same not in asked and self._may_regain_quota(entry):
                 if self._make_room(entry):
                     evicted = True
                     continue
                 asked.add(same)
             if entry.gone or self._held_back(entry) or self._try(entry):
                 continue
-            if may_evict and not entry.gone and same not in asked and self._make_room(entry):
+            if evicts and not entry.gone and same not in asked and self._make_room(entry):
                 evicted = True
             elif not entry.gone:
-                asked.add(same)
+                asked.update(() if entry.absent else (same,))
                 if mode == "easy":
                     self._serve_behind(entry.gang, in_turn)
                 if mode not in ("skip", "quick"):
@@ -333,18 +337,9 @@ class Service:
         if not gang.preempts or self._fits_soon(gang, holders.held_back is not None):
             return False
         for reason, weaker in room_search.victim_sets(gang, holders, widely=True) if state.config.preempt else ():
-            plan = room_search.preempt(state.search_for(gang), gang, weaker, holders)
-            if isinstance(plan, preemption.Preemption) and self._is_uneven(gang, plan):
-                plan = self._preempt_evenly(gang, weaker, holders)
-            plan = self._with_nodes_opened(entry, weaker, holders, plan)
-            if not isinstance(plan, preemption.Preemption):
-                continue
-            if state.config.shrink:
-                plan = room_search.lessened(state.search_for(gang), gang, plan, weaker, holders)
-            if not room_search.is_fair(gang, plan.victims, holders):
-                continue
-            soon = not followed and self._is_free_soon(entry, plan)
-            if soon or self._stands(entry, plan):
+            plan = self._victims(entry, gang, weaker, holders)
+            if plan is not None:
+                soon = not followed and self._is_free_soon(entry, plan)
                 contested = followed or (bool(state.foreign.short) and not soon)
                 names = self._clear(plan, reason, weaker, holders, gang.tenant)
                 if followed or (contested and state.config.edition > 2):
@@ -358,6 +353,40 @@ class Service:
             return False
         moved = state.config.defragment and not (followed or holders.held_back) and self._move(entry)
         return moved or (state.config.preempt and state.press(gang, everywhere=True) and self._make_room(entry, True))
+
+    def _victims(
+        self,
+        entry: queues.Waiting,
+        gang: gangs.Gang,
+        weaker: Sequence[victim_search.Running],
+        holders: room_search.Holders,
+    ) -> preemption.Preemption | None:
+        """Return who of some gangs has to leave, None where that would not help.
+
+        The search takes all that victims hold for free. Nodes where some of it is tainted, or due to foreign pods, are closed
+        when a plan fails by them.
+        """
+        state, closed = self.state, set[str]()
+        followed = state.asked_whole(entry).size > entry.gang.size
+        for _ in range(CONTESTED_SEARCHES if state.config.edition > 6 else 1):
+            plan = room_search.preempt(state.search_for(gang), gang, weaker, holders)
+            if isinstance(plan, preemption.Preemption) and self._is_uneven(gang, plan):
+                plan = self._preempt_evenly(gang, weaker, holders)
+            plan = plan if closed else self._with_nodes_opened(entry, weaker, holders, plan)
+            if not isinstance(plan, preemption.Preemption):
+                break
+            if state.config.shrink:
+                plan = room_search.lessened(state.search_for(gang), gang, plan, weaker, holders)
+            if not room_search.is_fair(gang, plan.victims, holders):
+                break
+            if (not followed and self._is_free_soon(entry, plan)) or self._stands(entry, plan):
+                return plan
+            contested = {state.snapshot.topology.nodes[row].name for row in plan.placement.nodes} & state.foreign.short
+            if contested <= closed:
+                break
+            closed |= contested
+            gang = gangs.closed_to(gang, contested)
+        return None
 
     def _clear(
         self,

@@ -45,7 +45,7 @@ ADDED: dict[type, tuple[str, ...]] = {
     events.GangSubmitted: ("waited_s",),
     events.NodeCordoned: ("entrance",),
     events.Occupied: ("device_taints", "waits", "yields"),
-    queue_config.QueueConfig: ("patience_s", "least_bandwidth", "shrink"),
+    queue_config.QueueConfig: ("patience_s", "least_bandwidth", "shrink", "awaits_pods"),
 }
 """By class; each has a default, and no other class has a field of that name whose default means something."""
 

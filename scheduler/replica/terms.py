@@ -174,6 +174,7 @@ class Term:
                 mode=self.config.queue,
                 preempt=self.config.preempt == "execute",
                 shrink=True,
+                awaits_pods=True,
                 defragment=self.config.defragment == "execute",
                 offers=self.config.offers,
                 move_after_s=self.config.move_after_s,

@@ -221,6 +221,7 @@ class Decisions:
                 self._answer(gang, reservation_answer.Wait(str(rejection)))  # another fleet may hold it
             case effects.Evict() if gang.plan is None:
                 gang.waits()  # its pods have nothing yet, and go on waiting
+                self.registry.look_again(gang)
             case effects.Evict(_, _, reason, _, lost_gpu_s, spared):
                 self._dropped(gang.evicted(now))
                 self.evicted += (member.pod for member in gang.workload.members)

@@ -284,7 +284,8 @@ class GangUpdates:
             self.budgets.update_gang(gang, now)
             self._note_checkpoint(gang, now)
         elif self.core.machine.knows(gang.key):
-            self.core.decide(events.GangChanged(workload.gang), now)
+            if not gang.has_old_pods:  # nobody is evicted for pods that are about to go
+                self.core.decide(events.GangChanged(workload.gang), now)
             self._complete_again(gang)
         else:
             self._submit(gang, workload.gang, now)

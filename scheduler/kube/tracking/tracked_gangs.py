@@ -173,6 +173,11 @@ class TrackedGang:
         """Return whether it was evicted for good: its pods go, and no other ones come by themselves."""
         return self.evicted_at is not None and self.bare and set(self.uids) <= set(self.ranked)
 
+    @property
+    def has_old_pods(self) -> bool:
+        """Return whether it was evicted, and still has a pod of its last plan."""
+        return self.evicted_at is not None and not set(self.uids).isdisjoint(self.ranked)
+
     def check(self) -> None:
         """Compare the fields with the state.
 

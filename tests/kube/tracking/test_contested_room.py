@@ -250,3 +250,36 @@ def test_evicted_pods_that_nobody_makes_anew_are_promised_no_successor_and_no_st
 
     towns.quiet_scheduler(monkeypatch, looks_ahead=True)
     clocks.run(lived(), monkeypatch)
+
+
+@pytest.mark.parametrize(("kind", "left"), [("bare", "low"), ("job", "mid")])
+def test_a_victim_evicts_others_only_when_its_pods_have_come_back(live: Live, kind: str, left: str) -> None:
+    async def play(town: towns.Town) -> None:
+        await submit(town, Gang("low", "job", 1, 8), Gang("mid", kind, 2, 4, 100))
+        await submit(town, Gang("high", "bare", 1, 8, 200, node=town.pods("mid")[0]["spec"]["nodeName"]))
+        await asyncio.sleep(60)
+        assert running(town).keys() == {"high", left}
+        assert ("low" in evictions(town)) == (left == "mid")
+
+    live(play, 2)
+
+
+def test_a_gang_that_loses_its_place_before_it_has_started_evicts_less_important_ones(live: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        await submit(town, Gang("low", "job", 1, 8, node="sim-b00-r00-n00"))
+        town.submit(Gang("a-mid", "bare", 2, 4, 100))
+        await submit(town, Gang("high", "bare", 1, 8, 200, node="sim-b00-r00-n01"))
+        assert running(town) == {"high": 1, "a-mid": 2}
+
+    live(play, 2)
+
+
+@pytest.mark.parametrize("spoilt", ["first", "second"])
+def test_a_victim_with_a_tainted_gpu_does_not_shield_the_others(live: Live, spoilt: str) -> None:
+    async def play(town: towns.Town) -> None:
+        await submit(town, Gang("first", "job", 1, 8), Gang("second", "job", 1, 8))
+        town.taint_device(town.pods(spoilt)[0]["spec"]["nodeName"], True)
+        await submit(town, Gang("high", "bare", 1, 8, 200))
+        assert running(town) == {"high": 1, spoilt: 1}
+
+    live(play, 2)
