@@ -3,6 +3,8 @@
 from dataclasses import dataclass
 from enum import Enum
 
+from scheduler.model import requests
+
 
 class Reason(Enum):
     """The constraint that blocked a gang; the value is the metric label and the Event reason."""
@@ -73,7 +75,13 @@ def amount(number: int, resource: str) -> str:
 
     >>> amount(1, "GPUs"), amount(1, "pod slots"), amount(1, "example.com/nics")
     ('1 GPU', '1 pod slot', '1 example.com/nics')
+    >>> amount(1, "ephemeral-storage"), amount(1, "a node's port 80/TCP"), amount(2, "a node's port 80/TCP")
+    ('1 MiB of ephemeral-storage', 'port 80/TCP on 1 node', 'port 80/TCP on 2 nodes')
     """
+    if resource == "ephemeral-storage" or resource.startswith("hugepages-"):
+        return f"{number} MiB of {resource}"
+    if resource.startswith(f"{requests.ONE_PER_NODE}port "):
+        return f"{resource.removeprefix(requests.ONE_PER_NODE)} on {counted(number, 'node')}"
     own = resource.rpartition(" ")[2] in ("pods", "GPUs", "NICs", "slots", "partitions", "sets")
     return counted(number, resource.removesuffix("s") if own else resource, resource)
 

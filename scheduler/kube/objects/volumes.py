@@ -13,6 +13,9 @@ Terms = tuple[tuple[node_admission.Requirement, ...], ...]
 ZONES = ("topology.kubernetes.io/zone", "topology.kubernetes.io/region")
 """Labels of volumes that bind them to nodes with one of the values, which "__" sets apart."""
 
+FORMER_ZONES = ("failure-domain.beta.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/region")
+"""Old volumes have these instead; kube-scheduler compares them with the `ZONES` of nodes."""
+
 DEFAULT_CLASS = "storageclass.kubernetes.io/is-default-class"
 
 FORMER_CLASS = "volume.beta.kubernetes.io/storage-class"
@@ -251,6 +254,7 @@ def _holds(requirements: tuple[node_admission.Requirement, ...], labels: Mapping
 def _nodes(item: JsonObject) -> Terms:
     required = ((item.get("spec") or {}).get("nodeAffinity") or {}).get("required") or {}
     labels = item["metadata"].get("labels") or {}
+    labels = {key: labels[old] for key, old in zip(ZONES, FORMER_ZONES, strict=True) if old in labels} | labels
     zones = tuple(
         node_admission.Requirement(key, "In", tuple(sorted(labels[key].split("__")))) for key in ZONES if key in labels
     )

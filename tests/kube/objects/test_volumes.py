@@ -26,6 +26,8 @@ def test_a_volume_is_where_its_affinity_and_its_labels_say() -> None:
     assert volume(zone("b", "a")) == ((Requirement(ZONE, "In", ("a", "b")),),)
     both = volumes.read_volume({"metadata": {"name": "v", "labels": {ZONE: "b__a"}}})
     assert both.nodes == ((Requirement(ZONE, "In", ("a", "b")),),)
+    old = volumes.read_volume({"metadata": {"name": "v", "labels": {"failure-domain.beta.kubernetes.io/zone": "b__a"}}})
+    assert old.nodes == both.nodes
 
 
 def test_a_class_allows_one_of_its_topologies() -> None:
