@@ -235,7 +235,16 @@ def preempt(
         plan = _least_important(search, gang, free, holders, trials)
         if not _excess(plan, holders.shared):
             return plan
-    return _least_important(search, gang, weaker, holders, trials)
+    first = plan = _least_important(search, gang, weaker, holders, trials)
+    for _ in range(BUDGET_TRIES if holders.edition > 6 else 0):  # gangs that may each leave can break a budget together
+        if isinstance(plan, reasons.Rejection) or not _excess(plan, holders.shared):
+            break
+        staying = holders.shared.breaking(victim.gang.name for victim in plan.victims)
+        others = [victim for victim in free if victim.gang.name not in staying]
+        if len(others) in (0, len(free)):
+            break
+        free, plan = others, _least_important(search, gang, others, holders, trials)
+    return first if _excess(plan, holders.shared) else plan
 
 
 def _least_important(

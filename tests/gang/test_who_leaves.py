@@ -133,6 +133,19 @@ def test_pods_of_one_budget_do_not_leave_together(allowed: int) -> None:
     assert sum(name in ("b3", "b4", "b5") for name in gone) == allowed and len(gone) == 2
 
 
+@pytest.mark.parametrize(("size", "of_budget"), [(2, 1), (4, 1), (6, 3)])
+def test_more_important_gangs_leave_before_a_budget_is_broken_by_several(size: int, of_budget: int) -> None:
+    """Each gang of the budget may leave alone. Where the others do not suffice, the budget is broken."""
+    machine = core(preempt=True)
+    for number in range(6):
+        machine.handle(events.GangSubmitted(gang(f"b{number}", 1, priority=int(number < 3))), number)
+    for number in range(3, 6):
+        machine.handle(events.BudgetsChanged(f"b{number}", 0, (("ml/web", 1),)), 6)
+    machine.handle(events.BudgetAllows("ml/web", 1), 6)
+    gone = evicted(machine.handle(events.GangSubmitted(gang("high", size, priority=5)), 10))
+    assert len(gone) == size and sum(name in ("b3", "b4", "b5") for name in gone) == of_budget
+
+
 # A quota that is used up: less important gangs of the same tenant leave, as with Kueue's `withinClusterQueue: LowerPriority`.
 
 
