@@ -82,6 +82,10 @@ class Apart:
     group: str
 
 
+DISKS = "disks of class "
+"""Begins the `Balance.group` of pods that need storage of their node; messages quote such a group."""
+
+
 @dataclass(frozen=True, slots=True, order=True)
 class Balance:
     """The pods of all gangs that name one `group` here share the domains of `level` by a rule.

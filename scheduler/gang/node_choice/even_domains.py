@@ -38,6 +38,8 @@ def place(
         return answer
     limit = f"maxSkew {uneven.skew}" if uneven.skew else f"at most {uneven.most}"
     detail = f"its pods have to be even over the domains, with those that run: {limit}"
+    if uneven.group.startswith(gangs.DISKS):
+        detail = f"the nodes that have room for its pods lack {uneven.group}"
     return reasons.Rejection(gang.name, reasons.Reason.SPREAD, uneven.level, missing=gang.minimum, detail=detail)
 
 

@@ -193,11 +193,14 @@ class StorageCapacity:
     ----------
     nodes : tuple of Requirement, or None
         What the labels of these nodes fulfil; None for no node.
+    free_mib : int
+        How large all new volumes can be together; 0 where the driver does not say.
     """
 
     storage_class: str
     mib: int = 0
     nodes: tuple[node_admission.Requirement, ...] | None = None
+    free_mib: int = 0
 
 
 def read_claim(item: JsonObject) -> VolumeClaim:
@@ -292,7 +295,9 @@ def read_capacity(item: JsonObject) -> StorageCapacity:
     """Project a CSIStorageCapacity; the largest possible volume counts where the driver names it."""
     room, selector = item.get("maximumVolumeSize") or item.get("capacity") or 0, item.get("nodeTopology")
     nodes = None if selector is None else tuple(node_selection.label_requirements(selector))
-    return StorageCapacity(item["storageClassName"], quantities.mib(room), nodes)
+    return StorageCapacity(
+        item["storageClassName"], quantities.mib(room), nodes, quantities.mib(item.get("capacity") or 0)
+    )
 
 
 def read_limits(item: JsonObject) -> AttachLimits:

@@ -64,11 +64,13 @@ def crowded(tree: trees.CompiledTree, gang: gangs.Gang, pod: demands.Demand) -> 
     vertices = trees.vertices(tree)
     levels = {int(tree.level[vertices[name]]) for name in pod.request.nodes.closed if name in vertices}
     rules = [rule for rule in gang.balances if not rule.soft and tree.level_index(rule.level) in levels]
-    said = (
-        f"it has to be spread over {rule.level}" if rule.skew else f"one {rule.level} takes {rule.most} of its like"
-        for rule in rules
-    )
-    return blocks.join(*dict.fromkeys(said))
+    return blocks.join(*dict.fromkeys(map(_in_words, rules)))
+
+
+def _in_words(rule: gangs.Balance) -> str:
+    if rule.group.startswith(gangs.DISKS):
+        return f"they lack {rule.group}"
+    return f"it has to be spread over {rule.level}" if rule.skew else f"one {rule.level} takes {rule.most} of its like"
 
 
 def _suits(fleet: topologies.Topology, pod: demands.Demand) -> admissions.Mask:

@@ -83,3 +83,18 @@ async def test_pods_of_a_gang_share_the_nodes_with_room(home: live.Cluster) -> N
     await home.start()
     await home.create(*[await with_disk(home, live.pod(f"w-{i}", "g", 2)) for i in range(2)])
     assert set((await home.bound("w-0", "w-1")).values()) == set(names[1:3])
+
+
+@pytest.mark.parametrize("together", [True, False])
+async def test_the_volumes_of_pods_that_start_together_fit_their_nodes(home: live.Cluster, together: bool) -> None:
+    """All pods have GPUs on one node, and each volume alone could be made there."""
+    names = await nodes(home)
+    await driver(home, True)
+    await free(home, "one", on(names[1]), capacity="1500Mi")
+    await free(home, "two", on(names[2]), capacity="2500Mi", maximumVolumeSize="1Gi")
+    await home.start()
+    group = ("g", 3) if together else ()
+    await home.create(*[await with_disk(home, live.pod(f"w-{i}", *group, claim="one")) for i in range(3)])
+    assert sorted((await home.bound("w-0", "w-1", "w-2")).values()) == [names[1], names[2], names[2]]
+    await home.create(await with_disk(home, live.pod("late", claim="one")))
+    assert "disks of class disks, 1024 MiB a pod" in " ".join(await home.until(lambda: notes(home, "late")))

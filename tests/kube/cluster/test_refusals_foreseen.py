@@ -120,6 +120,13 @@ async def test_each_pod_gets_a_local_disk_of_its_own(home: live.Cluster, togethe
     assert set((await home.bound("w-0", "w-1")).values()) == {names[1], names[3]}
 
 
+async def test_a_gang_with_too_few_local_disks_is_told_so(home: live.Cluster) -> None:
+    await disks(home, 1, 3)
+    await home.start()
+    await home.create(*[await with_disk(home, live.pod(f"w-{i}", "g", 3, claim="one")) for i in range(3)])
+    assert "lack disks of class disks" in " ".join(await home.until(lambda: notes(home, "w-0")))
+
+
 async def test_a_local_disk_is_kept_for_a_released_pod_until_its_claim_is_bound(home: live.Cluster) -> None:
     """From then on the disk is not free any more, and the pod must not count a second time."""
     await disks(home, 1, 1)

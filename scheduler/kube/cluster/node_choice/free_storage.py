@@ -1,29 +1,65 @@
 """Nodes with room for volumes that are still to be made, where their storage driver says how much it has.
 
-Each volume is compared by itself, as kube-scheduler does it.
+Each volume is compared by itself, as kube-scheduler does it. Where storage is that of single nodes, the volumes of pods that
+start together are summed too: a pod whose volume can't be made any more is tied to its node, unlike kube-scheduler's.
 """
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Mapping
 
 from scheduler.kube.cluster import world
 from scheduler.kube.objects import pods, volumes
 from scheduler.model import node_admission
 
+MOST_PODS = 256
+"""More pods than a node takes: storage for so many sets no limit."""
+
 
 def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.Requirement]:
     """Yield on which nodes the volumes of a pod can be made."""
-    for volume in pod.volumes:
-        claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, volume.claim))
-        if claim is None or claim.volume or claim.selected:
-            continue
-        name, storage = volumes.storage_class(claim.storage_class, known.store["storageclasses"])
-        if storage is not None and storage.makes and _is_counted(storage.driver, known):
+    for name, claim in _to_make(pod, known):
+        if not claim.selected:
             if (name, claim.mib) not in known.roomy:
                 known.roomy[name, claim.mib] = tuple(sorted(_roomy(name, claim.mib, known)))
             why = f"too little free storage of class {name}"
             yield node_admission.Requirement(
                 node_admission.NAME, "In", known.roomy[name, claim.mib], field=True, passing=why
             )
+
+
+def needed(pod: pods.Pod, known: world.World) -> Counter[str]:
+    """Return the MiB of each class that are still to be made for a pod alone."""
+    total: Counter[str] = Counter()
+    for name, claim in _to_make(pod, known, alone=True):
+        total[name] += claim.mib
+    return +total
+
+
+def room(storage_class: str, mib: int, known: world.World) -> Mapping[str, int]:
+    """Return for how many pods of so many MiB each node has storage; nothing unless all of it is that of single nodes."""
+    free: Counter[tuple[str, str]] = Counter()
+    for capacity in known.store["csistoragecapacities"].values():
+        if capacity.storage_class == storage_class and capacity.nodes is not None and capacity.mib:
+            if not (_is_one_label(capacity.nodes) and len(capacity.nodes[0].values) == 1 and capacity.free_mib):
+                return {}
+            free[capacity.nodes[0].key, capacity.nodes[0].values[0]] += capacity.free_mib // mib
+    owners = [(name, label) for (_, name), node in known.store["nodes"].items() for label in free.keys() & node.labels]
+    if len(dict(owners)) < len(owners) or len({label for _, label in owners}) < len(owners):
+        return {}
+    return {name: min(free[label], MOST_PODS) for name, label in owners}
+
+
+def _to_make(pod: pods.Pod, known: world.World, alone: bool = False) -> Iterator[tuple[str, volumes.VolumeClaim]]:
+    """Yield the claims of a pod whose volumes take counted storage, by their class; `alone` leaves out shared ones."""
+    for volume in pod.volumes:
+        claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, volume.claim))
+        if claim is None or claim.volume:
+            continue
+        name, storage = volumes.storage_class(claim.storage_class, known.store["storageclasses"])
+        if storage is None or not (storage.makes and _is_counted(storage.driver, known)):
+            continue
+        if not alone or len(known.mounting.get((pod.namespace, volume.claim), ())) <= 1:
+            yield name, claim
 
 
 def _is_counted(driver: str, known: world.World) -> bool:

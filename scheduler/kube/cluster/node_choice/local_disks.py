@@ -1,13 +1,15 @@
 """Disks that exist already, each on one node: a node takes no more pods than it has free disks for them.
 
-The disks of a gang are chosen when its pods are bound, one after the other. A plan has to leave each of them one.
+The disks of a gang are chosen when its pods are bound, one after the other. A plan has to leave each of them one. The same
+holds for volumes that a driver is still to make of a node's own storage.
 """
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler.kube.cluster import world
+from scheduler.kube.cluster.node_choice import free_storage
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import pods, volumes
 from scheduler.model import fabrics, gangs, levels, node_admission
@@ -19,7 +21,7 @@ def limited(seen: observed_gangs.ObservedGang, known: world.World) -> observed_g
     Pods that are released count until their claims are bound: their disks look free for so long.
     """
     members = (member.pod for member in seen.members)
-    waiting = [pod for pod in members if not (pod.node or pod.released) or any(_wanted(pod, known))]
+    waiting = [pod for pod in members if not (pod.node or pod.released) or _lacks_disks(pod, known)]
     if seen.gang is None or not any(pod.volumes for pod in waiting):
         return seen
     needs = [Counter(storage for storage, _ in _wanted(pod, known)) for pod in waiting]
@@ -28,8 +30,24 @@ def limited(seen: observed_gangs.ObservedGang, known: world.World) -> observed_g
         for storage in needs[0]
         if all(need[storage] for need in needs)
     }
+    rules.update(_storage_rules(waiting, known))
     balances = tuple(sorted({*seen.gang.balances, *(rule for rule in rules if rule is not None)}))
     return replace(seen, gang=replace(seen.gang, balances=balances))
+
+
+def _lacks_disks(pod: pods.Pod, known: world.World) -> bool:
+    return any(_wanted(pod, known)) or bool(free_storage.needed(pod, known))
+
+
+def _storage_rules(waiting: Sequence[pods.Pod], known: world.World) -> Iterator[gangs.Balance | None]:
+    """Yield how many pods the nodes take by the storage that is free, of the classes that all pods need."""
+    needs = [free_storage.needed(pod, known) for pod in waiting]
+    for storage in needs[0]:
+        # By the smallest need, so that no gang waits whose volumes fit.
+        if mib := min(need[storage] for need in needs):
+            room = free_storage.room(storage, mib, known)
+            if any(most < free_storage.MOST_PODS for most in room.values()):
+                yield _balance(f"{storage}, {mib} MiB a pod", room)
 
 
 def unclaimed(known: world.World) -> Iterator[volumes.Volume]:
@@ -76,12 +94,16 @@ def _rule(pod: pods.Pod, storage: str, each: int, known: world.World) -> gangs.B
             if not node:
                 return None
             free[named.get(node, node)] += 1
-    room = {node: disks // each for node, disks in free.items()}
+    return _balance(storage, {node: disks // each for node, disks in free.items()})
+
+
+def _balance(storage: str, room: Mapping[str, int]) -> gangs.Balance | None:
+    """Return the rule by which each node takes so many pods; None where no node takes any."""
     most = max(room.values(), default=0)
     if not most:
         return None
     there = tuple(sorted((node, most - pods_there) for node, pods_there in room.items() if pods_there < most))
-    return gangs.Balance(fabrics.NODE_LEVEL, f"disks of class {storage}", most=most, there=there)
+    return gangs.Balance(fabrics.NODE_LEVEL, f"{gangs.DISKS}{storage}", most=most, there=there)
 
 
 def _wanted(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, tuple[str, volumes.VolumeClaim]]]:
