@@ -94,6 +94,7 @@ class QueueConfig:
           owner. Borrowers do not leave together with less important gangs of the owner. Elastic gangs grow into the nodes
           and the quota that are kept for a gang that waits. Nobody leaves for a gang if the first choice of victims has devices
           that are tainted, or that foreign pods wait for.
+          The least important gangs leave first also where they break a disruption budget together.
     """
 
     mode: Mode = "skip"
