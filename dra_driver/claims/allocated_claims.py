@@ -16,6 +16,7 @@ POD_CLAIM_NAME = "resource.kubernetes.io/pod-claim-name"
 
 _NAME = re.compile(r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?")
 _NUMBER = re.compile(r"[0-9]{1,6}", re.ASCII)
+_RANK = re.compile(r"[0-9]{1,18}", re.ASCII)  # a completion index counts all pods that a Job ever runs
 _UID = re.compile(r"[A-Za-z0-9-]{1,64}")
 
 FROM_CLASS = "FromClass"
@@ -199,7 +200,7 @@ def _place(annotations: Mapping[str, str], reference: Reference) -> Place | None
     gang, rank, size = (annotations.get(key) for key in (names.GANG, names.PLANNED_RANK, names.PLANNED_SIZE))
     if gang is None or rank is None or size is None:
         return None
-    if not _NAME.fullmatch(gang) or not _NUMBER.fullmatch(rank) or not _NUMBER.fullmatch(size):
+    if not _NAME.fullmatch(gang) or not _RANK.fullmatch(rank) or not _NUMBER.fullmatch(size):
         raise ClaimError(
             f"{reference}: metadata.annotations: {names.GANG}, {names.PLANNED_RANK} and {names.PLANNED_SIZE} are"
             f" {gang[:64]!r}, {rank[:16]!r} and {size[:16]!r}; Muster writes a name and two numbers, delete the pod"

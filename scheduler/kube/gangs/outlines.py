@@ -13,6 +13,9 @@ from scheduler.model.annotations import MAX_PODS
 Objects = Callable[[str, str, str], JsonObject | None]
 """Looks an object up by kind (the names in `marks`), namespace and name, as the API has it; None if it is not there."""
 
+MAX_COMPLETIONS = 2**31 - 1
+"""The limit of the API. Completions run one after the other, so the largest size of a gang does not bound them."""
+
 
 class NotYet(ValueError):
     """Something has still to come before more can be said; the message names it: "claims of pod ml/w-0"."""
@@ -217,7 +220,7 @@ def gang_rule(item: JsonObject) -> JsonObject:
     return rule
 
 
-def amount(value: object, default: int, where: str, name: str) -> int:
+def amount(value: object, default: int, where: str, name: str, most: int = MAX_PODS) -> int:
     """Return a number of pods.
 
     Raises
@@ -227,13 +230,13 @@ def amount(value: object, default: int, where: str, name: str) -> int:
     """
     if value is None:
         return default
-    if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= MAX_PODS:
-        remedy = f"write a whole number from 0 to {MAX_PODS}"
+    if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= most:
+        remedy = f"write a whole number from 0 to {most}"
         raise bad_input.BadInput("is no number of pods", file=where, field=name, value=str(value), remedy=remedy)
     return value
 
 
-def written(text: str | None, where: str, key: str, least: int = 1) -> int | None:
+def written(text: str | None, where: str, key: str, least: int = 1, most: int = MAX_PODS) -> int | None:
     """Return the number that a label or annotation holds; None where it is not there.
 
     Raises
@@ -243,9 +246,9 @@ def written(text: str | None, where: str, key: str, least: int = 1) -> int | Non
     """
     if text is None:
         return None
-    number = int(text) if len(text) < 10 and text.isascii() and text.isdigit() else -1
-    if not least <= number <= MAX_PODS:
-        remedy = f"write a whole number from {least} to {MAX_PODS}"
+    number = int(text) if len(text) <= 10 and text.isascii() and text.isdigit() else -1
+    if not least <= number <= most:
+        remedy = f"write a whole number from {least} to {most}"
         raise bad_input.BadInput("is no number of pods", file=where, field=key, value=text or "(empty)", remedy=remedy)
     return number
 
@@ -257,7 +260,8 @@ def index(pod: pods.Pod, key: str) -> int | None:
     """
     annotated = key in pod.annotations and (key == marks.COMPLETION_INDEX or key not in pod.labels)
     source, values = ("annotations", pod.annotations) if annotated else ("labels", pod.labels)
-    return written(values.get(key), f"pod {pod.key}", f"metadata.{source}[{key}]", 0)
+    most = MAX_COMPLETIONS if key == marks.COMPLETION_INDEX else MAX_PODS
+    return written(values.get(key), f"pod {pod.key}", f"metadata.{source}[{key}]", 0, most)
 
 
 def has_succeeded(pod: pods.Pod) -> bool:

@@ -147,4 +147,4 @@ def _in_order(seat: outlines.IndexedPod) -> tuple[int, list[str | int], str]:
 def _planned(annotations: Mapping[str, str]) -> int:
     """Return the rank that the pod was placed with, -1 for none and for what users may have written there."""
     text = annotations.get(names.PLANNED_RANK, "")
-    return int(text) if text.isascii() and text.isdigit() and len(text) < 10 else -1
+    return int(text) if text.isascii() and text.isdigit() and len(text) < 19 else -1

@@ -89,6 +89,12 @@ async def test_containers_know_their_place_in_the_gang(make_node):
     )
 
 
+async def test_a_rank_may_be_any_completion_index(make_node):
+    annotations = {"muster.dev/gang": "g", "muster.dev/planned-rank": "1999999999", "muster.dev/planned-size": "8"}
+    _, spec = await spec_of(make_node(), "gpu-0", annotations=annotations)
+    assert "MUSTER_RANK=1999999999" in str(spec)
+
+
 @pytest.mark.parametrize(("key", "value"), [("gang", "a b"), ("planned-rank", "-1"), ("planned-size", "9" * 7)])
 async def test_a_place_that_is_none_is_refused(make_node, key, value):
     annotations = {"muster.dev/gang": "g", "muster.dev/planned-rank": "0", "muster.dev/planned-size": "1"}

@@ -51,6 +51,16 @@ def test_the_status_of_a_job_and_its_pods_count_alike() -> None:
     assert gang.complete and bodies.counts(gang) == {"pods": 2}
 
 
+@pytest.mark.parametrize("first", [0, 1_999_999_000])
+def test_a_job_may_have_more_completions_than_a_gang_has_pods(first: int) -> None:
+    status = {"completedIndexes": f"0-{first},{first + 2}", "failedIndexes": str(first + 3)}
+    running = [first + 1, first + 4, first + 5]
+    gang = bodies.Cluster(bodies.job("j", bodies.job_spec(3, 2_000_000_000), status)).gang(
+        *bodies.job_pods("j", running)
+    )
+    assert gang.complete and bodies.names_by_rank(gang) == [f"j-{index}-x" for index in running]
+
+
 def test_what_a_job_says_about_its_scheduling_counts() -> None:
     wanted = {"schedulingPolicy": {"gang": {"minCount": 2}}, "schedulingConstraints": {"topology": [{"key": RACK}]}}
     cluster = bodies.Cluster(bodies.job("j", bodies.job_spec(3, scheduling=wanted)))

@@ -5,6 +5,8 @@ gang keeps its size until the last are on their way. ``spec.scheduling`` (Kubern
 without a gang in it the Job is one all the same, since a pod that starts alone holds devices and waits for the others.
 """
 
+import bisect
+import itertools
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
@@ -79,7 +81,7 @@ def work(spec: JsonObject, status: JsonObject, members: Sequence[pods.Pod], wher
     """
     spec = defaulted(spec)
     parallelism = outlines.amount(spec["parallelism"], 1, where, "spec.parallelism")
-    completions = outlines.amount(spec.get("completions"), 0, where, "spec.completions")
+    completions = outlines.amount(spec.get("completions"), 0, where, "spec.completions", outlines.MAX_COMPLETIONS)
     indexed = spec.get("completionMode") == "Indexed"
     full = min(parallelism, completions) if spec.get("completions") is not None else parallelism
     if ended(status):
@@ -89,7 +91,7 @@ def work(spec: JsonObject, status: JsonObject, members: Sequence[pods.Pod], wher
         seated = tuple(
             outlines.IndexedPod(outlines.index(member, marks.COMPLETION_INDEX), member) for member in members
         )
-        slots = _indices(range(completions), parallelism, _finished(status, seated), seated)
+        slots = _indices(_unfinished(completions, status, seated), parallelism, seated)
     else:
         seated = tuple(outlines.IndexedPod(None, member) for member in members)
         slots = range(_count(spec, status, members, parallelism, completions))
@@ -133,25 +135,31 @@ def intervals(text: str) -> Iterator[range]:
         yield range(int(first), int(last or first) + 1)
 
 
-def _finished(status: JsonObject, seated: Sequence[outlines.IndexedPod]) -> set[int | None]:
-    """Return the indices that will not run again."""
-    done: set[int | None] = {seat.index for seat in seated if outlines.has_succeeded(seat.pod)}
+def _unfinished(completions: int, status: JsonObject, seated: Sequence[outlines.IndexedPod]) -> list[range]:
+    """Return the indices that have still to run, ascending; as ranges, since there may be billions."""
+    succeeded = (seat.index for seat in seated if outlines.has_succeeded(seat.pod))
+    done = [range(index, index + 1) for index in succeeded if index is not None]
     for field in ("completedIndexes", "failedIndexes"):
-        for interval in intervals(status.get(field) or ""):
-            done.update(interval)
-    return done
+        done += intervals(status.get(field) or "")
+    left, first = [], 0
+    for interval in sorted(done, key=lambda interval: interval.start):
+        left.append(range(first, min(interval.start, completions)))
+        first = max(first, interval.stop)
+    return [interval for interval in (*left, range(first, completions)) if interval]
 
 
-def _indices(whole: range, limit: int, done: set[int | None], seated: Sequence[outlines.IndexedPod]) -> list[int]:
+def _indices(left: Sequence[range], limit: int, seated: Sequence[outlines.IndexedPod]) -> list[int]:
     """Return the indices that run now: those with a pod, and the lowest others up to the limit, as the controller does.
 
     Where more have a node than the limit allows, the controller has still to choose which of them go.
     """
-    stay = {seat.index for seat in seated if _stays(seat.pod)}
-    there = {seat.index for seat in seated if not seat.pod.gone}
-    left = [index for index in whole if index not in done]
-    left.sort(key=lambda index: (index not in stay, index not in there))
-    return sorted(left[: max(limit, sum(index in stay for index in left))])
+    starts = [interval.start for interval in left]
+    indices = (seat.index for seat in seated if seat.index is not None and not seat.pod.gone)
+    there = {index for index in indices if left and index in left[bisect.bisect(starts, index) - 1]}
+    stay = there & {seat.index for seat in seated if _stays(seat.pod)}
+    others = (index for interval in left for index in interval if index not in there)
+    ordered = itertools.chain(stay, sorted(there - stay), others)
+    return sorted(itertools.islice(ordered, max(limit, len(stay))))
 
 
 def _stays(pod: pods.Pod) -> bool:
