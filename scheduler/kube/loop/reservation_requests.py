@@ -24,6 +24,8 @@ class ReservationRequests:
     ----------
     _untold : dict of gang key to float
         When it is to be said that devices are kept for a gang.
+    _obstacles : dict of gang key to str
+        What was last said to keep the pods from those devices.
     _unasked : dict of gang key to float
         When it is to be said that a refusal is an old one.
     _ended : set of str
@@ -36,6 +38,7 @@ class ReservationRequests:
     _untold: dict[str, float] = field(default_factory=dict)
     _unasked: dict[str, float] = field(default_factory=dict)
     _ended: set[str] = field(default_factory=set)
+    _obstacles: dict[str, str] = field(default_factory=dict)
 
     def changed(self, change: mirror.Change) -> None:
         """Take note of Workloads that will not ask again."""
@@ -102,12 +105,14 @@ class ReservationRequests:
             gang = self.core.registry.gangs.get(key)
             if gang is None or not gang.reserver or gang.plan is not None:
                 del self._untold[key]
+                self._obstacles.pop(key, None)
             elif now < due:
                 self.core.registry.look_at(gang, due)
             elif gang.placement is not None:
-                del self._untold[key]
-                members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
-                self.core.executor.say_reserved(gang, _held_by(members))
+                obstacle = _held_by(self.core.known.gangs.members(identities.base(gang.workload.identity).key))
+                if obstacle != self._obstacles.get(key):
+                    self._obstacles[key] = obstacle
+                    self.core.executor.say_reserved(gang, obstacle)
 
     def _reserve(self, workload: observed_gangs.ObservedGang, reserver: str, now: float) -> None:
         """Ask for devices for a gang without pods."""
@@ -119,6 +124,7 @@ class ReservationRequests:
             gang = self.updates.track(workload)
         waited = self.core.declined.pop(gang.key, None) is not None  # its record says that there is no room
         self._untold[gang.key] = now if waited or moves else now + patience.SAY_S
+        self._obstacles.pop(gang.key, None)
         more = self._more(gang, workload)
         if more:
             refusal = self._no_room_to_grow(gang, workload)
@@ -195,10 +201,13 @@ def _demands(gang: gangs.Gang) -> tuple[object, ...]:
 
 def _held_by(members: Iterable[pods.Pod]) -> str:
     """Say who keeps the pods from their devices: Kueue removes only its own gates."""
-    for pod in members:
-        for gate in () if pod.deleting else pod.gates:
+    living = [pod for pod in members if not (pod.deleting or pod.finished)]
+    for pod in living:
+        for gate in pod.gates:
             if gate != names.GATE and not gate.startswith(f"{kueue.GROUP}/"):
                 return f"the gate {gate} of pod {pod.name} has still to be taken away by its owner"
+    if living and all(gate == names.GATE for pod in living for gate in pod.gates):
+        return "some of its pods or their claims have still to be made"
     return "its pods have still to be started by Kueue"
 
 

@@ -63,6 +63,18 @@ async def test_devices_that_are_kept_for_long_are_told_of(home: live.Cluster, mo
     await no_record(home)
 
 
+async def test_kueue_is_not_blamed_once_it_has_started_the_job(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    await home.start()
+    owner = await job(home, "ring", 2)
+    await admit(home, "ring", 2)
+    await home.until(status(home, "job-ring", KEPT))
+    await come(home, owner, 1)
+    await home.until(status(home, "job-ring", "some of its pods or their claims have still to be made"))
+
+
 @pytest.mark.parametrize("end", ["deleted", "deactivated", "finished"])
 async def test_nothing_is_said_to_wait_whose_workload_has_ended(home: live.Cluster, end: str) -> None:
     """The owner of the record stays: a LeaderWorkerSet that needs its surge replica no longer, say."""
