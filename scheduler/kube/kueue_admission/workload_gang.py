@@ -221,7 +221,10 @@ def _of_owner(
     counts = (
         min(podset.count, 1) if roles.shares_devices(podset.template) else podset.count for podset in asked.podsets
     )
-    if not stages or size != sum(counts):
+    admitted = sum(counts)
+    # Kueue counts the pods of a JobSet that have succeeded until their whole Job has. Assigned places are for all of them.
+    fewer = identity.kind == marks.JOBSET and size < admitted and not any(each.assignment for each in asked.podsets)
+    if not stages or (size != admitted and not fewer):
         return None
     first = stages[0].gang.roles if stages[0].gang else ()
     flavors, assignments = [each.flavors for each in asked.podsets], [each.assignment for each in asked.podsets]

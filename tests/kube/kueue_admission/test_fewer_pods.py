@@ -8,7 +8,7 @@ from scheduler.apiserver import client, paths
 from scheduler.kube.gangs import marks
 from scheduler.model import names
 from tests.kube import live
-from tests.kube.gangs.test_kept_devices import member
+from tests.kube.gangs.test_kept_devices import created, member
 from tests.kube.kueue_admission.test_kueue_whole import (
     HOST,
     admit,
@@ -19,6 +19,7 @@ from tests.kube.kueue_admission.test_kueue_whole import (
     template,
     workload_path,
 )
+from tests.kube.loop import test_kinds_live
 from tests.kube.objects.test_node_selection import nodes
 from tests.patience import until
 
@@ -52,6 +53,27 @@ async def test_a_job_with_segments_is_admitted_again_after_a_pod_has_finished(ho
     await home.start()
     await admit(home, "ring", 3)
     await state(home, "ring", "Ready")
+
+
+async def test_a_jobset_needs_no_room_for_pods_that_have_succeeded(home: live.Cluster) -> None:
+    """Kueue admits them again as long as their Job has not finished, but they never come."""
+    version = "jobset.x-k8s.io/v1alpha2"
+    await test_kinds_live.install(home, version, marks.JOBSET)
+    work = {"parallelism": 4, "completions": 4, "completionMode": "Indexed", "template": template()}
+    owner = await created(
+        home, version, marks.JOBSET, {"replicatedJobs": [{"name": "main", "template": {"spec": work}}]}
+    )
+    child = {"metadata": {"name": "first-main-0", "ownerReferences": [owner]}, "spec": work | {"suspend": True}}
+    await home.api.create(paths.of("batch/v1", "jobs", "default"), {"apiVersion": "batch/v1", "kind": "Job", **child})
+    done = {"status": {"completedIndexes": "0,1"}}
+    await home.api.patch(paths.of("batch/v1", "jobs", "default", "first-main-0") + "/status", done, client.MERGE)
+    await job(home, "ring", 4)
+    await home.api.patch(workload_path("ring"), {"metadata": {"ownerReferences": [owner]}}, client.MERGE)
+    await home.start()
+    await admit(home, "ring", 4)
+    await state(home, "ring", "Ready")
+    [holding] = shell(home).machine.held
+    assert holding.gang.size == 2
 
 
 def assigned(name: str, owner: dict[str, Any], index: int, host: str) -> dict[str, Any]:
