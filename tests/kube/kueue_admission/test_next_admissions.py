@@ -6,7 +6,7 @@ from scheduler.apiserver import client, paths
 from scheduler.kube.loop import patience
 from tests.kube import live
 from tests.kube.gangs.test_unranked_pods import indexed
-from tests.kube.kueue_admission import test_kueue_whole as whole
+from tests.kube.kueue_admission import test_kueue_whole
 from tests.kube.kueue_admission.test_kueue_whole import home
 from tests.kube.loop.test_members_and_bindings import nodes, status
 
@@ -17,43 +17,47 @@ __all__ = ["home"]
 async def test_the_check_answers_for_the_new_admission(home: live.Cluster, change: str) -> None:
     first, second, *_ = await nodes(home)
     for node in (first, second):
-        await whole.create(home, "resourceflavors", "ResourceFlavor", node, {"nodeLabels": {whole.HOST: node}})
+        await test_kueue_whole.create(
+            home, "resourceflavors", "ResourceFlavor", node, {"nodeLabels": {test_kueue_whole.HOST: node}}
+        )
 
     async def admit(node: str) -> str:
         await (
-            whole.admit(home, "ring", 1, flavor=node) if change == "flavor" else whole.admit(home, "ring", 1, {node: 1})
+            test_kueue_whole.admit(home, "ring", 1, flavor=node)
+            if change == "flavor"
+            else test_kueue_whole.admit(home, "ring", 1, {node: 1})
         )
-        return str((await whole.state(home, "ring", "Ready"))["message"])
+        return str((await test_kueue_whole.state(home, "ring", "Ready"))["message"])
 
     await home.start()
-    owner = await whole.job(home, "ring", 1)
+    owner = await test_kueue_whole.job(home, "ring", 1)
     assert first in await admit(first)
-    await whole.come(home, owner, 1, nodeSelector={whole.HOST: first})
+    await test_kueue_whole.come(home, owner, 1, nodeSelector={test_kueue_whole.HOST: first})
     await home.bound("ring-0")
     pod = paths.of("v1", "pods", "default", "ring-0")
     await home.api.patch(pod, {"metadata": {"finalizers": ["test.example/ends-slowly"]}}, client.MERGE)
-    await whole.evict(home, "ring")
+    await test_kueue_whole.evict(home, "ring")
     await home.api.delete(pod, grace_s=600)
 
     async def ends() -> bool:
-        return bool(whole.shell(home).tracked["default/job-ring"].workload.members[0].pod.deleting)
+        return bool(test_kueue_whole.shell(home).tracked["default/job-ring"].workload.members[0].pod.deleting)
 
     await home.until(ends)
     wanted = first if change == "none" else second
     assert wanted in await admit(wanted)
-    assert whole.placed(home, "ring") == [wanted]
+    assert test_kueue_whole.placed(home, "ring") == [wanted]
 
 
 async def test_a_gate_of_another_owner_is_not_blamed_on_kueue(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(patience, "SAY_S", 0.0)
-    owner = await whole.job(home, "ring", 1)
+    owner = await test_kueue_whole.job(home, "ring", 1)
     await home.api.patch(paths.of("batch/v1", "jobs", "default", "ring"), {"spec": {"suspend": False}}, client.MERGE)
     pod = indexed("ring-0", owner, 0)
     pod["spec"]["schedulingGates"].append({"name": "data"})
     await home.create(pod)
     await home.start()
-    await whole.admit(home, "ring", 1)
+    await test_kueue_whole.admit(home, "ring", 1)
     said = await home.until(status(home, "job-ring", "devices are kept for it"))
     assert "the gate data of pod ring-0" in said["message"] and "Kueue" not in said["message"]
