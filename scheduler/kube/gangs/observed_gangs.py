@@ -118,7 +118,8 @@ class ObservedGang:
     min_member : int
         The owner's minimum, also while the gang is not known; 0 for all pods.
     unbindable : bool
-        Whether all its pods are there, and kube-scheduler would still not bind those that wait, whatever they got.
+        Whether all its pods are there, and those that wait could not start, whatever they got: kube-scheduler would not
+        bind them, or an earlier stage has to start first.
     """
 
     identity: Identity

@@ -85,7 +85,13 @@ def recognize(
     if not any(part.slots for stage in stages for part in stage.parts):
         left = _present(ordered)
         return (observed_gangs.ObservedGang(identity, stages[0].owner, None, left, waiting_for=NOTHING_LEFT),)
-    return tuple(_workload(stage, objects, request_of, foresee) for stage in stages)
+    seen = [_workload(stage, objects, request_of, foresee) for stage in stages]
+    behind = jobsets.behind_first(stages) if identity.kind == "JobSet" else []
+    start = f"the start of the first stage, {identity.name}"
+    return tuple(
+        replace(stage, waiting_for=start, unbindable=True) if stage.complete and stage.identity in behind else stage
+        for stage in seen
+    )
 
 
 def expected(

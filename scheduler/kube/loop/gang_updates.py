@@ -338,6 +338,9 @@ class GangUpdates:
             return
         for key in self._volume_holders().leaving(gang, now):
             self._leave_volume(self.core.registry.gangs[key], gang.key, now)
+        if gang.workload.unbindable and not gang.reserver and self.core.machine.knows(gang.key):
+            self.core.decide(events.GangCancelled(gang.key), now)  # in the queue it would get devices that stand idle
+            self.core.room_appeared = True
         waits_for_lost = gang.waits_for_lost(submitted=self.core.machine.knows(gang.key))
         soon = waits_for_lost or gang.workload.unbindable
         overdue_at = since + (patience.BEHIND_S if soon else self.patience.incomplete_s)

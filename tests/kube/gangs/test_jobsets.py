@@ -136,6 +136,25 @@ def test_jobs_that_start_in_order_are_gangs_of_their_own() -> None:
     assert second.identity.name == "jobset-train.workers" and second.waiting_for == "2 of 2 pods"
 
 
+def _released(pod: Any) -> Any:
+    return replace(pod, gates=(), node="n0", annotations={**pod.annotations, names.PLANNED_RANK: "0"})
+
+
+def test_stages_whose_pods_were_all_made_again_start_in_their_order_and_with_room_for_all() -> None:
+    parts = {"driver": bodies.role(1, 1), "workers": bodies.role(1, 2)}
+    for part in parts.values():
+        part["template"]["spec"]["template"]["spec"]["resourceClaims"] = [{"name": "gpus"}]
+    cluster = bodies.Cluster(bodies.jobset(parts, startupPolicy={"startupPolicyOrder": "InOrder"}))
+    [driver], workers = bodies.jobset_pods("driver", [0], 1), bodies.jobset_pods("workers", [0], 2)
+    first, later = cluster.gangs(driver, *workers)
+    assert first.complete and first.gang and first.gang.roles[0].followers == gangs.Followers("", 2)
+    assert later.waiting_for == "the start of the first stage, jobset-train"
+    assert not cluster.gangs(*workers)[1].complete, "the next driver is still to be made"
+    assert cluster.gangs(_released(driver), *workers)[1].complete
+    assert cluster.gangs(driver, *map(_released, workers))[1].complete
+    assert cluster.gangs(replace(_released(driver), phase="Succeeded"), *workers)[1].complete
+
+
 def test_the_first_stage_needs_room_for_those_that_run_beside_it() -> None:
     def followers(*there: Any, **fields: Any) -> list[gangs.Followers | None]:
         first = bodies.Cluster(bodies.jobset(parts, **fields)).gangs(*bodies.jobset_pods("driver", [0], 1), *there)[0]
@@ -146,7 +165,7 @@ def test_the_first_stage_needs_room_for_those_that_run_beside_it() -> None:
     assert followers(**in_order) == [gangs.Followers("", 7)]
     [failed] = bodies.jobset_pods("driver", [0], 1, phase="Failed")
     failed = replace(failed, name="failed", uid="failed", annotations={**failed.annotations, names.PLANNED_RANK: "0"})
-    workers = bodies.jobset_pods("workers", [0], 2)
+    workers = [_released(pod) for pod in bodies.jobset_pods("workers", [0], 2)]
     assert followers(failed, *workers, **in_order) == [None], "they run, and the driver is made again"
     parts["last"] |= {"dependsOn": [{"name": "workers", "status": "Complete"}]}
     parts["workers"] |= {"dependsOn": [{"name": "driver", "status": "Ready"}]}

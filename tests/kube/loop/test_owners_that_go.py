@@ -144,3 +144,35 @@ async def test_pods_that_outlive_their_job_run_on_without_a_conflict(tmp_path: P
         await home.bound("next-0", "next-1")
         assert not await told(home, "DeviceConflict")
         assert set(await home.pods()) == {"old-0", "old-1", "next-0", "next-1"}
+
+
+async def test_the_evicted_stages_of_a_jobset_start_again_only_with_room_for_both(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path) as home:
+        await jobset.define(home.api)
+        await home.start(preempt="execute")
+        stages = [replicated("data", 2), replicated("workers", 2, dependsOn=[{"name": "data", "status": "Ready"}])]
+        for stage in stages:
+            stage["template"]["spec"]["template"]["spec"] = live.pod("any", gated=False)["spec"]
+        body = {"apiVersion": jobsets.API, "kind": "JobSet", "metadata": {"name": "train"}}
+        await home.api.create(JOBSETS, {**body, "spec": {"replicatedJobs": stages}})
+        train = [member(role, index) for role in ("data", "workers") for index in range(2)]
+        named = [pod["metadata"]["name"] for pod in train]
+        await home.create(*train)
+        await home.bound(*named)
+        urgent = [live.pod(f"urgent-{index}", "urgent", 4) for index in range(4)]
+        await home.create(*({**pod, "spec": pod["spec"] | {"priority": 100}} for pod in urgent))
+        await home.bound(*(pod["metadata"]["name"] for pod in urgent))
+        await home.create(*train)
+
+        async def held_back() -> bool:
+            return any("the start of the first stage" in event["note"] for event in await told(home, "GangIncomplete"))
+
+        await home.until(held_back)
+        for index in range(2):
+            await home.api.patch(f"{PODS}/urgent-{index}/status", {"status": {"phase": "Succeeded"}})
+        await home.create(live.pod("small"))
+        await home.bound("small")
+        assert not any(name in named for name in await home.claims())
+        for name in ("small", "urgent-2", "urgent-3"):
+            await home.api.patch(f"{PODS}/{name}/status", {"status": {"phase": "Succeeded"}})
+        await home.bound(*named)

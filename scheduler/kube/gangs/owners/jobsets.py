@@ -61,6 +61,35 @@ def read(
     return tuple(gang_stages)
 
 
+def behind_first(stages: Sequence[outlines.GangOutline]) -> list[observed_gangs.Identity]:
+    """Return the stages that wait for the first one, which needs room for them too.
+
+    JobSet starts the stages in their order only once. After an eviction the pods of all of them exist at the same time.
+    """
+    first, *later = stages
+    leading = [
+        part for part in first.parts if part.followers and not part.followers.level and part.slots and part.claims
+    ]
+    if not leading or _placed(first.parts):
+        return []
+    beside = _beside(first.item["spec"], first)
+    return [
+        stage.identity
+        for stage in later
+        if any(
+            part.role in beside and outlines.asks_alike(part.template, lead.template)
+            for part in stage.parts
+            for lead in leading
+        )
+    ]
+
+
+def _placed(parts: Sequence[outlines.RoleOutline]) -> bool:
+    """Return whether a living pod of some parts has its devices."""
+    living = [seat.pod for part in parts for seat in part.seated if not seat.pod.gone]
+    return any(pod.released or (pod.node and pod.claims) for pod in living)
+
+
 def _beside(spec: JsonObject, first: outlines.GangOutline) -> set[str]:
     """Return the replicated jobs that start while the first stage runs, with those of that stage."""
     beside = {part.role for part in first.parts}
@@ -77,8 +106,7 @@ def _followed(
 ) -> outlines.GangOutline:
     """Return the first stage with the pods of later ones that ask for the same, unless these run already."""
     coming = [part for stage in later for part in stage.parts if part.role in beside]
-    runs = any(seat.pod.released and not seat.pod.gone for part in first.parts for seat in part.seated)
-    if not runs and any(not seat.pod.gone for part in coming for seat in part.seated):
+    if not _placed(first.parts) and _placed(coming):
         return first  # a pod of it is made again
     parts = []
     for part in first.parts:
