@@ -63,6 +63,8 @@ class GangReports:
 
     def say_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str = "") -> None:
         """There is no room for the gang now, or for the rest of it."""
+        if gang.lone and gang.has_old_pods:  # its only pod is being deleted; the successor gets the Event
+            return
         text = f"{messages.running(gang)}{rejection}{gang.avoided}{closed}"
         self._say(gang, kubernetes_events.Reason.GANG_WAITING, rejection.reason.value, text)
 

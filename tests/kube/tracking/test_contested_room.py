@@ -283,3 +283,26 @@ def test_a_victim_with_a_tainted_gpu_does_not_shield_the_others(live: Live, spoi
         assert running(town) == {"high": 1, spoilt: 1}
 
     live(play, 2)
+
+
+@pytest.mark.parametrize("same_name", [False, True])
+def test_an_evicted_replica_is_not_said_to_wait_and_its_successor_is(live: Live, same_name: bool) -> None:
+    async def play(town: towns.Town) -> None:
+        await submit(town, Gang("low", "owned", 1, 8))
+        [old] = town.pods("low")
+        if same_name:  # as in a StatefulSet
+            create = town.create
+
+            def named(storage: str, item: towns.Item) -> towns.Item:
+                if item["metadata"].get("labels", {}).get("gang") == "low":
+                    item["metadata"]["name"] = old["metadata"]["name"]
+                return create(storage, item)
+
+            town.create = named
+        await submit(town, Gang("high", "job", 1, 8, 9))
+        [new] = town.pods("low")
+        waiting = {event["involvedObject"]["uid"] for event in town.of("events") if event["reason"] == "GangWaiting"}
+        assert new["metadata"]["uid"] in waiting
+        assert old["metadata"]["uid"] not in waiting
+
+    live(play, 1)
