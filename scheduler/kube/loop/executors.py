@@ -273,7 +273,8 @@ class Executor(gang_reports.GangReports):
         nodes = ", ".join(sorted({pod.place or "a node that is gone" for pod in lost}))
         count = f"{len(lost)} of {len(gang.workload.members)} pods are deleted"
         left = all(self.known.live.node(pod.place) is None for pod in lost)
-        text = f"{count}: {nodes} {'left the cluster' if left else 'can start nothing new'}; {messages.where(gang)}"
+        follows = messages.where(gang) if any(pod.owner.uid for pod in lost) else messages.NOT_REMADE
+        text = f"{count}: {nodes} {'left the cluster' if left else 'can start nothing new'}; {follows}"
         self._record(gang, kubernetes_events.Reason.PODS_REPLACED, text)
         reason = effects.Eviction.NODE_REMOVED.value
         self._later(f"replace pods of {gang.key}", self.evictor.evict(lost, reason, evictors.ALONE))

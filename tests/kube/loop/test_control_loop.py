@@ -261,6 +261,18 @@ async def test_of_a_node_that_leaves_only_its_pods_are_replaced(home: live.Clust
     await home.until(lambda: _true(gpus(home) == 0))
 
 
+async def test_no_new_place_is_named_for_a_lost_pod_that_nobody_makes_anew(home: live.Cluster) -> None:
+    await home.start()
+    await home.create(*(live.pod(f"a-{i}", "first", 2) for i in range(2)))
+    await live.fail(home, (await home.bound("a-0", "a-1"))["a-1"])
+
+    async def said() -> list[str]:
+        events, _ = await home.api.list(paths.of("v1", "events"))
+        return [event["message"] for event in events if event["reason"] == "PodsReplaced"]
+
+    assert all(text.endswith(messages.NOT_REMADE) for text in await home.until(said))
+
+
 async def test_a_node_whose_object_is_deleted_and_made_anew_keeps_its_pods(home: live.Cluster) -> None:
     """As after `kubectl delete node` and a restart of the kubelet."""
     await home.start()
