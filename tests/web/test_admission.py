@@ -110,7 +110,13 @@ ONE_ZONE = {"matchExpressions": [{"key": "zone", "operator": "In", "values": ["a
 
 
 @pytest.mark.parametrize(
-    "wish", [None, {}, {"nodeAffinity": {former_places.REQUIRED: {"nodeSelectorTerms": [ONE_ZONE]}}}]
+    "wish",
+    [
+        None,
+        {},
+        {"nodeAffinity": {former_places.REQUIRED: {"nodeSelectorTerms": [ONE_ZONE]}}},
+        {"nodeAffinity": {former_places.REQUIRED: {"nodeSelectorTerms": [{}, ONE_ZONE]}}},
+    ],
 )
 def test_a_pod_that_is_restored_from_a_backup_is_planned_anew(wish: dict[str, Any] | None) -> None:
     """Its controller would keep it for ever, waiting for a node that may be gone."""

@@ -310,7 +310,7 @@ def _unbound(status: JsonObject) -> str:
 
 def _pinned(spec: JsonObject) -> str:
     """Return the node that a required affinity term of one name leaves."""
-    nodes = {_only(term) for term in _required(spec).get("nodeSelectorTerms") or ()}
+    nodes = {_only(term) for term in _required(spec).get("nodeSelectorTerms") or () if any(term.values())}
     return nodes.pop() if len(nodes) == 1 else ""
 
 

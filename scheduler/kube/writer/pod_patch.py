@@ -56,8 +56,11 @@ def node(spec: JsonDict, name: str) -> None:
     """Let a pod run on one node only; terms that it has are narrowed, which the API allows while it is gated."""
     affinity = spec.setdefault("affinity", {}).setdefault("nodeAffinity", {})
     required = affinity.setdefault("requiredDuringSchedulingIgnoredDuringExecution", {})
-    terms = required.get("nodeSelectorTerms") or [{}]
+    terms = required.get("nodeSelectorTerms") or ()
     field = {"key": "metadata.name", "operator": "In", "values": [name]}
-    required["nodeSelectorTerms"] = [
-        {**term, "matchFields": [*(term.get("matchFields") or ()), field]} for term in terms
+    # An empty term matches no node. An addition would widen it, which the API refuses.
+    narrowed = [
+        {**term, "matchFields": [*(term.get("matchFields") or ()), field]} if any(term.values()) else term
+        for term in terms
     ]
+    required["nodeSelectorTerms"] = narrowed or [{"matchFields": [field]}]

@@ -23,8 +23,8 @@ def without(pod: JsonObject) -> JsonObject:
     nodes = affinity.get("nodeAffinity") or {}
     terms = list(_unpinned((nodes.get(REQUIRED) or {}).get("nodeSelectorTerms") or ()))
     others = {key: value for key, value in nodes.items() if key != REQUIRED}
-    # An empty term stands for one that only the plan has made; the API server would have it match no node.
-    nodes = others | ({REQUIRED: {"nodeSelectorTerms": terms}} if terms and all(terms) else {})
+    # If all terms are empty, only the plan has made them; the API server would have them match no node.
+    nodes = others | ({REQUIRED: {"nodeSelectorTerms": terms}} if any(terms) else {})
     return {**pod, "spec": {**spec, "affinity": {**affinity, "nodeAffinity": nodes}}}
 
 

@@ -66,6 +66,20 @@ def test_our_own_pin_is_not_taken_for_the_users_wish(spec: dict[str, Any]) -> No
     assert pods.read(by_hand).nodes.terms == ((Requirement("metadata.name", "In", ("n7",), field=True),),)
 
 
+def test_an_empty_term_gets_no_pin() -> None:
+    """It matches no node, and the API server refuses an addition that would change this."""
+    body = live.pod("p", gated=True)
+    body["metadata"] |= {"namespace": "ml", "uid": "u"}
+    body["spec"] |= copy.deepcopy(SPEC)
+    required = body["spec"]["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+    required["nodeSelectorTerms"].insert(0, {})
+    before = pods.read(body)
+    pod_patch.release(body, "gang", plans.PlannedPod(0, "w", "p", "u", "n7"))
+    after = pods.read(body)
+    assert required["nodeSelectorTerms"][0] == {}
+    assert after.pinned == "n7" and after.nodes == before.nodes
+
+
 @pytest.fixture
 async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
     async with live.cluster(tmp_path) as cluster:
