@@ -232,6 +232,13 @@ def test_an_old_size_and_an_old_revision_are_told_apart_by_the_leader() -> None:
     assert bodies.names_by_rank(gang) == ["decode-0"] and gang.missing == 1
 
 
+@pytest.mark.parametrize(("old", "new"), [(2, 3), (3, 2), (1, 2), (3, 1)])
+def test_an_old_leader_that_is_made_again_has_the_workers_of_the_new_size(old: int, new: int) -> None:
+    members = *bodies.lws_pods(0, [0], old), *bodies.lws_pods(0, range(1, new), new)
+    gang = bodies.Cluster(bodies.lws(new)).gang(*members)
+    assert sum(bodies.counts(gang).values()) == new and not gang.missing
+
+
 # PodGroups.
 
 

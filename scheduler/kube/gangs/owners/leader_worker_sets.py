@@ -67,9 +67,21 @@ def _group(template: JsonObject, where: str, members: Sequence[pods.Pod]) -> _Gr
     if leader is not None:
         revision = leader.labels.get(marks.LWS_REVISION)
         seated = tuple(seat for seat in seated if seat.pod.labels.get(marks.LWS_REVISION) == revision)
-        field = f"metadata.annotations[{marks.LWS_SIZE}]"
-        size = outlines.written(leader.annotations.get(marks.LWS_SIZE), f"pod {leader.key}", field) or size
+        size = _size(leader, [seat.pod for seat in seated if seat.index], size)
     return _Group(template, where, size, tuple(replace(seat, pod=_undrawn(seat.pod, leader)) for seat in seated))
+
+
+def _size(leader: pods.Pod, workers: Sequence[pods.Pod], wanted: int) -> int:
+    """Return the size of a group by its newest worker, else by its leader; `wanted` is that of the set.
+
+    An old leader that is made again during a rollout still names the old size, but gets the workers of the new one.
+    """
+    living = [pod for pod in workers if not (pod.gone or pod.deleting)]
+    if wanted == 1 and not workers:
+        return wanted
+    source = max(living, key=lambda pod: pod.created, default=leader)
+    field = f"metadata.annotations[{marks.LWS_SIZE}]"
+    return outlines.written(source.annotations.get(marks.LWS_SIZE), f"pod {source.key}", field) or wanted
 
 
 def _came_late(group: _Group, identity: observed_gangs.Identity) -> bool | None:
