@@ -61,7 +61,7 @@ def of(asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compile
     asked = replace(asked, podsets=tuple(podset for podset in podsets if _has_devices(podset, asked, view, compiled)))
     if not asked.podsets:
         raise NoGang(f"the pods of Workload {asked.key} ask for no devices that Muster plans")
-    if identity is None or _started_singly(asked, raw):
+    if identity is None or _started_singly(asked, raw) or _of_other_gangs(identity, raw, view):
         raise NoGang(
             f"the pods of {asked.owner.kind or 'Workload'} {asked.owner.name or asked.key} are placed as they come"
         )
@@ -89,6 +89,18 @@ def _started_singly(asked: kueue.Workload, raw: JsonObject) -> bool:
     notes = [update.get("annotations") or {} for update in updates]
     notes += [{**podset.template.annotations, **podset.template.labels} for podset in asked.podsets]
     return not any(names.GANG_NAME in each for each in notes)
+
+
+def _of_other_gangs(identity: observed_gangs.Identity, raw: JsonObject, view: gang_views.GangView) -> bool:
+    """Return whether the pods that own a Workload are not of its gang: they would not get what is kept for it.
+
+    Kueue copies neither the labels and annotations nor the owners of plain pods into their Workload.
+    """
+    if identity.kind not in ("KueuePodGroup", "Pod"):
+        return False
+    owners = (owner["name"] for owner in raw["metadata"].get("ownerReferences") or () if owner.get("kind") == "Pod")
+    theirs = (view.known.gangs.gang_of((identity.namespace, name)) for name in owners)
+    return any(gang is not None and gang.key != identity.key for gang in theirs)
 
 
 def _comes_late(podset: kueue.PodSet, asked: kueue.Workload) -> bool:

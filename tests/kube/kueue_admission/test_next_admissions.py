@@ -4,6 +4,7 @@ import pytest
 
 from scheduler.apiserver import client, paths
 from scheduler.kube.loop import patience
+from scheduler.model import names
 from tests.kube import live
 from tests.kube.gangs.test_unranked_pods import indexed
 from tests.kube.kueue_admission import test_kueue_whole
@@ -61,3 +62,24 @@ async def test_a_gate_of_another_owner_is_not_blamed_on_kueue(
     await test_kueue_whole.admit(home, "ring", 1)
     said = await home.until(status(home, "job-ring", "devices are kept for it"))
     assert "the gate data of pod ring-0" in said["message"] and "Kueue" not in said["message"]
+
+
+@pytest.mark.parametrize("how", ["a StatefulSet", "a named group", "a named pod"])
+async def test_nothing_is_kept_for_pods_that_are_of_another_gang(home: live.Cluster, how: str) -> None:
+    """They would wait beside the devices that are kept for them."""
+    maker = await test_kueue_whole.job(home, "group", 1)
+    pod, alone = live.pod("a"), how == "a named pod"
+    pod["metadata"]["labels"] = {} if alone else {"kueue.x-k8s.io/pod-group-name": "job-group"}
+    pod["spec"]["schedulingGates"].append({"name": "kueue.x-k8s.io/admission"})
+    if how == "a StatefulSet":
+        pod["metadata"]["ownerReferences"] = [maker | {"apiVersion": "apps/v1", "kind": "StatefulSet"}]
+    else:
+        pod["metadata"]["annotations"] = {names.GANG_NAME: "ring", names.GANG_SIZE: "1"}
+    await home.create(pod)
+    owners = [{"apiVersion": "v1", "kind": "Pod", "name": "a", "uid": "a", "controller": alone}]
+    await home.api.patch(test_kueue_whole.workload_path("group"), {"metadata": {"ownerReferences": owners}})
+    await home.start()
+    await test_kueue_whole.admit(home, "group", 1)
+    answer = await test_kueue_whole.state(home, "group", "Ready")
+    assert "are placed as they come" in answer["message"]
+    assert not any(gang.placement for gang in test_kueue_whole.shell(home).tracked.values())
