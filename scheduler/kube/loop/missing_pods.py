@@ -37,7 +37,7 @@ class MissingPods:
         ends = now >= ending_until and self._ends(gang.workload.identity)
         if now < ending_until:
             self.core.registry.look_at(gang, ending_until)
-        over = barred or ends or (kept_s > 0 and now >= kept_until)
+        over = barred or ends or (kept_s > 0 and (now >= kept_until or self._hangs(gang.workload)))
         present = self._joined(gang.workload, planned, over) if waits and not barred else None
         if present is not None:
             self.core.registry.short.add(gang.key)  # without room it asks again, and the machine says what it lacks
@@ -102,6 +102,11 @@ class MissingPods:
         """Return whether a pod of the plan still runs or ends: without one, the gang has no place that others depend on."""
         namespace, planned = gang.workload.identity.namespace, gang.plan.pods if gang.plan else ()
         return any(not pod.finished for entry in planned for _, pod in self.core.executor.seen_pods(namespace, entry))
+
+    def _hangs(self, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether all that is left of a gang is being deleted, and overdue: its owner may wait for that for days."""
+        left = [member.pod for member in workload.members if not member.pod.gone]
+        return all(pod.deleting for pod in left) and bool(self.core.overdue.text(left))
 
     def _ends(self, identity: observed_gangs.Identity) -> bool:
         """Return whether the owner makes no pods now, as a suspended Job: nothing is kept for the next ones."""

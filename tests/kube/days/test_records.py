@@ -47,3 +47,19 @@ def test_a_pod_that_hangs_is_named_only_to_gangs_that_may_use_its_node(node, tmp
     message = clocks.run(live_through(), monkeypatch)
     assert "lacks" in message
     assert ("should have ended" in message) == (node == DEAD)
+
+
+def test_nothing_is_kept_for_lost_pods_beside_one_that_hangs(tmp_path, monkeypatch):
+    async def live_through():
+        async with days.lived_in(tmp_path, "hgx-h100=2", {}) as town:
+            town.submit(towns.Gang("old", "bare", 2, 8))
+            await asyncio.sleep(30)
+            town.ready(DEAD, False)
+            for pod in town.pods("old"):
+                town.delete("pods", pod["metadata"]["name"], 1)
+            town.submit(towns.Gang("next", "bare", 1, 8))
+            await asyncio.sleep(100)  # the pod is overdue, and the wait for successors is not over
+            return town.pods("next")[0]["spec"].get("nodeName")
+
+    towns.quiet_scheduler(monkeypatch)
+    assert clocks.run(live_through(), monkeypatch)
