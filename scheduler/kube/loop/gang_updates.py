@@ -29,6 +29,7 @@ from scheduler.kube.views import (
     partial_growths,
     refused_nodes,
     remade_gangs,
+    running_parts,
     scheduler_signs,
     used_quotas,
     volume_holders,
@@ -338,14 +339,16 @@ class GangUpdates:
             return
         for key in self._volume_holders().leaving(gang, now):
             self._leave_volume(self.core.registry.gangs[key], gang.key, now)
-        if gang.workload.unbindable and not gang.reserver and self.core.machine.knows(gang.key):
+        overdue = self.core.overdue.text(member.pod for member in gang.workload.members)
+        if (gang.workload.unbindable or overdue) and not gang.reserver and self.core.machine.knows(gang.key):
+            if overdue:
+                self._pause(gang, now)
             self.core.decide(events.GangCancelled(gang.key), now)  # in the queue it would get devices that stand idle
             self.core.room_appeared = True
         waits_for_lost = gang.waits_for_lost(submitted=self.core.machine.knows(gang.key))
-        soon = waits_for_lost or gang.workload.unbindable
+        soon = waits_for_lost or gang.workload.unbindable or overdue
         overdue_at = since + (patience.BEHIND_S if soon else self.patience.incomplete_s)
         if now >= overdue_at:
-            overdue = self.core.overdue.text(member.pod for member in gang.workload.members)
             self.core.executor.say_lacks(gang, self._lacks_quota(gang) or overdue.removeprefix("; "))
             return
         if not soon:
@@ -420,12 +423,28 @@ class GangUpdates:
         holding = self.core.holding(gang)
         if holding is not None and holding.decision != held.decision:
             gang.ranks(uids)
-        elif not set(uids) <= set(gang.ranked):
+        elif (retry and self._give_back_unwritten(gang, now)) or not set(uids) <= set(gang.ranked):
             self._grow_partly(gang, gang.workload, now)
             missing_pods.MissingPods(self.core, self.patience).check_places(gang, now)
         begun = gang.state is tracked_gangs.State.WRITING and gang.settled
         if begun and gang.plan is not None and not self.core.registry.postponed(gang, now):
             self.core.executor.go_on(gang, gang.plan)
+
+    def _give_back_unwritten(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
+        """Give back what a gang got to grow and could not have, as from a pod that hangs; return whether it did.
+
+        The new pods then ask as if they had just come, and others may have to leave for them.
+        """
+        written = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
+        running = [member for member in gang.workload.members if member.pod.uid in written]
+        if not 0 < len(running) == len(written) < len(gang.ranked):
+            return False
+        part = running_parts.some(gang.workload, running)
+        assert part.gang is not None
+        with gang.seen_as(part):
+            self.core.decide(events.GangChanged(part.gang, gang.stays(gang.uids)), now)
+        self.core.registry.short.add(gang.key)
+        return True
 
     def _grow_beside(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Let the new pods of a gang that runs start without those that can't be planned, now and when room appears."""
