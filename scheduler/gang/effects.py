@@ -18,6 +18,10 @@ class Eviction(Enum):
     MOVED = "MovedToMakeRoom"
     MEMBER_LOST = "MemberNotReplaceable"
 
+    def between(self, victim: gangs.Gang, successor: gangs.Gang) -> "Eviction":
+        """Return why a gang leaves for another: a tenant reclaims nothing from itself."""
+        return Eviction.PREEMPTED if victim.tenant == successor.tenant else self
+
 
 CHOSEN = (Eviction.PREEMPTED, Eviction.RECLAIMED, Eviction.MOVED)
 """For these another gang could have left: those leave that lose least."""

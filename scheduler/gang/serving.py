@@ -341,7 +341,7 @@ class Service:
             if plan is not None:
                 soon = not followed and self._is_free_soon(entry, plan)
                 contested = followed or (bool(state.foreign.short) and not soon)
-                names = self._clear(plan, reason, weaker, holders, gang.tenant)
+                names = self._clear(plan, reason, weaker, holders, gang)
                 if followed or (contested and state.config.edition > 2):
                     state.queue.unblock(state.snapshot.free_gpus)
                 # Foreign pods may have had a right to what is free now, and followers take nothing yet.
@@ -394,9 +394,9 @@ class Service:
         reason: effects.Eviction,
         weaker: Sequence[victim_search.Running],
         holders: room_search.Holders,
-        tenant: str,
+        gang: gangs.Gang,
     ) -> list[str]:
-        """Take from the victims what they lose for a gang of a tenant; return those that leave whole."""
+        """Take from the victims what they lose for a gang; return those that leave whole."""
         state = self.state
         left = {
             each.gang.name: len(state.held[each.gang.name].placement.grants) - len(each.grants) for each in plan.victims
@@ -404,7 +404,7 @@ class Service:
         why = {name: room_search.spared(name, left, weaker, holders) for name in left}
         for name, pods in left.items():
             holding = state.held[name]
-            cause = effects.Eviction.PREEMPTED if holding.gang.tenant == tenant else reason
+            cause = reason.between(holding.gang, gang)
             if pods:
                 state.shrink(holding, pods, cause, self.now)
             else:

@@ -32,15 +32,11 @@ async def keep(loop: control_loop.ControlLoop) -> None:
     writer = loop.executor.writer
     known: ChainMap[str, Any] = ChainMap(loop.tracked, loop.core.declined)
     while True:
-        listed: list[JsonDict] = []
-        try:
-            listed = await writer.fenced.listed(RECORDS)
-        except FAILED as error:
-            log.warning("records of gangs not listed", problem=f"{type(error).__name__}: {error}")
-        else:
+        listed = await _listed(writer)
+        if listed is not None:
             await recovery.sweep(writer.fenced, known, listed)
             await restore(writer, loop.tracked, listed)
-        await asyncio.sleep(max(LOOK_S, len(listed) / PER_SECOND))
+        await asyncio.sleep(max(LOOK_S, len(listed or ()) / PER_SECOND))
 
 
 async def restore(
@@ -57,10 +53,8 @@ async def restore(
     listed : list, optional
         All records, if they were just listed.
     """
-    try:
-        listed = await writer.fenced.listed(RECORDS) if listed is None else listed
-    except FAILED as error:
-        log.warning("records of gangs not listed", problem=f"{type(error).__name__}: {error}")
+    listed = await _listed(writer) if listed is None else listed
+    if listed is None:
         return
     recorded = {f"{item['metadata']['namespace']}/{item['metadata']['name']}" for item in listed}
     for key in sorted(tracked.keys() - recorded):
@@ -69,7 +63,15 @@ async def restore(
             lost = gang is not None and gang.recorded and await writer.records.read(gang.workload.identity) is None
             if lost and gang is not None and tracked.get(key) is gang:
                 await gang_statuses.write_again(writer.records, gang)
-        except (
-            FAILED
-        ) as error:  # a namespace that is being deleted takes none, and must not keep the others from theirs
+        except FAILED as error:
+            # A namespace that is being deleted takes none, and must not keep the others from theirs.
             log.warning("lost record not written", gang=key, problem=f"{type(error).__name__}: {error}")
+
+
+async def _listed(writer: plan_writer.PlanWriter) -> list[JsonDict] | None:
+    """Return all records, None if they can't be listed now."""
+    try:
+        return await writer.fenced.listed(RECORDS)
+    except FAILED as error:
+        log.warning("records of gangs not listed", problem=f"{type(error).__name__}: {error}")
+        return None

@@ -62,7 +62,7 @@ class Growth:
 
     def _leaving(self, victim: victim_search.Running, reason: effects.Eviction) -> Leaving:
         holding = self.state.held[victim.gang.name]
-        cause = effects.Eviction.PREEMPTED if holding.gang.tenant == self.gang.tenant else reason
+        cause = reason.between(holding.gang, self.gang)
         return Leaving(victim.gang.name, cause, len(holding.placement.grants) - len(victim.grants))
 
     def _choose(self, weaker: Victims, holders: room_search.Holders) -> Victims:
