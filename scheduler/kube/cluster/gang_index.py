@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from scheduler.kube.cluster import mirror
 from scheduler.kube.gangs import identities, marks, observed_gangs, outlines
 from scheduler.kube.gangs.owners import composite_pod_groups
-from scheduler.kube.objects import claims, pods
+from scheduler.kube.objects import claims, kueue, pods
 from scheduler.model import names
 
 Entry = TypeVar("Entry")
@@ -64,6 +64,8 @@ class GangIndex:
                 self._mark(key for key, identity in self._known.items() if identity.namespace == change.key[1])
                 self.mark_sensitive()  # terms of pods elsewhere may select it by its labels
             case "inferencepools" if _policy(change.before) != _policy(change.after):
+                self._mark(key for key, identity in self._known.items() if identity.namespace == change.key[0])
+            case kueue.WORKLOADS if change.before and change.after and change.before.priority != change.after.priority:
                 self._mark(key for key, identity in self._known.items() if identity.namespace == change.key[0])
             case "podgroups":
                 self._regroup(self._grouped.get(change.key, ()))

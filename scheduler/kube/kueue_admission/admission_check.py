@@ -6,7 +6,8 @@ Workload ends, or too much time passes.
 
 Retry has Kueue evict the Workload and begin every check of it anew. So while another check is Pending, ours stays Pending
 in place of Retry, and the planner is asked again when the other has answered: nodes that a ProvisioningRequest is making
-would otherwise be given up each time.
+would otherwise be given up each time. It also stays Pending for a job that runs and is to grow, whose pods Kueue would
+stop, and for room that ending pods are about to leave.
 
 Kueue 0.19 keeps the quota of a Workload in Retry until the delay is over, then evicts it and sets the check back to
 Pending: a long delay starves others of quota, a missing one spins. So the delay is always set and kept within bounds.
@@ -101,6 +102,8 @@ class _Case:
         What the check says meanwhile.
     noted : bool
         Whether that is written, or under way.
+    runs : bool
+        Whether pods of the job ran when it was last asked about.
     """
 
     workload: kueue.Workload
@@ -111,6 +114,7 @@ class _Case:
     again_at: float | None = None
     pending: str = ""
     noted: bool = False
+    runs: bool = False
 
 
 class CheckedWorkloads:
@@ -206,6 +210,11 @@ class CheckedWorkloads:
             self._cases[uid].here = True
         return []
 
+    def pods_run(self, uid: str, runs: bool) -> None:
+        """Take note of whether the job has pods that Retry or Rejected would stop."""
+        if uid in self._cases:
+            self._cases[uid].runs = runs
+
     def tick(self, now: float) -> list[Effect]:
         """End what has waited too long."""
         effects: list[Effect] = []
@@ -229,6 +238,8 @@ class CheckedWorkloads:
     def _overdue(self, uid: str, case: _Case, now: float) -> list[Effect]:
         if case.here or isinstance(case.answer, reservation_answer.Wait | reservation_answer.Reject):
             return []
+        if isinstance(case.answer, reservation_answer.Start) and not case.answer.gang:
+            return []  # nothing is kept for it
         if now - case.since <= (self.answer_s if case.answer is None else self.hold_s):
             return []
         what = "no decision" if case.answer is None else "not all pods came"
@@ -240,9 +251,11 @@ class CheckedWorkloads:
         return [cancel, *self._take(case, reservation_answer.Wait(message), now)]
 
     def _take(self, case: _Case, answer: reservation_answer.Answer, now: float) -> list[Effect]:
-        """Report an answer, unless it is one that can wait for other checks."""
+        """Report an answer, unless it is one for which the check stays Pending."""
+        if case.runs and isinstance(answer, reservation_answer.Reject):
+            answer = reservation_answer.Wait(answer.message)
         if isinstance(answer, reservation_answer.Wait):
-            case.again_at = self._ask_again_at(case.workload, answer, now)
+            case.again_at = self._ask_again_at(case, answer, now)
             if case.again_at is not None:
                 case.answer, case.pending, case.noted = None, answer.message, False
                 return []
@@ -250,13 +263,13 @@ class CheckedWorkloads:
         case.seen = self._states(case.workload) != {"Pending"}
         return self._report(case, now)
 
-    def _ask_again_at(self, workload: kueue.Workload, answer: reservation_answer.Wait, now: float) -> float | None:
+    def _ask_again_at(self, case: _Case, answer: reservation_answer.Wait, now: float) -> float | None:
         """Return when a gang without room is asked about again while its check stays Pending; None for a Retry."""
-        if self._undecided(workload):
+        if self._undecided(case.workload):
             return math.inf
-        made = [check.since_s for check in workload.checks if check.name in self.provisioning]
-        settling = any(now - since_s < SETTLE_S for since_s in made)
-        return now + max(answer.retry_s, reservation_answer.RETRY_S[0]) if settling else None
+        made = [check.since_s for check in case.workload.checks if check.name in self.provisioning]
+        stays = case.runs or answer.soon or any(now - since_s < SETTLE_S for since_s in made)
+        return now + max(answer.retry_s, reservation_answer.RETRY_S[0]) if stays else None
 
     def _undecided(self, workload: kueue.Workload) -> bool:
         return any(check.state == "Pending" and check.name not in self.checks for check in workload.checks)

@@ -54,6 +54,11 @@ class Reservations:
         """Ask the loop for a place, or look again later for an object that was not seen yet."""
         assert self.loop is not None and self._check is not None
         self._looks.pop(workload.uid, None)
+        runs = workload_gang.runs(workload, self.loop.view)
+        self._check.workloads.pods_run(workload.uid, runs)
+        if runs and workload.admitted:  # its counts are those of the start, and pods may have succeeded since
+            self._check.answer(workload.uid, reservation_answer.Start("", "", "its pods run"))
+            return
         try:
             gang = workload_gang.of(workload, self.loop.view, self.loop.compiled)
         except outlines.NotYet as missing:

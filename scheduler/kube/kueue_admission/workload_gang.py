@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import replace
 
+from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.cluster import fleet, served_pools, webhook_lookup
 from scheduler.kube.cluster.node_choice import member_affinity
@@ -54,6 +55,40 @@ def of(asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compile
     raw = view.known.store["workloads.raw"].get((asked.namespace, asked.name))
     if raw is None:
         raise outlines.NotYet(f"Workload {asked.key}")
+    try:
+        return _gang(asked, raw, view, compiled)
+    except bad_input.BadInput as problem:
+        whole = _whole(asked, raw)
+        if whole == asked:
+            raise
+        _gang(whole, raw, view, compiled)  # what is wrong with all pods too is the job's own fault
+        admitted, wanted = (sum(podset.count for podset in each.podsets) for each in (asked, whole))
+        raise Outdated(f"Kueue has admitted {admitted} of {wanted} pods, which is no gang: {problem}") from problem
+
+
+def runs(asked: kueue.Workload, view: gang_views.GangView) -> bool:
+    """Return whether a pod of a Workload's job has got devices and is not asked to leave them."""
+    raw = view.known.store["workloads.raw"].get((asked.namespace, asked.name))
+    identity = identities.of_workload(raw) if raw is not None else None
+    members = view.known.gangs.members(identity.key) if identity is not None else ()
+    return any(pod.node and names.PLANNED_RANK in pod.annotations and not (pod.gone or pod.deleting) for pod in members)
+
+
+def _whole(asked: kueue.Workload, raw: JsonObject) -> kueue.Workload:
+    """Return a Workload with all pods of the sets that Kueue has admitted in part."""
+    counts = {podset["name"]: podset["count"] for podset in raw["spec"]["podSets"] if podset.get("minCount")}
+    podsets = (
+        replace(podset, count=counts[podset.name], assignment=None)
+        if podset.count < counts.get(podset.name, 0)
+        else podset
+        for podset in asked.podsets
+    )
+    return replace(asked, podsets=tuple(podsets))
+
+
+def _gang(
+    asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView, compiled: fleet.Compiled
+) -> observed_gangs.ObservedGang:
     asked, identity = _completed(asked, raw, view), identities.of_workload(raw)
     if identity is not None and identity.kind == "KueuePodGroup":
         asked = _without_old_pins(asked, view.known.gangs.members(identity.key))

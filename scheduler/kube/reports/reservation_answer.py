@@ -46,10 +46,16 @@ class Wait:
 
     When there will be room is not known: the run times of gangs are seldom declared, and others may come first. So the
     delay is one length for all, short beside a job, and long enough that a queue of hundreds asks a few times a second.
+
+    Attributes
+    ----------
+    soon : bool
+        Pods that end now leave enough room: the Workload keeps its quota, which Kueue may have evicted them for.
     """
 
     message: str
     retry_s: float = 30.0
+    soon: bool = False
 
 
 @dataclass(frozen=True, slots=True)

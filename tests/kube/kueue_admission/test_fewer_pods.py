@@ -8,6 +8,7 @@ from scheduler.apiserver import client, paths
 from scheduler.kube.gangs import marks
 from scheduler.model import names
 from tests.kube import live
+from tests.kube.gangs import bodies
 from tests.kube.gangs.test_kept_devices import created, member
 from tests.kube.kueue_admission.test_kueue_whole import (
     HOST,
@@ -102,3 +103,24 @@ async def test_a_job_of_which_a_pod_has_finished_waits_for_a_lost_one(home: live
     assert not gang.workload.problem
     await home.create(assigned("next", owner, 2, hosts[2]))
     assert await home.bound("next") == {"next": hosts[2]}
+
+
+@pytest.mark.parametrize("notes", [{names.SEGMENT_SIZE: "2", names.SEGMENT_LEVEL: "rack"}, {names.MIN_MEMBER: "4"}])
+async def test_a_part_that_does_not_suit_the_job_waits_for_another(home: live.Cluster, notes: dict[str, str]) -> None:
+    """The Job is right as it is written, and Kueue would deactivate it for good."""
+    await job(home, "ring", 4)
+    await home.api.patch(JOB, {"metadata": {"annotations": notes}}, client.MERGE)
+    podset = {"name": "main", "count": 4, "minCount": 2, "template": template()}
+    await home.api.patch(workload_path("ring"), {"spec": {"podSets": [podset]}}, client.MERGE)
+    await home.start()
+    await admit(home, "ring", 3)
+    assert "Kueue has admitted 3 of 4 pods" in (await state(home, "ring", "Retry"))["message"]
+
+
+@pytest.mark.parametrize("held", [True, False])
+def test_pods_above_the_size_of_a_group_are_left_to_kueue(held: bool) -> None:
+    """Kueue deletes them while it still holds them back."""
+    notes = {marks.KUEUE_GROUP: "ring", marks.KUEUE_TOTAL: "2"}
+    gates = (marks.KUEUE_ADMISSION_GATE,) if held else ()
+    seen = bodies.Cluster().gang(*(bodies.pod(name, annotations=notes, gates=gates) for name in "abc"))
+    assert ("Kueue to delete 1 pod" in seen.waiting_for, bool(seen.problem)) == (held, not held)

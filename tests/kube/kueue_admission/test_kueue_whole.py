@@ -147,6 +147,16 @@ async def state(home: live.Cluster, name: str, wanted: str) -> dict[str, Any]:
     return dict(await home.until(ask))
 
 
+async def says(home: live.Cluster, name: str, text: str) -> str:
+    """Wait for a message of the check, and return its state."""
+
+    async def ask() -> str:
+        [check] = (await home.api.get(workload_path(name)))["status"]["admissionChecks"]
+        return str(check["state"]) if text in check["message"] else ""
+
+    return str(await home.until(ask))
+
+
 def shell(home: live.Cluster) -> Any:
     assert home.scheduler is not None and home.scheduler.loop is not None
     return home.scheduler.loop
@@ -357,9 +367,8 @@ async def test_a_job_that_grows_is_admitted_if_the_new_pods_have_room(home: live
     }
     await home.api.create(paths.of(VERSION, "workloads", "default"), body)
     await admit(home, "larger", pods)
-    entry = await state(home, "larger", "Ready" if pods == 4 else "Retry")
     text = "3 pods run, and 1 more may come" if pods == 4 else "3 pods run, and there is no room for 2 more"
-    assert entry["message"].startswith(text)
+    assert await says(home, "larger", text) == ("Ready" if pods == 4 else "Pending")
     assert len(await home.pods()) == 3
 
     async def said() -> bool:

@@ -12,7 +12,7 @@ from scheduler import bad_input
 from scheduler.kube.gangs import marks, observed_gangs, outlines, ranks
 from scheduler.kube.gangs.owners import composite_pod_groups, namesakes
 from scheduler.kube.objects import pods
-from scheduler.model import names
+from scheduler.model import names, reasons
 
 MIN_COUNT = "spec.schedulingPolicy.gang.minCount"
 
@@ -164,14 +164,18 @@ def _sized(
 
     Raises
     ------
+    NotYet
+        More pods live than that, and Kueue still holds some back: it deletes those that are too many.
     BadInput
         More pods live than that.
     """
     size -= sum(seat.pod.phase == "Succeeded" for seat in seated)
-    living = sum(not seat.pod.gone and not seat.pod.deleting for seat in seated)
-    if living > size:
+    living = [seat.pod for seat in seated if not seat.pod.gone and not seat.pod.deleting]
+    if sum(marks.KUEUE_ADMISSION_GATE not in pod.gates for pod in living) <= size < len(living):
+        raise outlines.NotYet(f"Kueue to delete {reasons.counted(len(living) - size, 'pod')} above the size of {where}")
+    if len(living) > size:
         raise bad_input.BadInput(
-            f"has {living} pods, but room for {size} that have not succeeded",
+            f"has {len(living)} pods, but room for {size} that have not succeeded",
             file=where,
             field=f"metadata.annotations[{key}]",
             remedy="raise the size, or delete the pods that are too many",

@@ -1,0 +1,65 @@
+"""Kueue asks about a job that runs, or changes its Workload."""
+
+from scheduler.apiserver import client, paths
+from scheduler.model import names
+from tests.kube import live
+from tests.kube.kueue_admission import test_kueue_whole
+from tests.kube.kueue_admission.test_kueue_whole import home
+from tests.patience import until
+
+__all__ = ["home"]
+
+JOB = paths.of("batch/v1", "jobs", "default", "ring")
+ADMITTED = [{"type": name, "status": "True", "reason": "x", "message": ""} for name in ("QuotaReserved", "Admitted")]
+
+
+async def runs(home: live.Cluster, name: str, pods: int, priority: int = 0) -> dict[str, object]:
+    """Have Kueue admit a Job, and wait until its pods run."""
+    owner = await test_kueue_whole.job(home, name, pods, priority)
+    await test_kueue_whole.admit(home, name, pods)
+    await test_kueue_whole.state(home, name, "Ready")
+    await home.api.patch(test_kueue_whole.workload_path(name, "status"), {"status": {"conditions": ADMITTED}})
+    await test_kueue_whole.come(home, owner, pods)
+    await home.bound(*(f"{name}-{index}" for index in range(pods)))
+    return owner
+
+
+async def test_the_next_leader_looks_for_no_room_for_pods_that_have_succeeded(home: live.Cluster) -> None:
+    """The admission keeps the count with which the Job began."""
+    await home.start()
+    await runs(home, "ring", 4)
+    await home.stop()
+    await home.api.patch(f"{JOB}/status", {"status": {"completedIndexes": "0"}}, client.MERGE)
+    await home.api.delete(paths.of("v1", "pods", "default", "ring-0"), grace_s=0)
+    await home.api.patch(paths.of("v1", "nodes", "", next(iter(await idle(home)))), {"spec": {"unschedulable": True}})
+    await test_kueue_whole.job(home, "next", 1)
+    await test_kueue_whole.admit(home, "next", 1)
+    await home.start()
+    await test_kueue_whole.state(home, "next", "Retry")
+    assert "more" not in test_kueue_whole.shell(home).tracked["default/job-ring"].said
+
+
+async def idle(home: live.Cluster) -> set[str]:
+    used = {pod["spec"].get("nodeName") for pod in (await home.pods()).values()}
+    return set(await test_kueue_whole.nodes(home)) - used
+
+
+async def test_a_job_that_grows_to_a_size_that_is_no_gang_runs_on(home: live.Cluster) -> None:
+    """Kueue would stop all its pods on Rejected."""
+    await home.start()
+    owner = await runs(home, "ring", 2)
+    notes = {names.SEGMENT_SIZE: "2", names.SEGMENT_LEVEL: "rack"}
+    await home.api.patch(JOB, {"metadata": {"annotations": notes}, "spec": {"parallelism": 3, "completions": 3}})
+    await test_kueue_whole.job(home, "larger", 3)
+    await home.api.patch(test_kueue_whole.workload_path("larger"), {"metadata": {"ownerReferences": [owner]}})
+    await test_kueue_whole.admit(home, "larger", 3)
+    assert await test_kueue_whole.says(home, "larger", "does not divide") == "Pending"
+
+
+async def test_a_gang_follows_the_priority_of_its_workload(home: live.Cluster) -> None:
+    await home.start()
+    await runs(home, "ring", 1)
+    loop = test_kueue_whole.shell(home)
+    for priority in (5, 1000):  # the first may come with the last change of a pod
+        await home.api.patch(test_kueue_whole.workload_path("ring"), {"spec": {"priority": priority}})
+        await until(lambda priority=priority: loop.machine.held["default/job-ring"].gang.priority == priority)
