@@ -52,7 +52,7 @@ def no_nodes(why: str) -> str:
 def incomplete(gang: tracked_gangs.TrackedGang, why: str = "") -> str:
     """Say what a gang still waits for before it can be planned."""
     if gang.left:
-        return f"evicted: its pods end, and {NOT_REMADE}"
+        return f"evicted: its pods end, and {NOT_REMADE}{f'; {why}' if why else ''}"
     workload = gang.workload
     what = workload.waiting_for or f"{workload.missing} more pods"
     return f"not planned yet: waiting for {what}{f'; {why}' if why else ''}"
