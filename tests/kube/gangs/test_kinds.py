@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from scheduler.apiserver.json_objects import JsonDict
-from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.gangs import observed_gangs, recognition
 from scheduler.kube.objects import pods
 from scheduler.model import gangs, names, requests
 from tests.kube.gangs import bodies
@@ -222,6 +222,45 @@ def test_the_level_of_the_workers_holds_for_those_beside_the_leader_too() -> Non
     item = bodies.lws(5, notes, subGroupPolicy={"subGroupSize": 2}, workerTemplate=workers)
     gang = bodies.Cluster(item).gang(*bodies.lws_pods(0, range(5), 5, annotations=level))
     assert gang.gang and gang.gang.constraint.required == "block"
+
+
+@pytest.mark.parametrize(
+    "notes",
+    [
+        {names.REQUIRED_LEVEL: "rack"},
+        {names.PREFERRED_LEVEL: "rack"},
+        {names.SEGMENT_SIZE: "2", names.SEGMENT_LEVEL: "rack"},
+        {names.SPREAD_MAX: "1", names.SPREAD_LEVEL: "rack"},
+        {"kueue.x-k8s.io/podset-required-topology": RACK},
+    ],
+)
+def test_the_topology_of_the_only_template_holds_for_leader_and_workers_as_one(notes: dict[str, str]) -> None:
+    cluster = bodies.Cluster(bodies.lws(4, workerTemplate=bodies.template(notes)))
+    gang = cluster.gang(*bodies.lws_pods(0, range(4), 4, annotations=notes))
+    assert gang.complete and bodies.counts(gang) == {"pods": 4}
+    [before] = recognition.expected(gang.identity, cluster.find, cluster.request_of)
+    assert before.gang == gang.gang
+
+
+def test_an_old_group_keeps_its_roles_when_the_leader_template_is_taken_away() -> None:
+    notes = {names.REQUIRED_LEVEL: "rack"}
+    cluster = bodies.Cluster(bodies.lws(3, workerTemplate=bodies.template(notes)))
+    gang = cluster.gang(*bodies.lws_pods(0, [0], 3), *bodies.lws_pods(0, [1, 2], 3, annotations=notes))
+    assert gang.complete and bodies.counts(gang) == {"leader": 1, "worker": 2}
+
+
+def test_the_level_of_the_only_template_holds_for_a_leader_outside_the_subgroups() -> None:
+    level, policy = {names.REQUIRED_LEVEL: "block"}, {"subGroupSize": 2, "subGroupPolicyType": "LeaderExcluded"}
+    notes = {f"{LWS}subgroup-exclusive-topology": RACK}
+    item = bodies.lws(5, notes, subGroupPolicy=policy, workerTemplate=bodies.template(level))
+    gang = bodies.Cluster(item).gang(*bodies.lws_pods(0, range(5), 5, annotations=level))
+    assert gang.gang and gang.gang.constraint.required == "block"
+
+
+def test_workers_that_end_stay_with_their_leader_under_another_startup_policy() -> None:
+    placed = bodies.lws_pods(0, range(2), 2, gates=(), node="n", deleting=True, annotations={names.PLANNED_RANK: "0"})
+    placed = [replace(pod, labels={**pod.labels, names.GANG: "lws-decode-0"}) for pod in placed]
+    assert len(bodies.Cluster(bodies.lws(2, startup="LeaderReady")).gang(*placed).members) == 2
 
 
 def test_an_old_size_and_an_old_revision_are_told_apart_by_the_leader() -> None:

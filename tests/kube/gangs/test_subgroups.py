@@ -22,7 +22,7 @@ POOL, KEY = "example.com/pool", marks.LWS_SUBGROUP
 
 def subgroup(index: int, size: int, each: int) -> int:
     """Return the subgroup of a pod, as the set's webhook counts."""
-    return max(0, index - 1) // each if size % each else index // each
+    return max(0, index - 1) // each if (size - 1) % each == 0 else index // each
 
 
 def exclusive(key: str) -> dict[str, Any]:
@@ -76,7 +76,7 @@ async def check(home: live.Cluster, pools: dict[str, str], size: int, each: int)
 @pytest.mark.parametrize("startup", ["LeaderCreated", "LeaderReady"])
 @pytest.mark.parametrize(
     ("size", "each", "leader"),
-    [(5, 2, ""), (4, 2, ""), (4, 2, "eight"), (6, 2, "four"), (6, 3, ""), (3, 2, ""), (3, 1, "eight")],
+    [(5, 2, ""), (4, 2, ""), (4, 2, "eight"), (6, 2, "four"), (6, 3, ""), (3, 2, ""), (3, 1, "eight"), (4, 1, "")],
 )
 async def test_each_subgroup_has_a_domain(tmp_path: Path, size: int, each: int, leader: str, startup: str) -> None:
     """One pool could hold them all, and the first one not even a subgroup."""

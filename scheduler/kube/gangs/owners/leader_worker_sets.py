@@ -23,6 +23,17 @@ WORKER, BESIDE = "worker", "worker-beside-leader"
 FIRST = "subgroup 0"
 CLUSTER = "cluster"
 """The level that each fleet has, with one domain."""
+AMONG_PODS = (
+    names.REQUIRED_LEVEL,
+    names.PREFERRED_LEVEL,
+    names.SEGMENT_SIZE,
+    names.SPREAD_LEVEL,
+    marks.KUEUE_REQUIRED,
+    marks.KUEUE_PREFERRED,
+    marks.KUEUE_SLICE_LEVEL,
+    marks.KUEUE_SLICE_LAYERS,
+)
+"""Annotations that say where the pods of a template are to each other."""
 
 
 def read(
@@ -87,9 +98,10 @@ def _size(leader: pods.Pod, workers: Sequence[pods.Pod], wanted: int) -> int:
 def _came_late(group: _Group, identity: observed_gangs.Identity) -> bool | None:
     """Return whether the workers that run were placed after their leader; None if none of them tells.
 
-    A new ``startupPolicy`` makes no new pods, so it holds only for the next ones.
+    A new ``startupPolicy`` makes no new pods, so it holds only for the next ones. Those that end count too: their devices
+    are still those of the gang that they were placed with.
     """
-    workers = (seat.pod for seat in group.seated if seat.index and not (seat.pod.gone or seat.pod.deleting))
+    workers = (seat.pod for seat in group.seated if seat.index and not seat.pod.gone)
     placed = {pod.labels.get(names.GANG) for pod in workers if pod.released}
     if identities.staged(identity, WORKERS).name in placed:
         return True
@@ -117,21 +129,33 @@ def _undrawn(pod: pods.Pod, leader: pods.Pod | None) -> pods.Pod:
 
 
 def _together(whole: outlines.GangOutline, group: _Group, level: str) -> outlines.GangOutline:
-    """Return leader and workers as one gang; as one role where equal subgroups of equal pods run across both."""
+    """Return leader and workers as one gang; as one role where they are of one template, and a rule runs across both."""
     segment, beside = _segment(group, level), _beside_leader(group, level)
-    if segment and _includes_leader(group) and not (group.template.get("leaderTemplate") or group.size % segment.size):
+    alike = not group.template.get("leaderTemplate")
+    across = _includes_leader(group) and beside < segment.size if segment else _share_topology(whole, group)
+    if alike and across:
         part = _part(group, "pods", range(group.size), group.template.get("workerTemplate") or {})
         return replace(whole, parts=(_exclusively(part, segment),))
     parts = (_leader(group), *_workers(group, level))
     if segment and _includes_leader(group) and parts[-1].role == WORKER:
         whole = replace(whole, roles_apart=tuple(gangs.RolesApart(level, (part.role, WORKER)) for part in parts[:-1]))
     if not beside:
-        return replace(whole, parts=parts)
+        shared = _level_of_workers(group) if alike and segment else ""
+        return replace(whole, parts=parts, required=whole.required or shared)
     if beside == group.size - 1:
         return replace(whole, parts=parts, required=level)
     first = tuple(replace(part, required=level, together=FIRST) for part in parts[:2])
     own = (whole.required, marks.LWS_EXCLUSIVE), (_level_of_workers(group), "the level of the workers")
     return replace(whole, parts=(*first, *parts[2:]), required=topology_requests.same(*own, group.where))
+
+
+def _share_topology(whole: outlines.GangOutline, group: _Group) -> bool:
+    """Return whether leader and workers ask for a topology, and for the same; an old leader may be of another template."""
+    template = outlines.annotations(group.template.get("workerTemplate") or {})
+    said = [seat.pod.annotations for seat in group.seated if not seat.pod.gone] or [template]
+    asked = {tuple(notes.get(key) for key in AMONG_PODS) for notes in said}
+    for_roles = {names.SEGMENT_SIZE, names.SPREAD_LEVEL} & set(outlines.annotations(whole.item))
+    return len(asked) == 1 and (any(asked.pop()) or bool(for_roles))
 
 
 def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[outlines.GangOutline, ...]:
@@ -147,13 +171,12 @@ def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[
         followers = gangs.Followers(level, beside)
     parts = tuple(replace(part, numbers=range(1, len(part.slots) + 1)) for part in _workers(group, level))
     levels = {part.role: level if part.role == BESIDE else required for part in parts}
-    lone_leader = level and _includes_leader(group) and not (beside or whole.required)
     return (
         replace(whole, parts=(_followed(group, followers),), required=""),
         replace(
             whole,
             identity=identities.staged(whole.identity, WORKERS),
-            apart=whole.apart if lone_leader else None,  # else they go where their leader is
+            apart=None,  # they go where their leader is
             parts=parts,
             within=tuple(observed_gangs.AssignedDomain(role, at, node=node) for role, at in levels.items() if at),
         ),
@@ -191,12 +214,12 @@ def _includes_leader(group: _Group) -> bool:
 def _beside_leader(group: _Group, level: str) -> int:
     """Return how many workers share the domain of the leader's subgroup.
 
-    Where the subgroups do not divide the group, the leader is an extra pod in the first one.
+    Where the subgroups divide the workers, as those of one pod always do, the leader is an extra pod in the first one.
     """
     segment = _segment(group, level)
     if segment is None or not _includes_leader(group):
         return 0
-    return min(group.size - 1, segment.size if group.size % segment.size else segment.size - 1)
+    return min(group.size - 1, segment.size - 1 if (group.size - 1) % segment.size else segment.size)
 
 
 def _level_of_workers(group: _Group) -> str:
