@@ -9,6 +9,7 @@ from scheduler.kube.gangs.owners import jobsets
 from scheduler.model import names
 from tests.demo import jobset
 from tests.kube import live
+from tests.kube.kueue_admission import test_kueue_whole
 from tests.kube.loop.test_verifier import told
 from tests.patience import until
 
@@ -176,3 +177,25 @@ async def test_the_evicted_stages_of_a_jobset_start_again_only_with_room_for_bot
         for name in ("small", "urgent-2", "urgent-3"):
             await home.api.patch(f"{PODS}/{name}/status", {"status": {"phase": "Succeeded"}})
         await home.bound(*named)
+
+
+async def test_a_stage_that_waits_leaves_the_queue_once_the_first_has_lost_its_pods(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path) as home:
+        await jobset.define(home.api)
+        await home.start()
+        stages = [replicated("data", 1), replicated("workers", 2, dependsOn=[{"name": "data", "status": "Ready"}])]
+        for stage in stages:
+            stage["template"]["spec"]["template"]["spec"] = live.pod("any", gated=False)["spec"]
+        body = {"apiVersion": jobsets.API, "kind": "JobSet", "metadata": {"name": "train"}}
+        await home.api.create(JOBSETS, {**body, "spec": {"replicatedJobs": stages}})
+        await home.create(member("data", 0))
+        await home.bound("train-data-0-0")
+        urgent = [live.pod(f"urgent-{index}", "urgent", 3) for index in range(3)]
+        await home.create(*({**pod, "spec": pod["spec"] | {"priority": 100}} for pod in urgent))
+        await home.bound(*(pod["metadata"]["name"] for pod in urgent))
+        await home.create(*(member("workers", index) for index in range(2)))
+        loop, later = test_kueue_whole.shell(home), "default/jobset-train.workers"
+        await until(lambda: loop.machine.knows(later))
+        await home.api.delete(f"{PODS}/train-data-0-0", grace_s=0)
+        await until(lambda: loop.tracked[later].workload.unbindable)
+        assert not loop.machine.knows(later)
