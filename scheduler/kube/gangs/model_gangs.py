@@ -194,13 +194,14 @@ def _minimum(
     size, spare = sum(role.count for role in gang_roles), sum(role.spare for role in gang_roles)
     wishes = filter(None, (each.min_member for each in everyone))
     minimum = topology_requests.agreed(wishes, outline.where, names.MIN_MEMBER, updated) or 0
-    if minimum > max(size, outline.full):
+    most = outline.in_all_stages if outline.in_all_stages > outline.full else size  # a smaller stage starts whole
+    if minimum > max(most, outline.full):
         raise bad_input.BadInput(
-            f"is more than the gang's {reasons.counted(size, 'pod')}",
+            f"is more than the gang's {reasons.counted(most, 'pod')}",
             file=outline.where,
             field=f"metadata.annotations[{names.MIN_MEMBER}]",
             value=str(minimum),
-            remedy=f"write at most {size}",
+            remedy=f"write at most {most}",
         )
     if minimum and outline.min_member > 1 and minimum != outline.min_member:
         raise bad_input.BadInput(

@@ -129,6 +129,8 @@ class GangOutline:
         The owner keeps its pods from existing.
     roles_apart : tuple of RolesApart
         What the anti-affinity will say that the owner's webhook writes into the pods, and that their templates lack.
+    in_all_stages : int
+        Pods of this stage and all others of its owner, before any finished; 0 where the owner has no stages.
     """
 
     identity: observed_gangs.Identity
@@ -143,6 +145,7 @@ class GangOutline:
     suspended: bool = False
     apart: gangs.Apart | None = None
     roles_apart: tuple[gangs.RolesApart, ...] = ()
+    in_all_stages: int = 0
 
     @property
     def full(self) -> int:

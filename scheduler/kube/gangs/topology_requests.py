@@ -195,6 +195,14 @@ def _segment(
         return segment
     if part.full != count and not part.full % segment.size:
         return None
+    if part.followers and part.followers.level:
+        raise bad_input.BadInput(
+            "is not possible for a leader that starts before the other pods of its segment exist",
+            file=part.where,
+            field="segment size",
+            value=str(segment.size),
+            remedy="take the segments away, or start all pods at once: without exclusive-topology and LeaderReady",
+        )
     raise bad_input.BadInput(
         f"of {segment.size} pods does not divide the role's {count}",
         file=part.where,

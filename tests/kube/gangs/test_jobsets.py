@@ -107,6 +107,12 @@ def test_the_finished_job_of_an_older_attempt_says_nothing() -> None:
     assert bodies.counts(gang) == {"workers": 2} and gang.complete
 
 
+def test_a_job_that_had_completed_before_a_restart_is_waited_for() -> None:
+    made = bodies.job("train-workers-0", {}, {"conditions": [{"type": "Complete", "status": "True"}]}, **_of_train())
+    cluster = bodies.Cluster(bodies.jobset({"workers": bodies.role(2, 2)}), made)
+    assert cluster.gang(*bodies.jobset_pods("workers", [1], 2, attempt=1)).missing == 2
+
+
 @pytest.mark.parametrize("condition", ["Failed", "FailureTarget"])
 def test_what_is_left_beside_a_failed_job_is_no_whole_gang(condition: str) -> None:
     made = bodies.job("train-workers-0", {}, {"conditions": [{"type": condition, "status": "True"}]}, **_of_train())
@@ -170,6 +176,41 @@ def test_the_first_stage_needs_room_for_those_that_run_beside_it() -> None:
     parts["last"] |= {"dependsOn": [{"name": "workers", "status": "Complete"}]}
     parts["workers"] |= {"dependsOn": [{"name": "driver", "status": "Ready"}]}
     assert followers() == [gangs.Followers("", 4)]
+
+
+def test_no_room_is_asked_for_followers_that_have_finished() -> None:
+    parts = {"driver": bodies.role(1, 1), "workers": bodies.role(1, 3)}
+    made = bodies.job("train-workers-0", {}, {"completedIndexes": "1"}, **_of_train())
+    in_order = bodies.Cluster(bodies.jobset(parts, startupPolicy={"startupPolicyOrder": "InOrder"}), made)
+    first = in_order.gangs(*bodies.jobset_pods("driver", [0], 1))[0].gang
+    assert first and first.roles[0].followers == gangs.Followers("", 2)
+    exclusive = bodies.Cluster(bodies.jobset({"workers": parts["workers"]}, {marks.JOBSET_EXCLUSIVE: RACK}), made)
+    leaders = exclusive.gangs(*bodies.jobset_pods("workers", [0], 1))[0].gang
+    assert leaders and leaders.roles[0].followers == gangs.Followers(RACK, 1)
+
+
+def test_the_order_of_dependencies_makes_no_stage() -> None:
+    on = [{"name": name, "status": "Ready"} for name in "ab"]
+    parts = {
+        name: bodies.role(1, 1, dependsOn=each) for name, each in {"a": [], "b": [], "c": on, "d": on[::-1]}.items()
+    }
+    assert len(bodies.Cluster(bodies.jobset(parts)).gangs(*bodies.jobset_pods("a", [0], 1))) == 2
+
+
+def test_a_stage_below_the_minimum_starts_whole() -> None:
+    def stages(least: int) -> tuple[observed_gangs.ObservedGang, ...]:
+        item = bodies.jobset(parts, {names.MIN_MEMBER: str(least)}, startupPolicy={"startupPolicyOrder": "InOrder"})
+        return bodies.Cluster(item).gangs(*bodies.jobset_pods("driver", [0], 1), *bodies.jobset_pods("workers", [0], 4))
+
+    parts = {"driver": bodies.role(1, 1), "workers": bodies.role(1, 4)}
+    assert [stage.gang and stage.gang.minimum for stage in stages(3)] == [1, 3]
+    assert all("5 pods" in stage.problem and "at most 5" in stage.problem for stage in stages(6))
+
+
+def test_segments_across_a_leader_and_its_followers_are_refused_for_that_reason() -> None:
+    notes = {marks.JOBSET_EXCLUSIVE: RACK, names.SEGMENT_SIZE: "2", names.SEGMENT_LEVEL: "node"}
+    cluster = bodies.Cluster(bodies.jobset({"workers": bodies.role(1, 4)}, notes))
+    assert "a leader that starts before" in cluster.gangs(*bodies.jobset_pods("workers", [0], 1))[0].problem
 
 
 def test_the_identity_of_a_later_stage_leads_to_all_stages() -> None:
@@ -246,6 +287,15 @@ def test_a_job_that_was_scaled_by_itself_has_its_own_size(size: int) -> None:
     pods = [*bodies.jobset_pods("workers", [0], size), *bodies.jobset_pods("workers", [1], 2)]
     gang = cluster.gang(*pods)
     assert gang.complete and bodies.names_by_rank(gang) == [pod.name for pod in pods]
+
+
+@pytest.mark.parametrize("mode", ["Indexed", "NonIndexed"])
+def test_a_pod_that_its_job_has_still_to_delete_takes_no_rank_of_the_next_job(mode: str) -> None:
+    workers = {"replicas": 2, "template": {"spec": bodies.job_spec(2, completionMode=mode)}}
+    *stay, extra = bodies.jobset_pods("workers", [0], 3, node="n", created="2026-11-25T00:00:00Z")
+    others = bodies.jobset_pods("workers", [1], 2, node="n")
+    gang = bodies.Cluster(bodies.jobset({"workers": workers})).gang(*stay, extra, *others)
+    assert gang.complete and {pod.name for pod in (*stay, *others)} <= set(bodies.names_by_rank(gang))
 
 
 def test_nodes_that_were_labelled_beforehand_are_refused() -> None:

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from scheduler.apiserver.json_objects import JsonDict
-from scheduler.kube.gangs import observed_gangs, recognition
+from scheduler.kube.gangs import identities, observed_gangs, recognition
 from scheduler.kube.objects import pods
+from scheduler.kube.views import remade_gangs
 from scheduler.model import gangs, names, requests
 from tests.kube.gangs import bodies
 
@@ -118,6 +120,13 @@ def test_a_job_that_is_scaled_down_keeps_the_pods_that_its_controller_keeps(mode
     assert gang.complete and bodies.names_by_rank(gang) == ["j-2-x", "j-3-x"]
 
 
+def test_an_index_runs_again_that_had_succeeded_before_its_job_was_scaled_down_and_up() -> None:
+    *others, again = bodies.job_pods("j", range(3))
+    before = replace(again, name="before", uid="before", phase="Succeeded", created="2026-11-23T00:00:00Z")
+    gang = bodies.Cluster(bodies.job("j", bodies.job_spec(3))).gang(*others, before, again)
+    assert gang.complete and bodies.names_by_rank(gang)[-1] == again.name
+
+
 def test_a_work_queue_that_runs_dry_asks_for_no_more_pods() -> None:
     spec = {"parallelism": 3, "template": bodies.template()}
     pods = [bodies.pod(f"j-{name}", owner=bodies.owner("Job", "j")) for name in "abc"]
@@ -191,6 +200,19 @@ def test_workers_of_an_exclusive_topology_wait_for_the_leaders_node() -> None:
     first, second = cluster.gangs(*bodies.lws_pods(0, [0], 3))
     assert first.complete and "a node for the leader" in second.waiting_for
     assert second.within == (observed_gangs.AssignedDomain("worker", RACK),)
+
+
+def test_a_leader_that_starts_first_is_not_refused_for_the_minimum_of_its_replica() -> None:
+    cluster = bodies.Cluster(bodies.lws(4, {names.MIN_MEMBER: "2"}, startup="LeaderReady"))
+    stages = cluster.gangs(*bodies.lws_pods(0, range(4), 4))
+    assert [stage.gang and stage.gang.minimum for stage in stages] == [1, 2]
+
+
+@pytest.mark.parametrize("name", ["decode", "d" * 50])
+def test_only_the_replicas_that_a_set_still_has_come_back(name: str) -> None:
+    view: Any = SimpleNamespace(object=lambda *_: bodies.lws(2))
+    replicas = (identities.lws("ml", name, str(group)) for group in range(3))
+    assert [remade_gangs.comes_back(view, replica) for replica in replicas] == [True, True, False]
 
 
 def test_a_replica_of_one_pod_waits_for_no_workers() -> None:

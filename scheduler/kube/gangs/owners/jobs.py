@@ -136,8 +136,13 @@ def intervals(text: str) -> Iterator[range]:
 
 
 def _unfinished(completions: int, status: JsonObject, seated: Sequence[outlines.IndexedPod]) -> list[range]:
-    """Return the indices that have still to run, ascending; as ranges, since there may be billions."""
-    succeeded = (seat.index for seat in seated if outlines.has_succeeded(seat.pod))
+    """Return the indices that have still to run, ascending; as ranges, since there may be billions.
+
+    A Job that is scaled down forgets the indices above its completions. If it grows again, these get new pods beside the
+    succeeded ones.
+    """
+    living = {seat.index for seat in seated if not (seat.pod.gone or seat.pod.deleting)}
+    succeeded = {seat.index for seat in seated if outlines.has_succeeded(seat.pod)} - living
     done = [range(index, index + 1) for index in succeeded if index is not None]
     for field in ("completedIndexes", "failedIndexes"):
         done += intervals(status.get(field) or "")

@@ -10,6 +10,7 @@ Kueue admits a JobSet only with room for all its stages. So does Muster where la
 JobSets could each wait for the devices of the other's first stage.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
@@ -51,10 +52,12 @@ def read(
     stages: dict[tuple[str, ...], list[_Replicated]] = {}
     for job in _replicated(item, where, current, objects):
         stages.setdefault(job.stage, []).append(job)
+    total = sum(job.part.full for stage in stages.values() for job in stage)
+    base = outlines.GangOutline(identity, owner, where, (), item, suspended=suspended, in_all_stages=total)
     gang_stages: list[outlines.GangOutline] = []
     for count, stage in enumerate(stages.values()):
         mine = identities.staged(identity, stage[0].part.role) if count else identity
-        whole = outlines.GangOutline(mine, owner, where, tuple(job.part for job in stage), item, suspended=suspended)
+        whole = replace(base, identity=mine, parts=tuple(job.part for job in stage))
         gang_stages += _led(identity, whole, stage) if any(job.exclusive for job in stage) else [whole]
     if len(stages) > 1 and len(gang_stages) == len(stages):
         gang_stages[0] = _followed(gang_stages[0], gang_stages[1:], _beside(item["spec"], gang_stages[0]))
@@ -112,7 +115,7 @@ def _followed(
     for part in first.parts:
         alike = [each for each in coming if outlines.asks_alike(each.template, part.template)]
         coming = [each for each in coming if each not in alike]
-        count = sum(each.full for each in alike)
+        count = sum(len(each.slots) for each in alike)
         parts.append(replace(part, followers=gangs.Followers("", count)) if count else part)
     return replace(first, parts=tuple(parts))
 
@@ -145,32 +148,35 @@ def _replicated(
     spec = item["spec"]
     in_order = (spec.get("startupPolicy") or {}).get("startupPolicyOrder") == "InOrder"
     for job in spec.get("replicatedJobs") or ():
-        mine = [pod for pod in members if pod.labels.get(marks.JOBSET_ROLE) == job["name"]]
-        part, stride = _part(item, job, f"{where}, replicatedJob {job['name']}", mine, objects)
-        depends = tuple(f"{on['name']} {on.get('status', '')}" for on in job.get("dependsOn") or ())
-        stage = (job["name"],) if in_order else depends
+        part, stride = _part(item, job, f"{where}, replicatedJob {job['name']}", members, objects)
+        depends = sorted(f"{on['name']} {on.get('status', '')}" for on in job.get("dependsOn") or ())
+        stage = (job["name"],) if in_order else tuple(depends)
         yield _Replicated(part, stage, _exclusive(item, job, where), stride)
 
 
 def _part(
     item: JsonObject, job: JsonObject, where: str, members: Sequence[pods.Pod], objects: outlines.Objects
 ) -> tuple[outlines.RoleOutline, int]:
-    """Return the part of a replicated job, whose indices are ``job index * stride + completion index``, and the stride."""
+    """Return the part of a replicated job, whose indices are ``job index * stride + completion index``, and the stride.
+
+    `members` are the pods of all replicated jobs.
+    """
     metadata, spec = item["metadata"], (job.get("template") or {}).get("spec") or {}
     replicas = outlines.amount(job.get("replicas"), 1, where, "replicas")
     empty = jobs.work(spec, {}, (), where)
     outlines.amount(replicas * empty.full, 0, where, "replicas times parallelism")
     pods_by_job: dict[int | None, list[pods.Pod]] = {}
     for pod in members:
-        pods_by_job.setdefault(outlines.index(pod, marks.JOBSET_JOB), []).append(pod)
+        if pod.labels.get(marks.JOBSET_ROLE) == job["name"]:
+            pods_by_job.setdefault(outlines.index(pod, marks.JOBSET_JOB), []).append(pod)
     each_job = []
     for number in range(replicas):
         mine = pods_by_job.get(number, ())
         named = objects(marks.JOB, metadata.get("namespace", ""), f"{metadata['name']}-{job['name']}-{number}")
-        made = _of_attempt(named, mine, metadata)
+        made = _of_attempt(named, members, metadata)
         scaled = {field: value for field, value in (made.get("spec") or {}).items() if field in SCALED}
         each_job.append(jobs.work({**spec, **scaled}, made.get("status") or {}, mine, where))
-    stride = max(left.stride for left in (empty, *each_job))
+    stride = max(max(left.stride, len(left.slots)) for left in (empty, *each_job))
     slots = [number * stride + slot for number, left in enumerate(each_job) for slot in left.slots]
     seated = [seat for number, left in enumerate(each_job) for seat in _seated(left, number * stride)]
     part = outlines.RoleOutline(
@@ -195,7 +201,7 @@ def _own_level(spec: JsonObject, where: str, size: int) -> gangs.Segment | None:
 
 
 def _of_attempt(made: JsonObject | None, members: Sequence[pods.Pod], metadata: JsonObject) -> JsonObject:
-    """Return a Job if it is of this JobSet and of the attempt that its pods are of; empty for any other.
+    """Return a Job if it is of this JobSet and of the attempt that the JobSet's pods are of; empty for any other.
 
     Empty for a failed one too: the JobSet starts it anew, with all others or alone, so its pods are still to come. What
     is left of the others meanwhile is no gang.
@@ -208,12 +214,15 @@ def _of_attempt(made: JsonObject | None, members: Sequence[pods.Pod], metadata: 
 
 
 def _seated(left: jobs.RemainingPods, first: int) -> Iterator[outlines.IndexedPod]:
-    """Yield pods with their index in the replicated job; those of Jobs without indices take any of their Job."""
+    """Yield pods with their index in the replicated job; those of Jobs without indices take any of their Job.
+
+    A pod above the completions of a Job that was scaled down has no index: it would be one of the next Job.
+    """
     for seat in left.seated:
         if left.indexed:
-            yield replace(seat, index=None if seat.index is None else first + seat.index)
+            yield replace(seat, index=None if seat.index is None or seat.index >= left.stride else first + seat.index)
         else:
-            yield replace(seat, among=range(first, first + left.stride))
+            yield replace(seat, among=range(first, first + max(left.stride, len(left.slots))))
 
 
 def _exclusive(item: JsonObject, job: JsonObject, where: str) -> str:
@@ -248,7 +257,8 @@ def _led(
 def _leaders(job: _Replicated) -> outlines.RoleOutline:
     slots = tuple(slot for slot in job.part.slots if slot % job.stride == 0)
     seated = tuple(seat for seat in job.part.seated if seat.index is not None and seat.index % job.stride == 0)
-    size = job.part.slice_size
+    sizes = Counter(slot - slot % job.stride for slot in job.part.slots)
+    size = max((sizes[slot] for slot in slots), default=0)
     return replace(
         job.part,
         slots=slots,

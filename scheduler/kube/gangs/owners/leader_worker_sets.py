@@ -55,7 +55,7 @@ def read(
         late = bool(exclusive) or spec.get("startupPolicy") == "LeaderReady"
     if group.size < 2 or not late:
         return (_together(whole, group, level),)
-    return _in_stages(whole, group, level)
+    return _in_stages(replace(whole, in_all_stages=group.size), group, level)
 
 
 @dataclass(frozen=True, slots=True)
