@@ -62,11 +62,15 @@ class Expected:
 
         >>> Expected(700, 2500, 7300).in_words(100)
         'starts in about 40 min (80 %: 10 min to 2 h)'
+        >>> Expected(90, 100, 156).in_words(100)
+        'starts within a minute if the gangs that run end as expected (80 %: 0 s to 56 s)'
         """
         if self.latest <= now:
             return "was expected to start by now"
         early, late = run_times.span(max(0.0, self.earliest - now)), run_times.span(self.latest - now)
         until = f"{early} to {late}" if self.latest < math.inf else f"in {early} or later"
+        if self.median - now < GRAIN_S:  # no forecast is so exact, and it may rest on a few short runs
+            return f"starts within a minute if the gangs that run end as expected (80 %: {until})"
         return f"starts in about {run_times.span(max(0.0, self.median - now))} (80 %: {until})"
 
 
