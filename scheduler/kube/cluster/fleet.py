@@ -94,6 +94,8 @@ class Compiled:
         Level of everything that users may write for it.
     closed_gpus : dict of reason to int
         GPUs that a taint keeps off, on nodes that are open.
+    closed_gpus_at : tuple of (node, reason)
+        Each of these GPUs.
     """
 
     scoring: scorings.Scoring
@@ -104,6 +106,7 @@ class Compiled:
     spellings: Mapping[str, str]
     entrances: Mapping[str, tuple[node_admission.Taint, ...]] = field(default_factory=dict)
     closed_gpus: Mapping[str, int] = field(default_factory=dict)
+    closed_gpus_at: tuple[tuple[str, str], ...] = ()
 
     def closes(self, node: str, pod: node_admission.Admission) -> bool:
         """Return whether nothing new can start on a node, not even a pod with these tolerations."""
@@ -240,6 +243,7 @@ class Fleet:
                 self._device_taints[name, device] = (*before, (taint.key, taint.value, taint.effect))
         closed = self._closed()
         barred = {(name, gpu): taint for name, device, taint in tainted for gpu in self._gpus(name, device)}
+        gpus_at = tuple((name, _in_words(taint)) for (name, _), taint in barred.items() if name not in closed)
         return Compiled(
             scoring=ready,
             rejected={**self._problems, **self._places.rejected},
@@ -252,7 +256,8 @@ class Fleet:
             failed=tuple(sorted(barred)),
             tainted=tainted,
             spellings=levels.spellings(self._places.named),
-            closed_gpus=Counter(_in_words(taint) for (name, _), taint in barred.items() if name not in closed),
+            closed_gpus=Counter(reason for _, reason in gpus_at),
+            closed_gpus_at=gpus_at,
         )
 
     def device_taints(self, node: str, device: str) -> tuple[node_admission.Taint, ...]:

@@ -77,6 +77,15 @@ class Bindings:
         devices, conditions = unattached_devices.awaited(known, gang.workload.identity.namespace, planned)
         return messages.unattached(waiting, devices, conditions) if devices else ""
 
+    def _unprovisioned(self, waiting: list[pods.Pod]) -> str:
+        """Say which volumes are being made for the nodes of released pods; "" for none."""
+        claims = self.core.known.store["volumeclaims"]
+        used = {(pod.namespace, volume.claim) for pod in waiting for volume in pod.volumes}
+        unmade = sorted(
+            "/".join(key) for key in used if key in claims and claims[key].selected and not claims[key].volume
+        )
+        return messages.unprovisioned(unmade) if unmade else ""
+
     def _unattachable(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], now: float) -> dict[str, str]:
         """Return the released pods, by UID, whose devices can't be attached, with what is said of that."""
         assert gang.released_at is not None
@@ -93,13 +102,14 @@ class Bindings:
         why = self._unattached(gang, waiting) or why  # what was refused before is not taken back meanwhile
         late = gang.released_at + self._bind_s(gang, waiting)
         said = gang.released_at + patience.SAY_S
+        if not why and now < late and (volumes := self._unprovisioned(waiting)):
+            why = f"{messages.unbound_count(waiting)}: {volumes}"
         if not why and now >= late:
             why = messages.unheard(waiting, self.patience.bind_s)
             late = now + self.patience.bind_s
         if now >= said:  # until then a pod that has just come may get a plan, and with it its pin
             why = self._open_groups(waiting) or why
-        if why and now >= said:
-            self.core.executor.say_not_bound_yet(gang, why)
+            self.core.executor.say_not_bound_yet(gang, why or messages.unjudged(waiting[0].scheduler))
         self.core.registry.look_at(gang, late if now >= said else min(said, late))
 
     def _open_groups(self, waiting: list[pods.Pod]) -> str:
@@ -129,7 +139,7 @@ class Bindings:
         members = [member.pod for member in gang.workload.members]
         waiting = [pod for pod in members if pod.uid in late]
         after_s, gated = now - gang.released_at, [pod for pod in waiting if names.GATE in pod.gates]
-        unbound = messages.unbound(waiting, after_s, self._closed(gang, waiting), cause)
+        unbound = messages.unbound(waiting, after_s, self._closed(gang, waiting) or self._unprovisioned(waiting), cause)
         problem = messages.unreleased(gated, after_s, gang.said) if gated else unbound
         lacks = self._group_lacks(gang, waiting)
         gang.bound()

@@ -30,6 +30,7 @@ from scheduler.kube.loop import (
     verifiers,
 )
 from scheduler.kube.objects import kueue
+from scheduler.kube.reports import true_reasons
 from scheduler.kube.tracking import gang_registry, tracked_gangs
 from scheduler.kube.views import gang_views, refused_nodes, scheduler_signs, workload_priorities
 from scheduler.model import reasons
@@ -223,7 +224,7 @@ class ControlLoop:
 
     def why(self, key: str) -> reasons.Rejection | None:
         """Return why a gang waits, as of now."""
-        return self.machine.why(key)
+        return true_reasons.why(self.machine, key)
 
     def _assemble(self) -> None:
         """Make the machine for the fleet of this moment, and the steps of a turn around it."""
@@ -297,7 +298,7 @@ class ControlLoop:
     def _search_room(self, now: float) -> None:
         """Say in a waiting gang's status what it lacks by now, and what would let it start."""
         for key, offer in self.rooms.turn(self.machine, now):
-            gang, refusal = self.tracked.get(key), self.machine.why(key)
+            gang, refusal = self.tracked.get(key), self.why(key)
             if gang is None or refusal is None:
                 continue
             if offer is not None:

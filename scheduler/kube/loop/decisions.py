@@ -13,7 +13,7 @@ from scheduler.kube.cluster import fleet, world
 from scheduler.kube.gangs import plans
 from scheduler.kube.loop import executors
 from scheduler.kube.objects import pods
-from scheduler.kube.reports import device_holders, empty_domains, reservation_answer
+from scheduler.kube.reports import device_holders, empty_domains, reservation_answer, true_reasons
 from scheduler.kube.tracking import gang_registry, messages, overdue_pods, tracked_gangs
 from scheduler.kube.views import gang_views, node_demand, plan_builder
 from scheduler.model import reasons
@@ -84,7 +84,9 @@ class Decisions:
         drain, quotas = self.machine.drain, set(self.machine.kept_quotas)
         began = time.perf_counter()
         follows = self.journal.handle(event, now)
-        self.executor.observer.decided(event, follows, time.perf_counter() - began)
+        took_s = time.perf_counter() - began
+        follows = [true_reasons.of_effect(self.machine, effect) for effect in follows]
+        self.executor.observer.decided(event, follows, took_s)
         self.room_appeared |= isinstance(event, GIVES_ROOM) or any(
             other.nodes and other.nodes != kept.get(name) for name, other in self.machine.short.items()
         )
@@ -191,7 +193,7 @@ class Decisions:
 
     def say_why(self, gang: tracked_gangs.TrackedGang) -> None:
         """Say why a gang waits, if it does."""
-        refusal = self.machine.why(gang.key)
+        refusal = true_reasons.why(self.machine, gang.key)
         if refusal is not None:
             self.executor.say_waiting(gang, refusal, self.beside(gang, refusal))
 
@@ -201,7 +203,7 @@ class Decisions:
         holders = device_holders.text(self.known, self.machine, asked) if asked and lacks_gpus else ""
         empty = empty_domains.text(self.known, self.machine, asked, refusal) if asked else ""
         overdue = self.overdue.in_the_way(asked, self.compiled.topology) if asked else self.overdue.text()
-        return f"{holders}{empty}{messages.closed(self.compiled)}{overdue}"
+        return f"{holders}{empty}{messages.closed(self.compiled, asked)}{overdue}"
 
     def _apply(self, gang: tracked_gangs.TrackedGang, effect: effects.Effect, now: float) -> None:
         match effect:
@@ -308,6 +310,8 @@ class Decisions:
 
     def _replace_lost_pods(self, gang: tracked_gangs.TrackedGang) -> None:
         """Delete the pods whose nodes are gone, so that their owner recreates them for the devices kept for them."""
+        if gang.has_old_pods:
+            return  # they are evicted with their whole gang
         row = self.compiled.topology.row
         lost = {pod.uid for pod in (gang.plan.pods if gang.plan else ()) if pod.node not in row}
         alive = [member.pod for member in gang.workload.members if not (member.pod.gone or member.pod.deleting)]

@@ -8,7 +8,7 @@ from scheduler.kube.cluster import mirror
 from scheduler.kube.gangs import identities, observed_gangs
 from scheduler.kube.loop import decisions, gang_updates, patience
 from scheduler.kube.objects import kueue, pods
-from scheduler.kube.reports import reservation_answer
+from scheduler.kube.reports import reservation_answer, true_reasons
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.model import gangs, names, reasons
 
@@ -133,7 +133,7 @@ class ReservationRequests:
                 self.core.executor.answer(reserver, reservation_answer.Wait(gang.growth))
                 return
         gang.reserved_by(reserver)
-        refusal = self.core.machine.why(gang.key)
+        refusal = true_reasons.why(self.core.machine, gang.key)
         if gang.placement is not None:
             self.core.executor.reserved(gang, more)
         elif refusal is not None:

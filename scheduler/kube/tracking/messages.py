@@ -7,8 +7,9 @@ from scheduler.gang import effects, room_search
 from scheduler.kube.cluster import fleet
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
-from scheduler.model import reasons, requests
+from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.placement import placements
+from scheduler.snapshot import admissions
 
 EVICTIONS = {
     effects.Eviction.PREEMPTED: "it is in the way of a gang of higher priority",
@@ -154,15 +155,34 @@ def _some(names: list[str]) -> str:
     return ", ".join(names[:NAMED]) + more
 
 
-def closed(compiled: fleet.Compiled) -> str:
-    """Say how many nodes with GPUs take nothing new, how many GPUs of the other nodes, and why; "" for none."""
+def closed(compiled: fleet.Compiled, gang: gangs.Gang | None = None) -> str:
+    """Say how many nodes with GPUs take nothing new, how many GPUs of the other nodes, and why; "" for none.
+
+    With a gang, only those nodes count that it would use if they were open.
+    """
     topology = compiled.topology
+    wanted = _wanted(compiled, gang) if compiled.closed or compiled.closed_gpus_at else {}
     nodes = Counter(
-        reason for node, reason in compiled.closed.items() if node in topology.row and topology.gpus[topology.row[node]]
+        reason
+        for node, reason in compiled.closed.items()
+        if node in topology.row and topology.gpus[topology.row[node]]
+        if any(suits[topology.row[node]] and compiled.closes(node, asked) for asked, suits in wanted.items())
     )
-    said = (("nodes with GPUs", nodes), ("GPUs", compiled.closed_gpus))
+    gpus = Counter(
+        reason
+        for node, reason in compiled.closed_gpus_at
+        if any(suits[topology.row[node]] for suits in wanted.values())
+    )
+    said = (("nodes with GPUs", nodes), ("GPUs", gpus))
     listed = (f"; {what} that take nothing new: {_counted(why)}" for what, why in said if why)
     return "".join(listed) + left_out(compiled)
+
+
+def _wanted(compiled: fleet.Compiled, gang: gangs.Gang | None) -> dict[node_admission.Admission, admissions.Mask]:
+    """Return the nodes that the pods of a gang select, by what these say of their nodes; all nodes without a gang."""
+    every = [each for role in gang.roles for each in (role.request, *role.request.alternatives)] if gang else []
+    asked = {each.nodes for each in every} or {node_admission.Admission()}
+    return {nodes: admissions.admitted(compiled.topology, nodes).selected for nodes in asked}
 
 
 def left_out(compiled: fleet.Compiled) -> str:
@@ -202,6 +222,17 @@ def unattached(waiting: list[pods.Pod], devices: list[str], conditions: list[str
     """Say which devices a driver has still to attach before kube-scheduler binds their pods."""
     what = f"{_some(devices)} ({_some(conditions)})"
     return f"{unbound_count(waiting)}: kube-scheduler waits for the driver to attach {what}"
+
+
+def unprovisioned(claims: list[str]) -> str:
+    """Say which PersistentVolumeClaims have to get their volumes before kube-scheduler binds their pods."""
+    what = f"the volume of PersistentVolumeClaim {_some(claims)}"
+    return f"kube-scheduler waits for {what} to be made; see the Events of the claim"
+
+
+def unjudged(scheduler: str) -> str:
+    """Say that released pods wait for their scheduler; it names none, so that it stays the same while they are bound."""
+    return f"released pods are not bound yet, and {scheduler} has not said why"
 
 
 def unheard(waiting: list[pods.Pod], for_s: float) -> str:

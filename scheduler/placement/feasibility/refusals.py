@@ -15,6 +15,9 @@ from scheduler.snapshot import admissions, demands, snapshots, topologies
 Ints = NDArray[np.int64]
 Reason = reasons.Reason
 
+UNPROVEN = "every role fits by itself"
+"""The detail of `SEARCH_LIMIT`."""
+
 
 def no_such_level(gang: gangs.Gang, level: str, fields: Sequence[str], levels: Sequence[str]) -> reasons.Rejection:
     """Return the refusal of a gang that names a level, in some fields, which the fabric does not have."""
@@ -54,7 +57,7 @@ def refuse(
         return impossible
     block = _block(snapshot, gang, wanted, within)
     if block is None:
-        block = Block(reasons.Reason.SEARCH_LIMIT, gang.constraint.required, detail="every role fits by itself")
+        block = Block(reasons.Reason.SEARCH_LIMIT, gang.constraint.required, detail=UNPROVEN)
     return block.of(gang)
 
 

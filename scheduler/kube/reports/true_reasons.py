@@ -1,0 +1,96 @@
+"""The reason that a waiting gang is given where the engine's own would mislead.
+
+The engine counts only what is open to a gang, so it says that GPUs lack where a rule keeps the gang off free ones. Its
+refusals are in decision logs word for word, and stay as they are.
+"""
+
+from dataclasses import replace
+
+from scheduler.gang import decision_machine, effects, queues
+from scheduler.gang.node_choice import closed_domains
+from scheduler.model import gangs, reasons, requests
+from scheduler.placement import engine
+from scheduler.placement.feasibility import blocks, refusals
+
+Reason = reasons.Reason
+
+SHORTAGES = refusals.SCARCE | {Reason.SHAPE, Reason.PARTITION, Reason.ACCELERATORS}
+"""Reasons which say that the fleet has too little free."""
+
+
+def why(machine: decision_machine.Machine, name: str) -> reasons.Rejection | None:
+    """Return why a gang waits as of now, None when it does not wait."""
+    refusal = machine.why(name)
+    return None if refusal is None else restated(machine, refusal)
+
+
+def of_effect(machine: decision_machine.Machine, effect: effects.Effect) -> effects.Effect:
+    """Return an effect as it is reported."""
+    return (
+        replace(effect, rejection=restated(machine, effect.rejection)) if isinstance(effect, effects.Wait) else effect
+    )
+
+
+def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> reasons.Rejection:
+    """Return a refusal with the constraint that blocks."""
+    entry = machine.queue.waiting.get(refusal.gang)
+    if refusal.reason is Reason.SPREAD and gangs.DISKS in refusal.detail:
+        return replace(refusal, reason=Reason.RESOURCE, level=entry.gang.constraint.required if entry else "")
+    if entry is None:
+        return refusal
+    if refusal.reason is Reason.SEARCH_LIMIT and any(role.followers for role in entry.gang.roles):
+        refusal = _with_later_stages(machine, entry, refusal)
+    return _by_rule(machine, entry, refusal) if refusal.reason in SHORTAGES else refusal
+
+
+def _with_later_stages(
+    machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection
+) -> reasons.Rejection:
+    """Return what the pods of a gang lack together with those that follow them: the engine sums no role with followers."""
+    whole = machine.asked_whole(entry)
+    whole = replace(whole, roles=tuple(replace(role, followers=None) for role in whole.roles))
+    wanted = [machine.scoring.demand(role.request) for role in whole.roles]
+    summed = refusals.refuse(machine.open_to(entry.gang), whole, wanted)
+    if summed.permanent or summed.reason is Reason.SEARCH_LIMIT:
+        return refusal
+    detail = blocks.join("with the pods of its later stages", summed.detail)
+    return replace(summed, detail=refusal.detail.replace(refusals.UNPROVEN, detail))
+
+
+def _by_rule(machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection) -> reasons.Rejection:
+    """Return the rule that keeps a gang off nodes with room, if it would start there; else the shortage."""
+    asked = machine.asked_whole(entry)
+    own = {name for role in entry.gang.roles for name in _closed(role.request)}
+    opened = replace(asked, roles=tuple(replace(role, request=_opened(role.request, own)) for role in asked.roles))
+    if opened == asked or not engine.fits(machine.open_to(entry.gang), opened, machine.scoring, machine.tiers):
+        return refusal
+    lacks = f"{'room for ' if refusal.resource == 'pods' else ''}{reasons.amount(refusal.missing, refusal.resource)}"
+    detail = blocks.join(f"nodes that it may not use have room, the others lack {lacks}", refusal.detail)
+    return replace(refusal, reason=_closing(machine, asked), nearest="", detail=detail)
+
+
+def _closed(request: requests.PodRequest) -> set[str]:
+    return {name for each in (request, *request.alternatives) for name in each.nodes.closed}
+
+
+def _opened(request: requests.PodRequest, own: set[str]) -> requests.PodRequest:
+    """Return a request without what other pods and its volumes make of its nodes.
+
+    Selectors and taints hold, and what the gang has closed by itself, its `own`: such as GPUs that its claims don't select.
+    """
+    nodes = request.nodes
+    selector = tuple(each for each in nodes.selector if not (each.passing or each.volume))
+    terms = tuple(tuple(each for each in term if not (each.passing or each.volume)) for term in nodes.terms)
+    anywhere = any(before and not term for before, term in zip(nodes.terms, terms, strict=True))
+    closed = tuple(name for name in nodes.closed if name in own)
+    nodes = replace(nodes, selector=selector, terms=() if anywhere else terms, closed=closed)
+    return replace(request, nodes=nodes, alternatives=tuple(_opened(each, own) for each in request.alternatives))
+
+
+def _closing(machine: decision_machine.Machine, gang: gangs.Gang) -> Reason:
+    """Return the reason for a gang that fits only on nodes which are closed to it."""
+    for rule in gang.balances:
+        full = closed_domains.overfull(replace(gang, balances=(rule,)), machine.held, machine.scoring.topology)
+        if (rule.skew or rule.group.startswith(gangs.DISKS)) and any(full):
+            return Reason.SPREAD if rule.skew else Reason.RESOURCE
+    return Reason.CLOSED

@@ -1,0 +1,163 @@
+"""Statuses and Events name what keeps a gang, and nothing else."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.gang import events
+from scheduler.kube.objects import volumes
+from scheduler.kube.reports import true_reasons
+from scheduler.model import gangs, levels, node_admission
+from tests.gang.test_machine_live import NAMES, core, gang
+from tests.kube import live
+from tests.kube.days import test_later_runs, towns, truths
+from tests.kube.days.towns import Gang
+
+Play = Callable[[towns.Town], Awaitable[None]]
+Live = Callable[[Play], None]
+
+DISK = {"accessModes": ["ReadWriteOnce"], "storageClassName": "disks"}
+ALIKE = {"labelSelector": {"matchLabels": {"gang": "web"}}, "topologyKey": levels.HOSTNAME}
+
+
+@pytest.fixture
+def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Live:
+    return lambda play: test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+def nodes(town: towns.Town) -> list[str]:
+    return sorted(node["metadata"]["name"] for node in town.of("nodes"))
+
+
+def pod(town: towns.Town, name: str, group: str = "", size: int = 1, gpus: int = 1, **spec: Any) -> None:
+    item = live.pod(name, group, size, f"gpus-{gpus}")
+    item["metadata"]["labels"] = {"gang": "web"}
+    item["spec"] |= spec
+    town.create("pods", item)
+
+
+def disk_class(town: towns.Town, provisioner: str = "kubernetes.io/no-provisioner", waits: bool = True) -> None:
+    mode = "WaitForFirstConsumer" if waits else "Immediate"
+    fields = {"provisioner": provisioner, "volumeBindingMode": mode}
+    town.create("storageclasses.storage.k8s.io", {"metadata": {"name": "disks"}, **fields})
+
+
+def disk(town: towns.Town, node: str) -> None:
+    term = {"matchExpressions": [{"key": levels.HOSTNAME, "operator": "In", "values": [node]}]}
+    where = {"local": {"path": "/x"}, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}
+    town.create(
+        "persistentvolumes", {"metadata": {"name": node}, "spec": DISK | {"capacity": {"storage": "1Gi"}} | where}
+    )
+
+
+def claim(town: towns.Town, name: str) -> list[dict[str, Any]]:
+    """Create a PersistentVolumeClaim; return the volumes of a pod that uses it."""
+    spec = DISK | {"resources": {"requests": {"storage": "1Gi"}}}
+    town.create("persistentvolumeclaims", {"metadata": {"name": name}, "spec": spec})
+    return [{"name": "data", "persistentVolumeClaim": {"claimName": name}}]
+
+
+def said(town: towns.Town, name: str, reason: str = "GangWaiting") -> str:
+    """Return the last Event of a kind about an object, "" for none."""
+    about = (event for event in town.of("events") if event["involvedObject"]["name"] == name)
+    return str(["", *(event["message"] for event in about if event["reason"] == reason)][-1])
+
+
+def test_a_first_stage_lacks_the_gpus_of_the_later_ones() -> None:
+    machine, first = core(), gang("first", 1, 4)
+    chosen = node_admission.Requirement(node_admission.NAME, "In", tuple(NAMES[:2]), field=True)
+    request = replace(first.roles[0].request, nodes=node_admission.Admission((chosen,)))
+    role = replace(first.roles[0], request=request)
+    machine.handle(events.GangSubmitted(replace(first, name="other", roles=(role,))), 0)
+    machine.handle(events.GangSubmitted(replace(first, roles=(replace(role, followers=gangs.Followers("", 1)),))), 1)
+    text = str(true_reasons.why(machine, "first"))
+    assert text.startswith("InsufficientGPUs") and "lacks 4 GPUs (with the pods of its later stages" in text
+
+
+@pytest.mark.parametrize(
+    ("rule", "reason"),
+    [
+        ({"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [ALIKE]}}}, "NodesClosed"),
+        ({"topologySpreadConstraints": [ALIKE | {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}]}, "SpreadLimit"),
+    ],
+)
+def test_a_rule_that_keeps_a_pod_off_free_gpus_is_its_reason(lived: Live, rule: dict[str, Any], reason: str) -> None:
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("full", "job", 1, 8, node=nodes(town)[0]))
+        for number in range(3):
+            await asyncio.sleep(5)
+            pod(town, f"web-{number}", **rule)
+        pod(town, "large", gpus=8, **rule)
+        await asyncio.sleep(20)
+        assert said(town, "web-2").startswith(reason) and "the others lack 1 GPU" in said(town, "web-2")
+        assert said(town, "large").startswith("InsufficientGPUs")
+
+    lived(play)
+
+
+@pytest.mark.parametrize(("size", "full", "reason"), [(3, False, "InsufficientResource"), (1, True, "NodesClosed")])
+def test_disks_are_the_reason_where_gpus_are_free(lived: Live, size: int, full: bool, reason: str) -> None:
+    async def play(town: towns.Town) -> None:
+        disk_class(town)
+        for node in nodes(town)[: max(1, size - 1)]:
+            disk(town, node)
+        if full:
+            town.submit(Gang("full", "job", 1, 8, node=nodes(town)[0]))
+        await asyncio.sleep(5)
+        for number in range(size):
+            pod(town, f"w-{number}", "train", size, volumes=claim(town, f"data-{number}"))
+        await asyncio.sleep(20)
+        assert said(town, "w-0").startswith(f"{reason}: the fleet cannot")
+
+    lived(play)
+
+
+def test_closed_nodes_count_only_where_the_gang_would_go(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        first, second, third = nodes(town)
+        town.taint(first, towns.CORDONED, True)
+        town.taint(second, towns.CORDONED, True)
+        town.taint_device(third, True)
+        await asyncio.sleep(5)
+        town.submit(Gang("tied", "job", 1, 8, node=first))
+        town.submit(Gang("free", "job", 1, 8))
+        await asyncio.sleep(20)
+        assert said(town, "tied").endswith("take nothing new: 1 (is cordoned)")
+        assert "take nothing new: 2 (is cordoned); GPUs that take nothing new: 1" in said(town, "free")
+
+    lived(play)
+
+
+def test_a_gang_that_is_evicted_whole_has_no_pods_replaced(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("train", "job", 2, 4, level="node"))
+        await asyncio.sleep(20)
+        town.remove(town.pods("train")[0]["spec"]["nodeName"])
+        await asyncio.sleep(200)
+        assert said(town, "train", "GangEvicted") and not said(town, "train", "PodsReplaced")
+        assert [item["spec"].get("nodeName") in nodes(town) for item in town.pods("train")] == [True, True]
+
+    lived(play)
+
+
+@pytest.mark.parametrize(
+    ("selected", "words"),
+    [(False, "slow has not said why"), (True, "the volume of PersistentVolumeClaim default/data-0 to be made")],
+)
+def test_released_pods_that_are_not_bound_say_what_is_known(lived: Live, selected: bool, words: str) -> None:
+    async def play(town: towns.Town) -> None:
+        disk_class(town, "disks.example.com")
+        for number in range(2):
+            pod(town, f"w-{number}", "train", 2, volumes=claim(town, f"data-{number}"), schedulerName="slow")
+        await asyncio.sleep(5)
+        notes = {volumes.SELECTED_NODE: truths.given(town)["w-0"][0].partition("/")[0]} if selected else {}
+        town.patch("persistentvolumeclaims", "data-0", {"metadata": {"annotations": notes}})
+        await asyncio.sleep(10)
+        assert words in said(town, "w-0", "GangNotBound")
+        assert truths.records(town)["gang-train"][1:] == ("NotBound", said(town, "w-0", "GangNotBound"))
+
+    lived(play)
