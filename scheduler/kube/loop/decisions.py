@@ -203,7 +203,9 @@ class Decisions:
         holders = device_holders.text(self.known, self.machine, asked) if asked and lacks_gpus else ""
         empty = empty_domains.text(self.known, self.machine, asked, refusal) if asked else ""
         overdue = self.overdue.in_the_way(asked, self.compiled.topology) if asked else self.overdue.text()
-        return f"{holders}{empty}{messages.closed(self.compiled, asked)}{overdue}"
+        closed = "" if refusal.reason is reasons.Reason.QUOTA else messages.closed(self.compiled, asked)
+        kept = true_reasons.kept_nodes(self.machine, refusal)
+        return f"{holders}{empty}{kept}{closed}{overdue}"
 
     def _apply(self, gang: tracked_gangs.TrackedGang, effect: effects.Effect, now: float) -> None:
         match effect:
@@ -219,7 +221,8 @@ class Decisions:
             case effects.Reject(_, rejection):
                 gang.refused(node_demand.would_end(rejection, self.compiled.topology.tree), now)
                 gang.rejected()
-                self.executor.say_rejected(gang, rejection, messages.left_out(self.compiled))
+                left_out = "" if rejection.reason is reasons.Reason.QUOTA else messages.left_out(self.compiled)
+                self.executor.say_rejected(gang, rejection, left_out)
                 self._answer(gang, reservation_answer.Wait(str(rejection)))  # another fleet may hold it
             case effects.Evict() if gang.plan is None:
                 gang.waits()  # its pods have nothing yet, and go on waiting

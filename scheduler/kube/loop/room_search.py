@@ -98,5 +98,6 @@ class RoomSearch:
 
 
 def _state(core: decision_machine.Machine) -> int:
-    """Return a number that changes with what is free, and with who may leave: a gang can get protected where it runs."""
-    return hash((core.snapshot.version, core.decisions, frozenset(core.budgets.items())))
+    """Return a number that changes with what is free or kept, and with who may leave: a running gang can get protected."""
+    kept = core.drain and (core.drain.gang, core.drain.nodes), frozenset(core.kept_quotas)
+    return hash((core.snapshot.version, core.decisions, frozenset(core.budgets.items()), kept))

@@ -43,6 +43,16 @@ def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> r
     return _by_rule(machine, entry, refusal) if refusal.reason in SHORTAGES else refusal
 
 
+def kept_nodes(machine: decision_machine.Machine, refusal: reasons.Rejection) -> str:
+    """Say for whom the nodes are kept that a refusal calls closed; "" for none."""
+    drain, entry = machine.drain, machine.queue.waiting.get(refusal.gang)
+    if drain is None or not drain.nodes or entry is None or refusal.reason in (Reason.QUOTA, Reason.QUEUED):
+        return ""
+    if not machine.is_kept_out(entry.gang, entry.key, entry.shape.lasts_s):
+        return ""
+    return f"; nodes are kept for gang {drain.gang}, which has waited too long: {drain}"
+
+
 def _with_later_stages(
     machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection
 ) -> reasons.Rejection:

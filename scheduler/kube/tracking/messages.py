@@ -66,6 +66,8 @@ def running(gang: tracked_gangs.TrackedGang) -> str:
     planned = {pod.uid for pod in gang.plan.pods}  # a lost pod stays in the plan until its successor has its devices
     present = [member.pod.uid in planned for member in gang.workload.members if not member.pod.gone]
     running, waiting = sum(present), max(len(present) - sum(present), 1)
+    if not running:
+        return f"{reasons.counted(waiting, 'pod waits', 'pods wait')}: "
     return (
         f"{reasons.counted(running, 'pod runs', 'pods run')}, {reasons.counted(waiting, 'more waits', 'more wait')}: "
     )

@@ -20,6 +20,7 @@ def member(rank: int, uid: str, phase: str = "Running") -> observed_gangs.Member
 @pytest.mark.parametrize(
     ("uids", "text"),
     [
+        (("new", "newer"), "2 pods wait: "),
         (("a", "new"), "1 pod runs, 1 more waits: "),
         (("a", "b", "new"), "2 pods run, 1 more waits: "),
         (("a", "b", "new", "newer"), "2 pods run, 2 more wait: "),

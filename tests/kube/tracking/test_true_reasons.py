@@ -161,3 +161,28 @@ def test_released_pods_that_are_not_bound_say_what_is_known(lived: Live, selecte
         assert truths.records(town)["gang-train"][1:] == ("NotBound", said(town, "w-0", "GangNotBound"))
 
     lived(play)
+
+
+def test_closed_nodes_are_not_listed_where_the_quota_blocks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        town.taint(nodes(town)[0], towns.CORDONED, True)
+        for name, size in (("runs", 2), ("waits", 1)):
+            town.submit(Gang(name, "job", size, 8, tenant="a"))
+            await asyncio.sleep(20)
+        assert said(town, "waits").startswith("TenantQuotaExceeded") and "cordoned" not in said(town, "waits")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", quotas=True)
+
+
+def test_nodes_that_are_kept_show_in_the_status_of_both_gangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nodes are kept from when a later gang would take them, though nothing starts or ends then."""
+
+    async def play(town: towns.Town) -> None:
+        for name, gpus, pause_s in (("runs", 4, 5), ("large", 8, 200), ("small", 1, 20)):
+            town.submit(Gang(name, "job", 1, gpus))
+            await asyncio.sleep(pause_s)
+        assert "kept for it as they get free" in truths.records(town)["job-large"][2]
+        _, reason, text = truths.records(town)["job-small"]
+        assert reason == "NodesClosed" and "nodes are kept for gang default/job-large" in text
+
+    test_later_runs.live(tmp_path, monkeypatch, play, queue="quick", patience_s=100.0)
