@@ -267,8 +267,10 @@ class CheckedWorkloads:
         """Return when a gang without room is asked about again while its check stays Pending; None for a Retry."""
         if self._undecided(case.workload):
             return math.inf
+        if answer.soon:
+            return now + reservation_answer.RETRY_S[0]
         made = [check.since_s for check in case.workload.checks if check.name in self.provisioning]
-        stays = case.runs or answer.soon or any(now - since_s < SETTLE_S for since_s in made)
+        stays = case.runs or any(now - since_s < SETTLE_S for since_s in made)
         return now + max(answer.retry_s, reservation_answer.RETRY_S[0]) if stays else None
 
     def _undecided(self, workload: kueue.Workload) -> bool:

@@ -108,10 +108,13 @@ class GangUpdates:
             self._look(identity, now)
 
     def catch_up(self, workload: observed_gangs.ObservedGang, now: float) -> None:
-        """Look at a gang at once if something happened to it: its old pods may be gone when it is asked about anew."""
-        identity = self.core.known.gangs.dirty.pop(identities.base(workload.identity).key, None)
-        if identity is not None:
-            self._look(identity, now)
+        """Look at once at a gang that is asked about, and at those that run, if something happened to them.
+
+        Its old pods may be gone, and Kueue may have evicted others for it.
+        """
+        dirty, own = self.core.known.gangs.dirty, identities.base(workload.identity).key
+        for key in [key for key in dirty if key == own or key in self.core.machine.held]:
+            self._look(dirty.pop(key), now)
 
     def _look(self, identity: observed_gangs.Identity, now: float) -> None:
         for pod in self.core.view.strays(identity):
@@ -248,6 +251,11 @@ class GangUpdates:
         if before is not None and renewed and not before.runs_in(workload):
             self.end(before, now)  # other work under the same name, which has to wait for its turn
             before, renewed = None, False
+        missing = missing_pods.MissingPods(self.core, self.patience)
+        leaves = missing.leaves(workload)
+        if leaves and before is not None and before.plan is not None and before.settled and not before.reserver:
+            self.end(before, now, keep_record=True)
+            before, renewed = None, False
         if not alive and before is None:
             return
         if before is not None and before.sheds(workload):
@@ -270,6 +278,8 @@ class GangUpdates:
             self.core.executor.go_on_evicting(workload)  # ours, or begun by a leader before
         if not alive:
             self._vanished(gang, now)
+        elif leaves and gang.plan is None:
+            missing.say_leaving(gang, now)
         elif workload.problem:
             self._refuse(gang, workload.problem, now)
             if gang.plan is not None:

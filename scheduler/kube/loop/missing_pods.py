@@ -76,6 +76,25 @@ class MissingPods:
         else:
             self._change(gang, part, now)
 
+    def leaves(self, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether all pods of a gang that ran are being deleted, and no others are about to be made.
+
+        Its devices then count as those of any pod that ends: others wait for them, and evict nobody meanwhile.
+        """
+        left = [member.pod for member in workload.members if not member.pod.gone]
+        if workload.evicted or not any(pod.node for pod in left) or not all(pod.deleting for pod in left):
+            return False
+        return self._ends(workload.identity) or self._has_lost_quota(workload)
+
+    def say_leaving(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Say after a while what is left of such a gang, unless its status answers a new question of Kueue."""
+        said_at = gang.misses_pods(now) + patience.SAY_S
+        if now < said_at:
+            self.core.registry.look_at(gang, said_at)
+        elif not gang.reserver and gang.key not in self.core.declined:
+            overdue = self.core.overdue.text(member.pod for member in gang.workload.members)
+            self.core.executor.say_short(gang, self._end(gang) + overdue)
+
     def _joined(
         self, workload: observed_gangs.ObservedGang, planned: set[str], over: bool
     ) -> observed_gangs.ObservedGang | None:
@@ -122,9 +141,10 @@ class MissingPods:
         return f"the gang ends: {reasons.counted(len(left), 'pod still has its', 'pods still have their')} devices"
 
     def _has_lost_quota(self, workload: observed_gangs.ObservedGang) -> bool:
-        """Return whether Kueue has evicted a group of pods: their owner makes the next ones, which wait in its queue."""
-        members = (member.pod for member in workload.members)
+        """Return whether Kueue has evicted the pods: the next ones wait in its queue, or are not made before their turn."""
+        members = [member.pod for member in workload.members]
         groups = {pod.annotations.get(marks.KUEUE_GROUP) or pod.labels.get(marks.KUEUE_GROUP, "") for pod in members}
+        groups |= {pod.annotations.get(marks.KUEUE_WORKLOAD, "") for pod in members}
         stored = self.core.known.store[kueue.WORKLOADS]
         asked = (stored.get((workload.identity.namespace, group)) for group in groups)
         return any(each is not None and "Evicted" in each.true for each in asked)

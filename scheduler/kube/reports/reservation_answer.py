@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from scheduler.apiserver import timestamps
+from scheduler.gang import serving
 from scheduler.kube.objects import kueue
 from scheduler.model import names
 
@@ -46,16 +47,15 @@ class Wait:
 
     When there will be room is not known: the run times of gangs are seldom declared, and others may come first. So the
     delay is one length for all, short beside a job, and long enough that a queue of hundreds asks a few times a second.
-
-    Attributes
-    ----------
-    soon : bool
-        Pods that end now leave enough room: the Workload keeps its quota, which Kueue may have evicted them for.
     """
 
     message: str
     retry_s: float = 30.0
-    soon: bool = False
+
+    @property
+    def soon(self) -> bool:
+        """Return whether pods that end now leave enough room: Kueue may have evicted them for this Workload."""
+        return serving.ENDING in self.message
 
 
 @dataclass(frozen=True, slots=True)

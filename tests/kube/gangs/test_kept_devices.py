@@ -106,8 +106,8 @@ async def test_a_gang_whose_owner_has_ended_is_not_said_to_wait(
         await home.api.delete(f"{PODS}/last", grace_s=live.LONG_S)
         if end == "deleted":
             await home.api.delete(job)
-        gang = test_kueue_whole.shell(home).tracked["default/job-first"]
-        await until(lambda: gang.said.startswith("the gang ends: 1 pod still has its devices"))
+        tracked = test_kueue_whole.shell(home).tracked
+        await until(lambda: tracked["default/job-first"].said.startswith("the gang ends: 1 pod still has its devices"))
 
 
 async def test_pods_that_run_on_without_their_owner_do_not_wait_for_it(

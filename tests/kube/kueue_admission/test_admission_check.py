@@ -472,3 +472,10 @@ def test_whatever_happens_each_question_ends_and_nothing_is_held_unasked(steps: 
         assert isinstance(effect, admission_check.Cancel)
         holds = False
     assert not holds and desk.open == ()
+
+
+def test_a_workload_for_which_nothing_is_kept_stays_ready(desk: admission_check.CheckedWorkloads) -> None:
+    desk.changed(both(PENDING, PENDING), 0)
+    desk.answered("u", reservation_answer.Start("", "", "no devices"), 1)
+    desk.changed(both(READY, PENDING), 2)
+    assert desk.tick(1000) == []

@@ -1,6 +1,9 @@
 """Kueue asks about a job that runs, or changes its Workload."""
 
+import pytest
+
 from scheduler.apiserver import client, paths
+from scheduler.kube.reports import reservation_answer
 from scheduler.model import names
 from tests.kube import live
 from tests.kube.kueue_admission import test_kueue_whole
@@ -63,3 +66,26 @@ async def test_a_gang_follows_the_priority_of_its_workload(home: live.Cluster) -
     for priority in (5, 1000):  # the first may come with the last change of a pod
         await home.api.patch(test_kueue_whole.workload_path("ring"), {"spec": {"priority": priority}})
         await until(lambda priority=priority: loop.machine.held["default/job-ring"].gang.priority == priority)
+
+
+@pytest.mark.parametrize("preempt", ["offer", "execute"])
+async def test_the_room_of_a_job_that_kueue_has_evicted_is_waited_for(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch, preempt: str
+) -> None:
+    """Kueue gives its quota away while its pods still end. Nobody else has to leave, and the quota is kept."""
+    monkeypatch.setattr(reservation_answer, "RETRY_S", (1.5, 600))
+    await home.start(preempt=preempt)
+    await runs(home, "minor", 2)
+    await runs(home, "ring", 2, priority=10)
+    await home.api.patch(JOB, {"spec": {"suspend": True}})
+    ending = [paths.of("v1", "pods", "default", f"ring-{index}") for index in range(2)]
+    for pod in ending:
+        await home.api.delete(pod, grace_s=live.LONG_S)
+    await test_kueue_whole.evict(home, "ring")
+    await test_kueue_whole.job(home, "next", 2, priority=5)
+    await test_kueue_whole.admit(home, "next", 2)
+    assert await test_kueue_whole.says(home, "next", "being deleted") == "Pending"
+    for pod in ending:
+        await home.api.delete(pod, grace_s=0)
+    await test_kueue_whole.state(home, "next", "Ready")
+    assert not any("deletionTimestamp" in pod["metadata"] for pod in (await home.pods()).values())
