@@ -3,7 +3,6 @@
 A leader takes it over so that its devices are the gang's and not foreign, and gives the devices of a missing pod back by it.
 """
 
-from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
@@ -39,7 +38,7 @@ def of(
 def some(
     workload: observed_gangs.ObservedGang, members: Sequence[observed_gangs.Member]
 ) -> observed_gangs.ObservedGang:
-    """Return a gang that is known with some of its pods, by rank, and with all its rules."""
+    """Return a gang that is known with some of its pods, by rank, and with all rules that can hold for those."""
     assert workload.gang is not None
     return _closed_up(workload, _smaller(workload.gang, members), members)
 
@@ -58,9 +57,19 @@ def _closed_up(
 
 def _smaller(gang: gangs.Gang, left: Sequence[observed_gangs.Member]) -> gangs.Gang:
     """Return a gang with the pods that are left."""
-    counts = Counter(member.role for member in left)
-    roles = tuple(replace(role, count=counts[role.name]) for role in gang.roles if counts[role.name])
+    indices: dict[str, list[int]] = {}
+    ranks = {member.rank for member in left}
+    for rank, role, index in gang.ranks():
+        if rank in ranks:
+            indices.setdefault(role.name, []).append(index)
+    roles = tuple(_fewer(role, indices[role.name]) for role in gang.roles if role.name in indices)
     return replace(gang, roles=roles, min_member=min(gang.min_member, len(left)))
+
+
+def _fewer(role: gangs.Role, indices: Sequence[int]) -> gangs.Role:
+    """Return a role with some of its pods; segments that do not divide these end."""
+    segment = None if role.segment and len(indices) % role.segment.size else role.segment
+    return replace(role, count=len(indices), segment=segment, places=role.places_of(indices))
 
 
 def _of_pods(
