@@ -46,6 +46,8 @@ RAY_NODE = "ray.io/node-type"
 
 # Owners of pods that run until somebody removes them.
 SERVICES = ("ReplicaSet", "StatefulSet", "Sandbox")
+REPLACING = ("ReplicaSet", "StatefulSet")
+"""Those that replace a pod whatever its exit code is."""
 
 # agent-sandbox.
 SANDBOX, SANDBOX_GROUP = "Sandbox", "agents.x-k8s.io"

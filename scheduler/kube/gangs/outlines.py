@@ -271,9 +271,10 @@ def has_succeeded(pod: pods.Pod) -> bool:
     """Return whether a pod has done its work, so that no other one comes in its place.
 
     One that is being deleted has not: kubelets call it Succeeded too if its containers heed the signal and exit with 0. What
-    a Job counts all the same, its status says before the pod is gone.
+    a Job counts all the same, its status says before the pod is gone. Nor has a pod of a service: it exits in that way when
+    its node shuts down, and a ReplicaSet leaves it beside its successor.
     """
-    return pod.phase == "Succeeded" and not pod.deleting
+    return pod.phase == "Succeeded" and not pod.deleting and pod.owner.kind not in marks.REPLACING
 
 
 def latest(members: Iterable[pods.Pod]) -> pods.Pod | None:

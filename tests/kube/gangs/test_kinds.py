@@ -271,6 +271,13 @@ def test_an_old_group_keeps_its_roles_when_the_leader_template_is_taken_away() -
     assert gang.complete and bodies.counts(gang) == {"leader": 1, "worker": 2}
 
 
+def test_an_old_group_keeps_its_segments_when_a_leader_template_is_added() -> None:
+    notes = {names.SEGMENT_SIZE: "2", names.SEGMENT_LEVEL: "rack"}
+    cluster = bodies.Cluster(bodies.lws(4, leaderTemplate=bodies.template()))
+    gang = cluster.gang(*bodies.lws_pods(0, range(4), 4, annotations=notes))
+    assert gang.complete and bodies.counts(gang) == {"pods": 4}
+
+
 def test_the_level_of_the_only_template_holds_for_a_leader_outside_the_subgroups() -> None:
     level, policy = {names.REQUIRED_LEVEL: "block"}, {"subGroupSize": 2, "subGroupPolicyType": "LeaderExcluded"}
     notes = {f"{LWS}subgroup-exclusive-topology": RACK}
@@ -635,6 +642,18 @@ def test_pods_that_succeeded_need_no_successor() -> None:
     pods = [_annotated(name, 3) for name in "abc"]
     gang = bodies.Cluster().gang(replace(pods[0], phase="Succeeded"), *pods[1:])
     assert gang.complete and bodies.names_by_rank(gang) == ["b", "c"]
+
+
+@pytest.mark.parametrize("kind", ["ReplicaSet", "StatefulSet"])
+def test_a_pod_of_a_service_that_exits_with_0_needs_a_successor(kind: str) -> None:
+    """Its kubelet calls it Succeeded after a shutdown of the node, or an eviction."""
+    placed = [_annotated(name, 3, **{names.PLANNED_RANK: str(rank)}) for rank, name in enumerate("abc")]
+    first, *others, new = (replace(pod, owner=bodies.owner(kind, "web")) for pod in (*placed, _annotated("d", 3)))
+    stopped = replace(first, phase="Succeeded")
+    assert bodies.Cluster().gang(stopped, *others).missing == 1
+    gang = bodies.Cluster().gang(stopped, *others, new)
+    assert [(member.written_rank, member.pod.name) for member in gang.members] == [(0, "d"), (1, "b"), (2, "c")]
+    assert gang.gang and gang.gang.minimum == 3
 
 
 def test_a_pod_that_is_deleted_and_exits_with_0_needs_a_successor() -> None:

@@ -131,7 +131,7 @@ def _undrawn(pod: pods.Pod, leader: pods.Pod | None) -> pods.Pod:
 def _together(whole: outlines.GangOutline, group: _Group, level: str) -> outlines.GangOutline:
     """Return leader and workers as one gang; as one role where they are of one template, and a rule runs across both."""
     segment, beside = _segment(group, level), _beside_leader(group, level)
-    alike = not group.template.get("leaderTemplate")
+    alike = not group.template.get("leaderTemplate") or _older_than_leader_template(group)
     across = _includes_leader(group) and beside < segment.size if segment else _share_topology(whole, group)
     if alike and across:
         part = _part(group, "pods", range(group.size), group.template.get("workerTemplate") or {})
@@ -147,6 +147,14 @@ def _together(whole: outlines.GangOutline, group: _Group, level: str) -> outline
     first = tuple(replace(part, required=level, together=FIRST) for part in parts[:2])
     own = (whole.required, marks.LWS_EXCLUSIVE), (_level_of_workers(group), "the level of the workers")
     return replace(whole, parts=(*first, *parts[2:]), required=topology_requests.same(*own, group.where))
+
+
+def _older_than_leader_template(group: _Group) -> bool:
+    """Return whether a leader was made from the workers' template: it has segments, which no pod alone can fill."""
+    template = outlines.annotations(group.template.get("leaderTemplate") or {})
+    leaders = [seat.pod.annotations for seat in group.seated if seat.index == 0]
+    keys = names.SEGMENT_SIZE, marks.KUEUE_SLICE_SIZE
+    return any(notes.get(key, "1") != "1" and key not in template for notes in leaders for key in keys)
 
 
 def _share_topology(whole: outlines.GangOutline, group: _Group) -> bool:
