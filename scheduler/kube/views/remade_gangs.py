@@ -1,5 +1,8 @@
 """Whether an owner makes the pods of a gang anew, of which for a moment there may be none."""
 
+import math
+
+from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs
 from scheduler.kube.gangs.owners import jobs
 from scheduler.kube.views import gang_views
@@ -16,9 +19,35 @@ def comes_back(view: gang_views.GangView, identity: observed_gangs.Identity) -> 
         return False
     spec, status = item.get("spec") or {}, item.get("status") or {}
     if identity.kind == marks.LWS:
-        return _is_replica(identity, 1 if spec.get("replicas") is None else spec["replicas"])
+        replicas = 1 if spec.get("replicas") is None else spec["replicas"]
+        return _is_replica(identity, replicas) or _is_surge(view, identity, item, replicas)
     ended = status.get("terminalState") or jobs.ended(status)
     return not (spec.get("suspend") or spec.get("parallelism") == 0 or ended)
+
+
+def _is_surge(view: gang_views.GangView, identity: observed_gangs.Identity, item: JsonObject, replicas: int) -> bool:
+    """Return whether a gang is an extra replica that a rollout still needs; with a partition that may be for days.
+
+    The status counts the replicas that are not updated. The set also keeps extra ones for those that are not ready, and of
+    that only a leader tells which is not deleted.
+    """
+    rule = (item["spec"].get("rolloutStrategy") or {}).get("rollingUpdateConfiguration") or {}
+    surge = min(replicas, math.ceil(_scaled(rule.get("maxSurge"), replicas)))
+    if not _is_replica(identity, replicas + surge):
+        return False
+    status = item.get("status") or {}
+    old = min(replicas, status.get("replicas", 0) - status.get("updatedReplicas", 0))
+    needed = surge if old > surge else old - math.floor(_scaled(rule.get("maxUnavailable"), replicas))
+    leaders = (pod for pod in view.known.gangs.members(identity.key) if pod.labels.get(marks.LWS_WORKER) == "0")
+    return _is_replica(identity, replicas + needed) or any(not pod.deleting for pod in leaders)
+
+
+def _scaled(value: object, replicas: int) -> float:
+    """Return a number of replicas that may be written as a percentage; 0 for anything else."""
+    text = str(value)
+    digits = text.removesuffix("%")
+    number = int(digits) if digits.isdecimal() and len(digits) <= 10 else 0
+    return number if digits == text else number * replicas / 100
 
 
 def _is_replica(identity: observed_gangs.Identity, replicas: int) -> bool:

@@ -6,7 +6,9 @@ from typing import Any, cast
 import pytest
 
 from scheduler.kube.gangs import identities
+from scheduler.kube.objects import pods
 from scheduler.kube.views import gang_views, remade_gangs
+from tests.kube.gangs import bodies
 
 
 @pytest.mark.parametrize(
@@ -21,3 +23,31 @@ def test_a_job_that_has_met_its_criteria_makes_no_pod_while_others_of_it_still_e
     }
     view = cast(gang_views.GangView, SimpleNamespace(object=lambda *_: job))
     assert remade_gangs.comes_back(view, identities.job("ml", "train")) is comes
+
+
+def _rolling(surge: int | str, unavailable: int | str, old: int, *members: pods.Pod) -> Any:
+    """Return a view of a set of four replicas, of which so many have still to be updated."""
+    item = bodies.lws(2)
+    rule = {"maxSurge": surge, "maxUnavailable": unavailable}
+    item["spec"] |= {"replicas": 4, "rolloutStrategy": {"rollingUpdateConfiguration": rule}}
+    item["status"] = {"replicas": 6, "updatedReplicas": 6 - old}
+    index = SimpleNamespace(members=lambda _: members)
+    return SimpleNamespace(object=lambda *_: item, known=SimpleNamespace(gangs=index))
+
+
+@pytest.mark.parametrize(
+    ("surge", "unavailable", "old", "wanted"),
+    [(2, 1, 4, 6), (2, 1, 2, 5), (2, 1, 1, 4), ("30%", "30%", 3, 6), ("30%", "30%", 2, 5), (9, 0, 6, 8), (0, 1, 4, 4)],
+)
+def test_extra_replicas_come_back_while_a_rollout_needs_them(
+    surge: int | str, unavailable: int | str, old: int, wanted: int
+) -> None:
+    view = _rolling(surge, unavailable, old)
+    coming = [group for group in range(10) if remade_gangs.comes_back(view, identities.lws("ml", "decode", str(group)))]
+    assert coming == list(range(wanted))
+
+
+@pytest.mark.parametrize("deleting", [False, True])
+def test_an_extra_replica_gets_new_workers_until_its_leader_is_deleted(deleting: bool) -> None:
+    view = _rolling(1, 0, 0, *bodies.lws_pods(4, [0], 3, deleting=deleting), *bodies.lws_pods(4, [1], 3))
+    assert remade_gangs.comes_back(view, identities.lws("ml", "decode", "4")) is not deleting
