@@ -167,13 +167,13 @@ class GangUpdates:
         """Forget a gang, and its record unless that is to stay; what it holds in the API is foreign until given back.
 
         Nothing is learned from the run time of one whose pods run on, as those of another gang; of a service, since others like
-        it may run for good; and of one that failed early.
+        it may run for good; and of one that was suspended, or failed early.
         """
         serves = any(member.pod.owner.kind in marks.SERVICES for member in gang.workload.members)
         runs_on = any(
             not self.core.known.store["pods"][self.core.known.by_uid[uid]].deleting for uid in self._running(gang)
         )
-        untold = runs_on or serves or self._failed_early(gang, now)
+        untold = runs_on or serves or self._is_suspended(gang.workload.identity) or self._failed_early(gang, now)
         self.core.registry.forget(gang)
         self.core.executor.observer.ended(gang.key)
         self.core.drop_plan(gang)
@@ -183,6 +183,12 @@ class GangUpdates:
         if not keep_record:
             gang.says("")
             self.core.executor.finished(gang)
+
+    def _is_suspended(self, identity: observed_gangs.Identity) -> bool:
+        """Return whether a Job or JobSet was stopped before its end, as Kueue does to evict it."""
+        suspends = identity.kind in (marks.JOB, marks.JOBSET)
+        owner = self.core.view.object(identity.kind, identity.namespace, identity.owner) if suspends else None
+        return bool(((owner or {}).get("spec") or {}).get("suspend"))
 
     def _failed_early(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
         """Return whether a gang failed by itself before it had run as long as others like it do.
@@ -282,6 +288,7 @@ class GangUpdates:
             missing.say_leaving(gang, now)
         elif workload.problem:
             self._refuse(gang, workload.problem, now)
+            missing.check_refused(gang, now)
             if gang.plan is not None:
                 self._grow_beside(gang, now)
         elif not workload.complete or workload.gang is None:

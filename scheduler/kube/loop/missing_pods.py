@@ -31,6 +31,8 @@ class MissingPods:
         waits = any(not member.pod.gone and member.pod.uid not in planned for member in gang.workload.members)
         kept_s = self._kept_s(gang)
         kept_until = gang.incomplete_since + kept_s
+        if waits and kept_s and not gang.workload.missing and not self._any_left(gang):  # the owner's pause is over
+            kept_s, kept_until = patience.REMAKE_S, gang.misses_places(now) + patience.REMAKE_S
         # Nothing is kept for successors that can't run.
         barred = gang.workload.unbindable or self._has_lost_quota(gang.workload)
         ending_until = gang.incomplete_since + patience.ENDING_S
@@ -75,6 +77,11 @@ class MissingPods:
             self._give_back(gang, now)
         else:
             self._change(gang, part, now)
+
+    def check_refused(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Give the devices of a gang back of which no pod is left, and whose next pods can't be planned."""
+        if gang.plan is not None and not self._any_left(gang):
+            self.check_places(gang, now)
 
     def leaves(self, workload: observed_gangs.ObservedGang) -> bool:
         """Return whether all pods of a gang that ran are being deleted, and no others are about to be made.

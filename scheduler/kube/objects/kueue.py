@@ -246,7 +246,8 @@ def _podset(item: JsonObject, assigned: JsonObject, metadata: JsonObject, where:
     assignment = assigned.get("topologyAssignment")
     return PodSet(
         name=item["name"],
-        count=assigned.get("count", count),  # 0 where all pods of the set have ended before
+        # 0 where all pods of the set have ended before. An elastic job that is scaled down keeps its admission.
+        count=min(assigned.get("count", count), count),
         minimum=item.get("minCount") or count,
         template=pods.read({"metadata": named, "spec": template["spec"]}),
         request=_request(item.get("topologyRequest") or {}),

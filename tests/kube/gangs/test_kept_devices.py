@@ -126,3 +126,25 @@ async def test_pods_that_run_on_without_their_owner_do_not_wait_for_it(
         path = paths.of(leader_worker_sets.API, "leaderworkersets", "default", "first")
         await home.api.delete(path)
         await home.until(status(home, "lws-first-0", "the gang runs on without LeaderWorkerSet default/first"))
+
+
+@pytest.mark.parametrize("obstacle", ["a gate", "no template"])
+async def test_nothing_is_kept_for_long_where_no_pod_runs_and_the_next_ones_cannot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, obstacle: str
+) -> None:
+    """The pause of the Job is over, and no pod depends on the place."""
+    monkeypatch.setattr(patience, "REMAKE_S", 1.0)
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await home.start()
+        spec = {"completionMode": "Indexed", "template": {"spec": live.pod("x", gated=False)["spec"]}}
+        owner = await created(home, "batch/v1", "Job", spec)
+        old, new = (member(name, owner, {marks.COMPLETION_INDEX: "0"}) for name in ("old", "new"))
+        if obstacle == "a gate":
+            new["spec"]["schedulingGates"].append({"name": "data"})
+        else:
+            new["spec"]["resourceClaims"][0]["resourceClaimTemplateName"] = "deleted"
+        await home.create(old)
+        await home.bound("old")
+        await home.api.delete(f"{PODS}/old", grace_s=0)
+        await home.create(new, live.pod("other"))
+        await home.bound("other")

@@ -479,3 +479,10 @@ def test_a_workload_for_which_nothing_is_kept_stays_ready(desk: admission_check.
     desk.answered("u", reservation_answer.Start("", "", "no devices"), 1)
     desk.changed(both(READY, PENDING), 2)
     assert desk.tick(1000) == []
+
+
+def test_a_job_that_was_scaled_down_needs_no_more_pods_than_it_has() -> None:
+    """Kueue lowers the count of an elastic job's pod set, and leaves that of the admission."""
+    item = copy.deepcopy(WORKLOAD)
+    item["spec"]["podSets"][0]["count"] = 2
+    assert kueue.read_workload(item).podsets[0].count == 2

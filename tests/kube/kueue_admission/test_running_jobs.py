@@ -89,3 +89,15 @@ async def test_the_room_of_a_job_that_kueue_has_evicted_is_waited_for(
         await home.api.delete(pod, grace_s=0)
     await test_kueue_whole.state(home, "next", "Ready")
     assert not any("deletionTimestamp" in pod["metadata"] for pod in (await home.pods()).values())
+
+
+async def test_a_run_that_was_suspended_says_nothing_of_later_ones(home: live.Cluster) -> None:
+    await home.start()
+    await runs(home, "ring", 1)
+    machine = test_kueue_whole.shell(home).machine
+    gang = machine.held["default/job-ring"].gang
+    await home.api.patch(JOB, {"spec": {"suspend": True}})
+    await until(lambda: test_kueue_whole.shell(home).tracked[gang.name].workload.gang is None)
+    await home.api.delete(paths.of("v1", "pods", "default", "ring-0"), grace_s=0)
+    await test_kueue_whole.forgotten(home, "ring")
+    assert machine.runs.expected_s(gang) is None
