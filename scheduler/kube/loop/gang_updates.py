@@ -365,6 +365,7 @@ class GangUpdates:
         waits_for_lost = gang.waits_for_lost(submitted=self.core.machine.knows(gang.key))
         soon = waits_for_lost or gang.workload.unbindable or overdue
         overdue_at = since + (patience.BEHIND_S if soon else self.patience.incomplete_s)
+        overdue_at = min(overdue_at, max(since, _all_gated_since(gang.workload, now)) + patience.SAY_S)
         if now >= overdue_at:
             self.core.executor.say_lacks(gang, self._lacks_quota(gang) or overdue.removeprefix("; "))
             return
@@ -547,6 +548,15 @@ class GangUpdates:
         self.core.executor.say_problem(gang, problem)
         if gang.reserver:
             self.core.answers[gang.key] = reservation_answer.Reject(problem)
+
+
+def _all_gated_since(workload: observed_gangs.ObservedGang, now: float) -> float:
+    """Return since when all pods of a gang are there and gated, in the time of the loop; infinite while they are not."""
+    members = [member.pod for member in workload.members]
+    created = _created(members)
+    if workload.missing or not created or any(names.GATE not in pod.gates or pod.deleting for pod in members):
+        return math.inf
+    return now - max(0.0, time.time() - timestamps.seconds(created))
 
 
 def _created(members: Iterable[pods.Pod]) -> str:

@@ -186,3 +186,15 @@ def test_nodes_that_are_kept_show_in_the_status_of_both_gangs(tmp_path: Path, mo
         assert reason == "NodesClosed" and "nodes are kept for gang default/job-large" in text
 
     test_later_runs.live(tmp_path, monkeypatch, play, queue="quick", patience_s=100.0)
+
+
+def test_a_gang_with_all_its_pods_soon_says_which_claim_is_not_bound(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        disk_class(town, "disks.example.com", waits=False)
+        for number in range(2):
+            pod(town, f"w-{number}", "train", 2, volumes=claim(town, f"data-{number}"))
+        await asyncio.sleep(12)
+        assert "PersistentVolumeClaim default/data-0 to be bound" in said(town, "w-0", "GangIncomplete")
+        assert truths.records(town)["gang-train"][:2] == ("Waiting", "Incomplete")
+
+    lived(play)
