@@ -4,14 +4,14 @@ import math
 
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs
-from scheduler.kube.gangs.owners import jobs
+from scheduler.kube.gangs.owners import jobs, jobsets
 from scheduler.kube.views import gang_views
 from scheduler.model import annotations
 
 
 def comes_back(view: gang_views.GangView, identity: observed_gangs.Identity) -> bool:
     """Return whether a JobSet, Job or LeaderWorkerSet is there that still has this gang."""
-    identity = identities.base(identity)
+    stage, identity = identity, identities.base(identity)
     if identity.kind not in model_gangs.REMADE:
         return False
     item = view.object(identity.kind, identity.namespace, identity.owner)
@@ -22,7 +22,19 @@ def comes_back(view: gang_views.GangView, identity: observed_gangs.Identity) -> 
         replicas = 1 if spec.get("replicas") is None else spec["replicas"]
         return _is_replica(identity, replicas) or _is_surge(view, identity, item, replicas)
     ended = status.get("terminalState") or jobs.ended(status)
-    return not (spec.get("suspend") or spec.get("parallelism") == 0 or ended)
+    if spec.get("suspend") or spec.get("parallelism") == 0 or ended:
+        return False
+    return identity.kind != marks.JOBSET or _has_work(view, stage)
+
+
+def _has_work(view: gang_views.GangView, stage: observed_gangs.Identity) -> bool:
+    """Return whether a stage of a JobSet has pods to run: a success policy ends a Job whose pods have not all succeeded."""
+    first = identities.base(stage)
+    try:
+        stages = jobsets.read(first, view.known.gangs.members(first.key), view.object)
+    except ValueError:
+        return True
+    return any(part.slots for each in stages if each.identity == stage for part in each.parts)
 
 
 def _is_surge(view: gang_views.GangView, identity: observed_gangs.Identity, item: JsonObject, replicas: int) -> bool:

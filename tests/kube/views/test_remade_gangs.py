@@ -6,6 +6,7 @@ from typing import Any, cast
 import pytest
 
 from scheduler.kube.gangs import identities
+from scheduler.kube.gangs.owners import jobsets
 from scheduler.kube.objects import pods
 from scheduler.kube.views import gang_views, remade_gangs
 from tests.kube.gangs import bodies
@@ -51,3 +52,17 @@ def test_extra_replicas_come_back_while_a_rollout_needs_them(
 def test_an_extra_replica_gets_new_workers_until_its_leader_is_deleted(deleting: bool) -> None:
     view = _rolling(1, 0, 0, *bodies.lws_pods(4, [0], 3, deleting=deleting), *bodies.lws_pods(4, [1], 3))
     assert remade_gangs.comes_back(view, identities.lws("ml", "decode", "4")) is not deleting
+
+
+@pytest.mark.parametrize(("condition", "comes"), [("SuccessCriteriaMet", False), ("FailureTarget", True)])
+def test_a_stage_that_has_met_its_criteria_does_not_come_back(condition: str, comes: bool) -> None:
+    later = bodies.role(1, 2, dependsOn=[{"name": "data", "status": "Complete"}])
+    owners = [{"apiVersion": jobsets.API, "kind": "JobSet", "name": "train", "uid": "uid-train", "controller": True}]
+    made = bodies.job(
+        "train-data-0", {}, {"conditions": [{"type": condition, "status": "True"}]}, ownerReferences=owners
+    )
+    cluster = bodies.Cluster(bodies.jobset({"data": bodies.role(1, 2), "workers": later}), made)
+    view: Any = SimpleNamespace(object=cluster.find, known=SimpleNamespace(gangs=SimpleNamespace(members=lambda _: [])))
+    first = identities.jobset("ml", "train")
+    assert remade_gangs.comes_back(view, first) is comes
+    assert remade_gangs.comes_back(view, identities.staged(first, "workers"))
