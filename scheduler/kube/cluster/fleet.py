@@ -5,7 +5,7 @@ machine nor its place changed, the very same `Scoring` comes back.
 """
 
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -52,6 +52,9 @@ UNPUBLISHED = resource_slices.DeviceTaint("muster.dev/unpublished", "", "NoSched
 
 PLUGGED = resource_slices.DeviceTaint("muster.dev/device-plugin", "", "NoSchedule")
 """On GPUs that a device plugin gives out too: which of them it has given out, or will, is known to the kubelet alone."""
+
+RENAMED = resource_slices.DeviceTaint("muster.dev/renamed", "", "NoSchedule")
+"""On GPUs that a claim has by the name that they had before: its pod goes on using the same hardware."""
 
 SHAPES = 1000
 """Contents of slices that are kept decoded, beyond as many as there are nodes."""
@@ -132,6 +135,11 @@ def _unheard(new_kinds: bool) -> None:
     """Ignore that devices came or went."""
 
 
+def _unused(node: str) -> Iterable[tuple[str, str]]:
+    """Return that no claim has devices."""
+    return ()
+
+
 @dataclass(slots=True, eq=False)
 class Fleet:
     """All nodes with their devices, as far as they are published.
@@ -145,6 +153,10 @@ class Fleet:
         Nodes to look at again.
     generation : int
         Counts the topologies compiled.
+    allocated : callable
+        Returns the devices of a node that claims have, as UID of the claim and name of the device.
+    renamed : dict of node to dict of (claim, device) to UUID
+        Which GPUs claims have whose names have come to mean other ones.
     """
 
     options: Options = field(default_factory=Options)
@@ -174,6 +186,8 @@ class Fleet:
     _asked: frozenset[str] = frozenset()
     _tolerations: set[node_admission.Toleration] = field(default_factory=set)
     _device_taints: dict[tuple[str, str], tuple[node_admission.Taint, ...]] = field(default_factory=dict)
+    allocated: Callable[[str], Iterable[tuple[str, str]]] = _unused
+    renamed: dict[str, dict[tuple[str, str], str]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self._reorder()
@@ -206,6 +220,7 @@ class Fleet:
             case nodes.Node(name=name):
                 self._nodes.pop(name, None)
                 self._whole.pop(name, None)
+                self.renamed.pop(name, None)
                 self.dirty.add(name)
             case resource_slices.ResourceSlice(name=name, node=owner):
                 self._parts.get(owner, {}).pop(name, None)
@@ -238,7 +253,7 @@ class Fleet:
         tainted = tuple(self._tainted())
         self._device_taints = {}
         for name, device, taint in tainted:
-            if taint not in (UNPUBLISHED, PLUGGED):  # which nobody can tolerate
+            if taint not in (UNPUBLISHED, PLUGGED, RENAMED):  # which nobody can tolerate
                 before = self._device_taints.get((name, device), ())
                 self._device_taints[name, device] = (*before, (taint.key, taint.value, taint.effect))
         closed = self._closed()
@@ -424,8 +439,28 @@ class Fleet:
             self._gaps[node.name] = "its devices are not published any more"
             return on_node(last, node, self._labels, opened)
         if best.driver:
+            if last is not None and last.identities != best.identities:
+                self._note_renamed(node.name, last, best)
             best = self._whole[node.name] = best if last is None else _with_lost(last, best)
         return on_node(best, node, self._labels, opened)
+
+    def _note_renamed(self, name: str, last: NodeDevices, current: NodeDevices) -> None:
+        """Keep which GPUs the claims on a node have, as far as their names do not say so any more."""
+        for claim, device in self.allocated(name):
+            if last.uuid_of(device) not in ("", current.uuid_of(device)):
+                self.renamed.setdefault(name, {}).setdefault((claim, device), last.uuid_of(device))
+
+    def _held_by_former_names(self, machine: NodeDevices) -> list[str]:
+        """Return the devices of the GPUs that claims have by another name; claims that are free are forgotten."""
+        name = machine.topology.name
+        if name not in self.renamed:
+            return []
+        allocated = set(self.allocated(name))
+        held = {key: uuid for key, uuid in self.renamed.pop(name).items() if key in allocated}
+        if held:
+            self.renamed[name] = held
+        moved = {uuid for (_, device), uuid in held.items() if machine.uuid_of(device) != uuid}
+        return [device for device in machine.devices() if machine.uuid_of(device) in moved]
 
     def _pools(self, name: str) -> dict[str, list[resource_slices.ResourceSlice]]:
         """Group the slices of a node by driver, in the drivers' order."""
@@ -477,6 +512,7 @@ class Fleet:
         for machine in self.machines():
             name = machine.topology.name
             yield from ((name, device, taint) for device, taint in machine.taints)
+            yield from ((name, device, RENAMED) for device in self._held_by_former_names(machine))
             offered = self._nodes[name].extended
             if machine.driver and any(count and extended_resources.of_gpus(resource) for resource, count in offered):
                 yield from ((name, gpu.name, PLUGGED) for gpu in machine.topology.gpus)
@@ -518,6 +554,8 @@ def _in_words(taint: resource_slices.DeviceTaint) -> str:
     """Say why a taint keeps a GPU from pods."""
     if taint == UNPUBLISHED:
         return "published no more"
+    if taint == RENAMED:
+        return "in use under a former name"
     if taint == PLUGGED:
         return "a device plugin gives them out too"
     return f"has taint {node_admission.spelled((taint.key, taint.value, taint.effect))}"
@@ -529,7 +567,9 @@ def _with_lost(last: NodeDevices, current: NodeDevices) -> NodeDevices:
     if last.driver != current.driver or not has < had:
         return current
     lost = tuple((name, UNPUBLISHED) for name in sorted(had - has))
-    return replace(last, taints=(*current.taints, *lost))
+    published = set(current.identities.values())
+    kept = {key: value for key, value in last.identities.items() if key[1] == "nvlinkDomain" or value not in published}
+    return replace(last, identities={**kept, **current.identities}, taints=(*current.taints, *lost))
 
 
 def _names(machine: NodeDevices) -> set[str]:

@@ -192,7 +192,7 @@ class World:
     mounted: node_volumes.NodeVolumes = field(default_factory=node_volumes.NodeVolumes)
 
     def __post_init__(self) -> None:
-        self.live = fleet.Fleet(self.options, self.gangs.mark_waiting)
+        self.live = fleet.Fleet(self.options, self.gangs.mark_waiting, allocated=self._devices_in_use)
         self.store = mirror.Mirror(self.api, KINDS, self.changed)
         self.gangs.objects = lambda kind, *key: self.store[gang_index.GROUPS[kind]].get(key)
 
@@ -244,6 +244,12 @@ class World:
         compiled = self.live.compile(chosen, expected)
         silent = dict.fromkeys(filter(self._is_silent, self.on_pool), UNPUBLISHED)
         return replace(compiled, rejected={**silent, **compiled.rejected}) if silent else compiled
+
+    def _devices_in_use(self, node: str) -> Iterator[tuple[str, str]]:
+        """Yield the allocated devices of a node that Muster plans, each after the UID of its claim."""
+        for claim in self.on_pool.get(node, {}).values():
+            own = (row for row in claim.rows or () if row.pool == node and row.driver in self.options.drivers)
+            yield from ((claim.uid, row.device) for row in own)
 
     def _is_silent(self, node: str) -> bool:
         """Return whether pods have devices on a node that has published none since this scheduler began."""
@@ -328,6 +334,7 @@ class World:
         for row in change.before.rows or () if change.before else ():
             self.on_pool.get(row.pool, {}).pop(change.key, None)
             self.moved_pools.add(row.pool)
+            self.fleet_changed |= row.pool in self.live.renamed
         for row in change.after.rows or () if change.after else ():
             self.on_pool.setdefault(row.pool, {})[change.key] = change.after
             self.moved_pools.add(row.pool)

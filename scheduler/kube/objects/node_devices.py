@@ -39,6 +39,10 @@ class NodeDevices:
         """Return every device that can be allocated by each of its names; none where GPUs are an extended resource."""
         return claims.published(self.topology) if self.driver else {}
 
+    def uuid_of(self, device: str) -> str:
+        """Return the UUID of a GPU, or of the GPU of a partition; "" where none is published."""
+        return self.identities.get((device, "parentUUID")) or self.identities.get((device, "uuid"), "")
+
     def held(self, rows: Sequence[claims.Allocation]) -> claims.AllocatedHolding:
         """Return allocated devices of the node as masks.
 

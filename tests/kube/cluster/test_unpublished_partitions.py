@@ -70,3 +70,35 @@ async def test_a_new_leader_keeps_off_the_gpu_of_a_partition_that_is_published_n
         assert "GangWaiting" in " ".join(await home.until(lambda: notes(home, "new-1")))
         await home.api.delete(paths.of("v1", "pods", "default", "old"), grace_s=0)
         await home.bound("new-1")
+
+
+@pytest.mark.parametrize("after", [(1, 2), (1, 2, 0)], ids=["the first is gone", "another order"])
+async def test_a_gpu_in_use_is_not_given_out_under_a_new_name(tmp_path: Path, after: tuple[int, ...]) -> None:
+    """A driver that numbers the GPUs which it finds has other names for them when it starts again."""
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        [node] = await nodes(home)
+        for item in (await home.api.list(SLICES))[0]:
+            await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
+        theirs = live.device_class(DRIVER)
+        theirs["spec"]["selectors"] = [{"cel": {"expression": f"device.driver == '{DRIVER}'"}}]
+        await home.api.create(paths.of(paths.RESOURCE, "deviceclasses"), theirs)
+        second = [{"cel": {"expression": f"device.attributes['{DRIVER}'].uuid == 'GPU-1'"}}]
+        await home.create(live.template("old", 1, DRIVER, selectors=second), live.template("new", 1, DRIVER))
+        pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
+        spec = {"driver": DRIVER, "nodeName": node, "pool": pool, "devices": [whole(gpu) for gpu in range(3)]}
+        item = {"apiVersion": paths.RESOURCE, "kind": "ResourceSlice", "metadata": {"name": node}, "spec": spec}
+        await home.api.create(SLICES, item)
+        await home.start()
+        await home.create(live.pod("old", claim="old"))
+        await home.bound("old")
+        devices = [whole(gpu, uuid=f"GPU-{was}") for gpu, was in enumerate(after)]
+        await home.api.patch(f"{SLICES}/{node}", {"spec": {"devices": devices, "pool": {"generation": 2}}})
+        if len(after) == 3:
+            await home.create(live.pod("other", claim="new"))
+            await home.bound("other")
+            assert (await home.claims())["other"] == [f"{node}/gpu-2"]
+        await home.create(live.pod("new", claim="new"))
+        assert "in use under a former name" in " ".join(await home.until(lambda: notes(home, "new")))
+        await home.api.delete(paths.of("v1", "pods", "default", "old"), grace_s=0)
+        await home.create(live.pod("next", claim="new"))
+        await home.bound("new", "next")
