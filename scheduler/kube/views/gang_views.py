@@ -172,7 +172,7 @@ class GangView:
         for name in allocated_claims.counted_with_others(pod, self.known) if len(specs) > 1 else ():
             specs.pop(name, None)
         pod, *beside = map(self._counted, (pod, *shared_claims.followers(pod, self.known)))
-        pod = shared_claims.together(pod, beside)
+        pod = shared_claims.together(spread_counts.narrowed(pod, self.known, compiled), beside)
         request = pod_requests.of(pod, specs, self.classes(), self.known.live)
         if gang is not None and request.nodes.closed != pod.nodes.closed:
             self.known.gangs.by_node.add(gang.key)

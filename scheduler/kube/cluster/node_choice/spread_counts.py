@@ -79,6 +79,44 @@ def counted(
     return replace(seen, gang=replace(gang, balances=tuple(sorted(rules))))
 
 
+def narrowed(pod: pods.Pod, known: world.World, compiled: fleet.Compiled) -> pods.Pod:
+    """Return a lone pod that waits without the nodes where it would be uneven over a label that is no level.
+
+    The machine knows only levels, and kube-scheduler compares only the node to which a pod is pinned.
+    """
+    gang = known.gangs.gang_of((pod.namespace, pod.name)) if pod.spread else None
+    if gang is None or gang.kind != "Pod" or pod.node or pod.released:
+        return pod
+    terms, closed = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}, []
+    for rule in pod.shared_rules:
+        level = assigned_domains.level_of(rule.level, compiled.spellings)
+        if rule.soft or not rule.skew or compiled.topology.tree.level_index(level) is not None:
+            continue
+        known.gangs.sensitive.add(gang.key)
+        counts = _by_value(rule, terms[rule.level, rule.group], pod, known, compiled)
+        least = min(counts.values(), default=0) if len(counts) >= rule.wanted else 0
+        if full := tuple(sorted(value for value, count in counts.items() if count - least >= rule.skew)):
+            why = f"it has to be spread over {rule.level}"
+            closed.append(node_admission.Requirement(rule.level, "NotIn", full, passing=why))
+    return replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted({*pod.nodes.selector, *closed}))))
+
+
+def _by_value(
+    rule: gangs.Balance, term: pod_spreading.AffinityTerm, pod: pods.Pod, known: world.World, compiled: fleet.Compiled
+) -> dict[str, int]:
+    """Count the other pods by the value of a rule's label on their nodes, those that are only planned too."""
+    able = closed_domains.counted_nodes(compiled.topology, rule, _nodes(pod, rule, known))
+    machines = (compiled.topology.nodes[row] for row in np.flatnonzero(able))
+    values = {node.name: value for node in machines for key, value in node.labels if key == rule.level}
+    counts = dict.fromkeys(values.values(), 0)
+    labels = known.store["namespaces"].get(("", pod.namespace)) or {}
+    for other in known.store["pods"].values():
+        if other.uid == pod.uid or other.finished or other.deleting or known.node_of(other) not in values:
+            continue
+        counts[values[known.node_of(other)]] += term.pods.selects(other.namespace, other.labels, labels)
+    return counts
+
+
 def _filled(
     rule: gangs.Balance,
     term: pod_spreading.AffinityTerm | None,

@@ -1,0 +1,50 @@
+"""Replicas are spread over a label that is no level: kube-scheduler compares only the node to which a pod is pinned."""
+
+from pathlib import Path
+from typing import Any
+
+from scheduler.apiserver import paths
+from tests.kube import live
+from tests.kube.cluster.test_pods_beside_others import nodes, notes
+
+LABEL = "karpenter.sh/capacity-type"
+
+
+def replica(name: str, **more: str) -> dict[str, Any]:
+    pod = live.pod(name, claim="one")
+    pod["metadata"]["labels"] = {"app": "web"}
+    rule = {"maxSkew": 1, "topologyKey": LABEL, "whenUnsatisfiable": "DoNotSchedule", **more}
+    pod["spec"]["topologySpreadConstraints"] = [rule | {"labelSelector": {"matchLabels": {"app": "web"}}}]
+    return pod
+
+
+async def labelled(home: live.Cluster) -> dict[str, str]:
+    kinds = dict(zip(await nodes(home), ("spot", "spot", "on-demand"), strict=True))
+    for name, kind in kinds.items():
+        await home.api.patch(paths.of("v1", "nodes", "", name), {"metadata": {"labels": {LABEL: kind}}})
+    return kinds
+
+
+async def test_replicas_that_come_at_once_are_even(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=3") as home:
+        kinds = await labelled(home)
+        await home.create(*map(replica, "abcdef"))
+        await home.start()
+        places = await home.bound(*"abcdef")
+        assert sorted(kinds[node] for node in places.values()) == ["on-demand"] * 3 + ["spot"] * 3
+
+
+async def test_a_replica_waits_for_the_emptiest_value_unless_it_honours_taints(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=3") as home:
+        *_, last = await labelled(home)
+        taints = [{"key": "example.com/kept", "effect": "NoSchedule"}]
+        await home.api.patch(paths.of("v1", "nodes", "", last), {"spec": {"taints": taints}})
+        await home.start()
+        await home.create(replica("a"))
+        await home.bound("a")
+        await home.create(replica("b"))
+        assert f"spread over {LABEL}" in " ".join(await home.until(lambda: notes(home, "b")))
+        await home.create(replica("c", nodeTaintsPolicy="Honor"))
+        await home.bound("c")
+        await home.api.patch(paths.of("v1", "nodes", "", last), {"spec": {"taints": None}})
+        assert (await home.bound("b"))["b"] == last
