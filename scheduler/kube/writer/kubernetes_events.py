@@ -45,6 +45,7 @@ class Reason(enum.Enum):
     GANG_SHRUNK = ("GangShrunk", "Warning", "Preempting")
     PODS_REPLACED = ("PodsReplaced", "Warning", "Following")
     ANNOTATION_NOT_READ = ("AnnotationNotRead", "Warning", "Reading")
+    LEVEL_MISSING = ("LevelMissing", "Warning", "Reading")
     EVICTIONS_COUNT = ("EvictionsCount", "Warning", "Following")
     DEVICE_CONFLICT = ("DeviceConflict", "Warning", "Verifying")
     DEVICE_NOT_OWNED = ("DeviceNotOwned", "Warning", "Verifying")

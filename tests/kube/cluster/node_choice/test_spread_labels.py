@@ -3,6 +3,8 @@
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from scheduler.apiserver import paths
 from tests.kube import live
 from tests.kube.cluster.test_pods_beside_others import nodes, notes
@@ -48,3 +50,20 @@ async def test_a_replica_waits_for_the_emptiest_value_unless_it_honours_taints(t
         await home.bound("c")
         await home.api.patch(paths.of("v1", "nodes", "", last), {"spec": {"taints": None}})
         assert (await home.bound("b"))["b"] == last
+
+
+@pytest.mark.parametrize("levels", ["", LABEL], ids=["no level", "a level"])
+async def test_a_gang_hears_that_its_rule_needs_a_level(tmp_path: Path, levels: str) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=3") as home:
+        await labelled(home)
+        await home.start(level_labels=levels)
+        pods = [replica(name) for name in "ab"]
+        for pod in pods:
+            pod["metadata"]["annotations"] = live.pod("any", "g", 2)["metadata"]["annotations"]
+        await home.create(*pods)
+
+        async def said() -> str:
+            text = " ".join(await notes(home, "a"))
+            return text if "GangPlanned" in text else ""
+
+        assert (f"add {LABEL} to --level-labels" in await home.until(said)) is not bool(levels)
