@@ -1,5 +1,6 @@
 """What all tests share: Hypothesis profiles and the folder of published traces."""
 
+import gc
 import os
 import signal
 import sys
@@ -9,11 +10,13 @@ os.environ.setdefault(
     "GRPC_ENABLE_FORK_SUPPORT", "0"
 )  # before gRPC is loaded: its handlers abort children that only exec
 
+from collections.abc import Iterator
 from pathlib import Path
 
 import hypothesis
 import pytest
 
+from scheduler import heap
 from tests.testbed.fixtures import (  # noqa: F401  fixtures and hooks of the testbed
     api,
     cluster,
@@ -39,6 +42,16 @@ hypothesis.settings.register_profile("dev", UNHURRIED, max_examples=50)
 hypothesis.settings.register_profile("ci", UNHURRIED, max_examples=100, derandomize=True)
 hypothesis.settings.register_profile("nightly", UNHURRIED, max_examples=2000, print_blob=True)
 hypothesis.settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "dev"))
+
+
+@pytest.fixture(scope="session", autouse=True)
+def rare_collections() -> Iterator[None]:
+    """Keep the garbage collector off the thousands of tests and modules: it took a third of the time of a scheduler's test."""
+    gc.freeze()
+    gc.set_threshold(20_000)
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(heap, "settle", lambda: None)  # each start of a scheduler would walk over them all
+        yield
 
 
 @pytest.fixture(scope="session")

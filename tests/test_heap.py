@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from scheduler import heap
+from scheduler.heap import settle  # by its name: other tests run without it
 
 
 class Ring:
@@ -17,14 +17,15 @@ class Ring:
 
 
 @pytest.fixture(autouse=True)
-def thawed() -> Iterator[None]:
-    yield
+def frozen_again() -> Iterator[None]:
     gc.unfreeze()
+    yield
+    settle()
 
 
 def test_what_is_there_is_not_looked_at_any_more() -> None:
     kept = Ring()
-    heap.settle()
+    settle()
     assert gc.get_freeze_count() > 1000
     assert not any(obj is kept for obj in gc.get_objects())
 
@@ -33,10 +34,10 @@ def test_garbage_is_not_kept_also_of_an_earlier_term() -> None:
     first, second = Ring(), Ring()
     seen = [weakref.ref(first), weakref.ref(second)]
     del first
-    heap.settle()
+    settle()
     assert seen[0]() is None and seen[1]() is not None
     del second
     gc.collect()
     assert seen[1]() is not None  # out of sight
-    heap.settle()
+    settle()
     assert seen[1]() is None

@@ -208,9 +208,8 @@ async def cluster(folder: Path, fleet: str = "hgx-h100=4", version: str = "1.37"
     async with embedded.Server(version) as server:
         path = server.kubeconfig(folder / "kubeconfig")
         async with await client.Client.connect(path) as api:
-            await api.create(
-                paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), yaml.safe_load(CRD.read_text())
-            )
+            definition = yaml.load(CRD.read_text(), Loader=yaml.CSafeLoader)
+            await api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), definition)
             for item in (device_class(), device_class("mig.muster.dev", "mig")):
                 await api.create(paths.of(paths.RESOURCE, "deviceclasses"), item)
             if fleet:
