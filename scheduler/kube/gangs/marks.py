@@ -49,6 +49,9 @@ SERVICES = ("ReplicaSet", "StatefulSet", "Sandbox")
 REPLACING = ("ReplicaSet", "StatefulSet")
 """Those that replace a pod whatever its exit code is."""
 
+TEMPLATE_HASH = "pod-template-hash"
+"""Label of the pods of a Deployment; its value ends the name of their ReplicaSet."""
+
 # agent-sandbox.
 SANDBOX, SANDBOX_GROUP = "Sandbox", "agents.x-k8s.io"
 SANDBOX_POOL = "agents.x-k8s.io/warm-pool-sandbox"

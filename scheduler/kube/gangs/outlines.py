@@ -16,6 +16,9 @@ Objects = Callable[[str, str, str], JsonObject | None]
 MAX_COMPLETIONS = 2**31 - 1
 """The limit of the API. Completions run one after the other, so the largest size of a gang does not bound them."""
 
+END_UPDATE = "delete the older ReplicaSet; strategy Recreate avoids this"
+"""The remedy where a Deployment is updated before its gang has started."""
+
 
 class NotYet(ValueError):
     """Something has still to come before more can be said; the message names it: "claims of pod ml/w-0"."""
@@ -292,10 +295,22 @@ def remedy(members: Iterable[pods.Pod], usual: str) -> str:
     A Deployment keeps the pods of the older template until the new ones run, and a StatefulSet replaces one pod and waits
     until that is ready: no owner would make them alike.
     """
-    owners = {(pod.owner.kind, pod.owner.uid) for pod in members}
-    if sum(kind == "ReplicaSet" for kind, _ in owners) > 1:
-        return "delete the older ReplicaSet; strategy Recreate avoids this"
-    return "delete the older pods" if {kind for kind, _ in owners} == {"StatefulSet"} else usual
+    listed = list(members)
+    if updated_deployment(listed):
+        return END_UPDATE
+    return "delete the older pods" if {pod.owner.kind for pod in listed} == {"StatefulSet"} else usual
+
+
+def updated_deployment(members: Iterable[pods.Pod]) -> str:
+    """Return a Deployment that has pods of several templates among these, as ``namespace/name``; "" for none."""
+    hashes: dict[str, str] = {}
+    for pod in members:
+        own = pod.labels.get(marks.TEMPLATE_HASH)
+        if own and pod.owner.kind == "ReplicaSet":
+            name = f"{pod.namespace}/{pod.owner.name.removesuffix(f'-{own}')}"
+            if hashes.setdefault(name, own) != own:
+                return name
+    return ""
 
 
 def tenant(objects: Objects, namespace: str, pod: str = "", owner: str = "") -> str:

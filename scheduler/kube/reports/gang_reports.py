@@ -67,12 +67,12 @@ class GangReports:
         """There is no room for the gang now, or for the rest of it."""
         if gang.lone and gang.has_old_pods:  # its only pod is being deleted; the successor gets the Event
             return
-        text = f"{messages.running(gang)}{rejection}{gang.avoided}{closed}"
+        text = f"{messages.running(gang)}{rejection}{gang.avoided}{closed}{messages.older_pods(gang)}"
         self._say(gang, kubernetes_events.Reason.GANG_WAITING, rejection.reason.value, text)
 
     def renew_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> None:
         """The gang lacks something else than before: that is in its status, and no Event."""
-        text = f"{messages.running(gang)}{rejection}{gang.avoided}{closed}"
+        text = f"{messages.running(gang)}{rejection}{gang.avoided}{closed}{messages.older_pods(gang)}"
         if gang.says(text):
             self._write_status(gang, rejection.reason.value, text)
 
@@ -80,7 +80,7 @@ class GangReports:
         self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, offer: room_search.Offer
     ) -> None:
         """There is no room for the gang now, but others could make some; who, is in the status, which is renewed."""
-        text = f"{rejection}; {messages.offered(offer)}"
+        text = f"{rejection}; {messages.offered(offer)}{messages.older_pods(gang)}"
         reason, word, proposal = (
             kubernetes_events.Reason.ROOM_OFFERED,
             rejection.reason.value,
@@ -100,12 +100,12 @@ class GangReports:
 
     def say_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, left_out: str = "") -> None:
         """There never will be room for the gang, unless nodes come back that are left out now."""
-        text = f"{rejection}{messages.remedy(rejection)}{left_out}"
+        text = f"{rejection}{messages.remedy(rejection)}{left_out}{messages.older_pods(gang)}"
         self._say(gang, kubernetes_events.Reason.GANG_REJECTED, rejection.reason.value, text)
 
     def say_problem(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
         """The gang contradicts itself; what runs of it runs on."""
-        self._say(gang, kubernetes_events.Reason.GANG_INVALID, "Invalid", problem)
+        self._say(gang, kubernetes_events.Reason.GANG_INVALID, "Invalid", f"{problem}{messages.older_pods(gang)}")
 
     def say_conflict(self, gang: tracked_gangs.TrackedGang, detail: str) -> None:
         """Two hold the same device."""

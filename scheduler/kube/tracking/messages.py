@@ -5,6 +5,7 @@ from collections.abc import Mapping
 
 from scheduler.gang import effects, room_search
 from scheduler.kube.cluster import fleet
+from scheduler.kube.gangs import outlines
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.model import gangs, node_admission, reasons, requests
@@ -48,6 +49,18 @@ NAMED = 6
 def no_nodes(why: str) -> str:
     """Say in the condition PodScheduled of a gated pod that it waits for nodes."""
     return f"{NO_NODES}. {why}" if why else NO_NODES
+
+
+def older_pods(gang: tracked_gangs.TrackedGang) -> str:
+    """Say that the pods of an older template count, where a Deployment is updated before its gang has started.
+
+    It keeps them until new ones run, and makes too few of those for a gang. So a corrected template changes nothing.
+    """
+    members = [member.pod for member in gang.workload.members if not (member.pod.gone or member.pod.deleting)]
+    name = "" if gang.plan is not None or outlines.latest(members) else outlines.updated_deployment(members)
+    if not name or outlines.END_UPDATE in gang.workload.problem:
+        return ""
+    return f"; Deployment {name} keeps the pods of its older template, and they count: {outlines.END_UPDATE}"
 
 
 def incomplete(gang: tracked_gangs.TrackedGang, why: str = "") -> str:

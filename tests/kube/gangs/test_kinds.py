@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from scheduler.apiserver.json_objects import JsonDict
-from scheduler.kube.gangs import identities, observed_gangs, recognition
+from scheduler.kube.gangs import identities, marks, observed_gangs, recognition
 from scheduler.kube.objects import pods
 from scheduler.kube.views import remade_gangs
 from scheduler.model import gangs, names, requests
@@ -603,10 +603,11 @@ def test_an_updated_template_is_no_contradiction_of_the_pods_that_run(
 @pytest.mark.parametrize("change", [{names.GANG_SIZE: "3"}, {names.REQUIRED_LEVEL: "rack"}])
 def test_an_update_of_a_deployment_that_has_not_started_says_what_to_do(change: dict[str, str]) -> None:
     """The Deployment keeps the old pods until the new ones run."""
-    old, new = (bodies.owner("ReplicaSet", name, "apps/v1") for name in ("web-1", "web-2"))
-    pods = [replace(_annotated(name, 2), owner=old) for name in "ab"]
-    gang = bodies.Cluster().gang(*pods, replace(_annotated("c", 2, **change), owner=new))
-    assert "delete the older ReplicaSet" in gang.problem
+    old, new, other = (bodies.owner("ReplicaSet", name, "apps/v1") for name in ("web-1", "web-2", "router-2"))
+    pods = [replace(_annotated(name, 2), owner=old, labels={marks.TEMPLATE_HASH: "1"}) for name in "ab"]
+    changed = replace(_annotated("c", 2, **change), labels={marks.TEMPLATE_HASH: "2"})
+    assert "delete the older ReplicaSet" in bodies.Cluster().gang(*pods, replace(changed, owner=new)).problem
+    assert "; write " in bodies.Cluster().gang(*pods, replace(changed, owner=other)).problem
     assert "ReplicaSet" not in bodies.Cluster().gang(*pods, _annotated("c", 2, **change)).problem
 
 

@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from scheduler.gang import queue_config
-from scheduler.kube.loop import room_search
+from scheduler.kube.gangs import marks
+from scheduler.kube.loop import patience, room_search
 from scheduler.kube.tracking import overdue_pods
 from tests.kube import live
 
@@ -71,3 +72,42 @@ async def test_a_tenant_reads_the_quota_of_now(home: live.Cluster, tmp_path: Pat
     await told(home, "waits", "uses 2 of 2+0 GPUs")
     home.scheduler.loop.set_quotas((queue_config.Quota("default", 1),))  # type: ignore[union-attr]
     await told(home, "waits", "uses 2 of 1+0 GPUs")
+
+
+@pytest.mark.parametrize(
+    ("claim", "word"), [("ten", "PodLargerThanNode"), ("four", "InsufficientGPUs"), ("typo", "typo")]
+)
+async def test_a_corrected_deployment_that_has_not_started_is_told_the_way_out(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch, claim: str, word: str
+) -> None:
+    """The Deployment keeps the old pods until the first new one runs, and that one is no gang without them."""
+    monkeypatch.setattr(patience, "BEHIND_S", 0.1)
+    # The embedded server has no ReplicaSets, and deletes pods whose owner's UID it does not know.
+    uid = (await home.api.get("/api/v1/namespaces/default"))["metadata"]["uid"]
+
+    async def create(name: str, template: str, revision: str) -> None:
+        pod = live.pod(name, "web", 2, template)
+        owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": f"web-{revision}", "uid": uid}
+        pod["metadata"] |= {
+            "labels": {marks.TEMPLATE_HASH: revision},
+            "ownerReferences": [owner | {"controller": True}],
+        }
+        await home.create(pod)
+
+    async def said(words: str) -> str:
+        async def ask() -> str:
+            gang = home.scheduler.loop.tracked.get("default/gang-web")  # type: ignore[union-attr]
+            return gang.said if gang is not None and words in gang.said else ""
+
+        return str(await home.until(ask))
+
+    await home.create(live.template("ten", 10))
+    await home.start()
+    await home.create(live.pod("other", claim="four"))
+    await home.bound("other")
+    for name in "ab":
+        await create(name, claim, "old")
+    assert "ReplicaSet" not in await said(word)
+    await create("c", "one", "new")
+    text = await said("Deployment default/web")
+    assert word in text and text.count("delete the older ReplicaSet") == 1
