@@ -422,7 +422,7 @@ class GangUpdates:
         if gang.plan is None:
             self.core.registry.short.discard(gang.key)
             if held.gang != asked:
-                self.core.decide(events.GangChanged(asked), now)
+                self._ask_otherwise(gang, asked, now)
             elif obstacle := self.core.view.obstacle(gang, self.core.compiled):
                 self._reserved(gang, obstacle, now)
             elif gang.placement is not None:
@@ -447,6 +447,19 @@ class GangUpdates:
         begun = gang.state is tracked_gangs.State.WRITING and gang.settled
         if begun and gang.plan is not None and not self.core.registry.postponed(gang, now):
             self.core.executor.go_on(gang, gang.plan)
+
+    def _ask_otherwise(self, gang: tracked_gangs.TrackedGang, asked: gangs.Gang, now: float) -> None:
+        """Find other devices for pods that are not those for which some were kept; without room the gang holds none.
+
+        The machine takes what is kept for Kueue as the place of a gang that runs, and would leave it to the gang for good.
+        """
+        self.core.decide(events.GangChanged(asked), now)
+        holding = self.core.holding(gang)
+        if gang.plan is None and holding is not None and holding.gang != asked:
+            gang.reopen()
+            self.core.decide(events.GangCancelled(gang.key), now)
+            self.core.room_appeared = True
+            self._submit(gang, asked, now)
 
     def _give_back_unwritten(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
         """Give back what a gang got to grow and could not have, as from a pod that hangs; return whether it did.

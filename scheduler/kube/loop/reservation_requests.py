@@ -118,7 +118,7 @@ class ReservationRequests:
         """Ask for devices for a gang without pods."""
         self.updates.catch_up(workload, now)
         gang = self.updates.track(workload)
-        moves = self._moves(gang, workload)
+        moves = self._moves(gang, workload) or _is_superseded(gang, workload)
         if moves:
             self.updates.end(gang, now, keep_record=True)
             gang = self.updates.track(workload)
@@ -192,6 +192,15 @@ class ReservationRequests:
             gang.reopen()
             self.core.decide(events.GangCancelled(gang.key), now)
         self.core.registry.look_again(gang)
+
+
+def _is_superseded(gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:
+    """Return whether another Workload of the job has asked for other pods, which have not come.
+
+    Kueue gives the next Workload of an elastic job its quota before it ends the last one.
+    """
+    asked = gang.placement.gang if gang.placement is not None else gang.workload.gang
+    return bool(gang.reserver) and gang.plan is None and asked != workload.gang
 
 
 def _demands(gang: gangs.Gang) -> tuple[object, ...]:

@@ -83,3 +83,32 @@ async def test_nothing_is_kept_for_pods_that_are_of_another_gang(home: live.Clus
     answer = await test_kueue_whole.state(home, "group", "Ready")
     assert "are placed as they come" in answer["message"]
     assert not any(gang.placement for gang in test_kueue_whole.shell(home).tracked.values())
+
+
+@pytest.mark.parametrize(("pods", "answer"), [(4, "Ready"), (5, "Retry")])
+async def test_a_job_that_grows_before_it_starts_is_asked_about_anew(
+    home: live.Cluster, pods: int, answer: str
+) -> None:
+    """Kueue gives the next Workload of an elastic job its quota before it ends the last one."""
+    await home.start()
+    owner = await test_kueue_whole.job(home, "ring", 2)
+    await test_kueue_whole.admit(home, "ring", 2)
+    await test_kueue_whole.state(home, "ring", "Ready")
+    larger = {"spec": {"parallelism": pods, "completions": pods}}
+    await home.api.patch(paths.of("batch/v1", "jobs", "default", "ring"), larger, client.MERGE)
+    await test_kueue_whole.job(home, "larger", pods)
+    await home.api.patch(test_kueue_whole.workload_path("larger"), {"metadata": {"ownerReferences": [owner]}})
+    await test_kueue_whole.admit(home, "larger", pods)
+    assert await test_kueue_whole.says(home, "larger", "4 pods" if answer == "Ready" else "fleet") == answer
+
+
+async def test_nothing_stays_kept_for_pods_that_come_with_other_demands(home: live.Cluster) -> None:
+    """The Jobs of a JobSet keep the node selector of its last flavour, and a webhook may add one."""
+    await home.start()
+    owner = await test_kueue_whole.job(home, "ring", 4)
+    await test_kueue_whole.admit(home, "ring", 4)
+    await test_kueue_whole.state(home, "ring", "Ready")
+    await test_kueue_whole.come(home, owner, 4, nodeSelector={"pool": "last"})
+    await home.until(status(home, "job-ring", "NoNodeMatchesSelector"))
+    await home.create(live.pod("next"))
+    await home.bound("next")
