@@ -166,7 +166,11 @@ class CheckedWorkloads:
             return self._close(uid, _ended(workload))
         if case is None:
             return self._open(workload, now) if states & {"Pending", "Ready"} else []
-        case.workload = workload
+        before, case.workload = case.workload, workload
+        kept = isinstance(case.answer, reservation_answer.Start) and not (case.here or workload.admitted)
+        if kept and _counts(before) != _counts(workload):
+            # No Cancel: other gangs could take all the devices between it and the new question.
+            return self._open(workload, now)
         if case.again_at is not None:
             return self._other_checks_changed(case, now)
         if case.answer is None:
@@ -318,6 +322,10 @@ def _activation(check: kueue.AdmissionCheck) -> Iterator[Activate]:
         message = f"spec.parameters names {check.parameters}, but this check takes none: take spec.parameters away"
     if (check.active, check.message) != (active, message):
         yield Activate(check, active, reason, message)
+
+
+def _counts(workload: kueue.Workload) -> list[int]:
+    return [podset.count for podset in workload.podsets]
 
 
 def _ended(workload: kueue.Workload) -> str:

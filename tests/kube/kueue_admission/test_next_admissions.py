@@ -112,3 +112,18 @@ async def test_nothing_stays_kept_for_pods_that_come_with_other_demands(home: li
     await home.until(status(home, "job-ring", "NoNodeMatchesSelector"))
     await home.create(live.pod("next"))
     await home.bound("next")
+
+
+async def test_a_job_that_shrinks_before_it_starts_keeps_no_more_than_it_needs(home: live.Cluster) -> None:
+    """Kueue lowers the count in the same Workload, and leaves its checks as they are."""
+    await home.start()
+    await test_kueue_whole.job(home, "ring", 4)
+    await test_kueue_whole.admit(home, "ring", 4)
+    await test_kueue_whole.state(home, "ring", "Ready")
+    smaller = {"spec": {"parallelism": 2, "completions": 2}}
+    await home.api.patch(paths.of("batch/v1", "jobs", "default", "ring"), smaller, client.MERGE)
+    podset = {"name": "main", "count": 2, "template": test_kueue_whole.template()}
+    await home.api.patch(test_kueue_whole.workload_path("ring"), {"spec": {"podSets": [podset]}}, client.MERGE)
+    await home.create(live.pod("next"))
+    await home.bound("next")
+    assert len(test_kueue_whole.placed(home, "ring")) == 2
