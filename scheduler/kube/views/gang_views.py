@@ -379,7 +379,8 @@ class GangView:
     def outdated(self, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled) -> bool:
         """Return whether the places of a gang were chosen before another pod was planned that they depend on.
 
-        So they were on a node that has just come, of which the gang does not know yet what other drivers publish there.
+        So they were on a node that has just come, of which the gang does not know yet what other drivers publish there,
+        or that its volumes count for a limit.
         """
         if gang.plan is not None or gang.placement is None:
             return False
@@ -392,6 +393,9 @@ class GangView:
             try:
                 asked = self._asked(member.pod, compiled)
             except ValueError:
+                return True
+            uncounted = dict(asked.resources).keys() - dict(grant.resources).keys()
+            if identity.key in index.dirty and any(name.startswith(requests.VOLUMES) for name in uncounted):
                 return True
             choices = [choice.nodes for choice in (asked, *asked.alternatives)]
             able |= {

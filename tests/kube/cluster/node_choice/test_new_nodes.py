@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from scheduler.apiserver import client, paths
+from scheduler.kube.loop import control_loop
 from tests.kube import live
 from tests.kube.cluster.node_choice import growth
 from tests.kube.cluster.test_pods_beside_others import disks, nodes, notes, storage
@@ -104,3 +105,32 @@ async def test_a_pod_that_waits_for_an_attachment_does_not_rush_to_a_node_that_c
     assert "w-2" not in await home.claims()
     await home.api.create(CSI_NODES, storage("CSINode", new, spec=registered(new)))
     assert await home.bound("w-2") == {"w-2": new}
+
+
+async def test_the_first_limit_counts_for_waiting_pods_that_get_room_in_the_same_turn(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, _ = names = await nodes(home)
+    for name in names:
+        await home.api.patch(paths.of("v1", "nodes", "", name), {"spec": {"unschedulable": True}})
+    await home.create(*(await disks(home))[:2])
+    await home.start()
+    await home.until(lambda: notes(home, "w-1"))
+    assert home.scheduler and home.scheduler.loop
+    known = home.scheduler.loop.known
+
+    async def heard() -> bool:
+        return known.live.limited(EBS) and not known.store["nodes"]["", first].unschedulable
+
+    async def decided() -> bool:
+        said, served = [*await notes(home, "w-0"), *await notes(home, "w-1")], len(await home.claims())
+        return served > 1 or (served == 1 and "volumes of" in " ".join(said))
+
+    with monkeypatch.context() as paused:
+        paused.setattr(control_loop.ControlLoop, "turn", lambda _: known.wake.clear())
+        await home.api.create(CSI_NODES, storage("CSINode", first, spec=registered(first)))
+        await home.api.patch(paths.of("v1", "nodes", "", first), {"spec": {"unschedulable": False}})
+        await home.until(heard)
+    known.wake.set()
+    await home.until(decided)
+    assert len(await home.claims()) == 1
