@@ -378,6 +378,10 @@ class Fleet:
         tolerated = {several: pod.tolerates(several) for several in set(taints.values())}
         return tuple(sorted(name for name, several in taints.items() if not tolerated[several]))
 
+    def absent(self) -> tuple[str, ...]:
+        """Return the nodes that are only kept in case their objects come back; sorted."""
+        return tuple(sorted(name for name, node in self._nodes.items() if node.absent))
+
     def is_level(self, label: str) -> bool:
         """Return whether a node label names a level, as of the last compilation."""
         return label == levels.HOSTNAME or label in levels.spellings(self._places.named)

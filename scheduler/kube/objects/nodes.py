@@ -47,6 +47,8 @@ class Node:
         Those that ask pods to go elsewhere if they can, effect PreferNoSchedule.
     features : tuple of str
         What its kubelet declares that some pods need.
+    absent : bool
+        Its object is gone, and may come back.
     """
 
     name: str
@@ -64,6 +66,7 @@ class Node:
     deleting: bool = False
     avoided: tuple[Taint, ...] = ()
     features: tuple[str, ...] = ()
+    absent: bool = False
 
 
 def read(item: JsonObject) -> Node:
@@ -107,7 +110,7 @@ def missing(node: Node) -> Node | None:
 
     Pods go on where only the object is gone, and the kubelet registers the node again when it restarts.
     """
-    return replace(node, deleting=True) if node.ready and not node.unschedulable else None
+    return replace(node, deleting=True, absent=True) if node.ready and not node.unschedulable else None
 
 
 def closed(node: Node, opened: Iterable[Taint] = ()) -> str:

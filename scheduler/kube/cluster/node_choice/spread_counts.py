@@ -157,6 +157,9 @@ def _by_domain(
 def _nodes(pod: pods.Pod, rule: gangs.Balance, known: world.World) -> node_admission.Admission:
     """Return the nodes whose domains a rule compares: those that the pod itself selects, wherever its volumes are."""
     nodes = replace(pod.nodes, selector=(), terms=()) if rule.counted else replace(pod.nodes, preferred=())
+    if absent := known.live.absent():  # Kubernetes knows them no more
+        present = node_admission.Requirement(node_admission.NAME, "NotIn", absent, field=True)
+        nodes = replace(nodes, selector=tuple(sorted({*nodes.selector, present})))
     return nodes if rule.tainted else replace(nodes, closed=known.live.unfit(pod.nodes))
 
 

@@ -67,3 +67,21 @@ async def test_a_gang_hears_that_its_rule_needs_a_level(tmp_path: Path, levels: 
             return text if "GangPlanned" in text else ""
 
         assert (f"add {LABEL} to --level-labels" in await home.until(said)) is not bool(levels)
+
+
+@pytest.mark.parametrize("levels", ["", LABEL], ids=["no level", "a level"])
+async def test_a_node_that_was_deleted_is_no_empty_domain(tmp_path: Path, levels: str) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=3") as home:
+        *_, last = await labelled(home)
+        await home.start(level_labels=levels)
+        assert home.scheduler and home.scheduler.loop
+        store = home.scheduler.loop.known.store
+        store.missing_s = 3600.0
+
+        async def missed() -> bool:
+            return bool(store["nodes"]["", last].deleting)
+
+        await home.api.delete(paths.of("v1", "nodes", "", last))
+        await home.until(missed)
+        await home.create(*map(replica, "ab"))
+        await home.bound(*"ab")
