@@ -6,11 +6,14 @@ refusals are in decision logs word for word, and stay as they are.
 
 from dataclasses import replace
 
+import numpy as np
+
 from scheduler.gang import decision_machine, effects, queues
 from scheduler.gang.node_choice import closed_domains
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import engine
-from scheduler.placement.feasibility import blocks, refusals
+from scheduler.placement.feasibility import blocks, node_capacity, refusals
+from scheduler.snapshot import trees
 
 Reason = reasons.Reason
 
@@ -40,6 +43,7 @@ def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> r
         return refusal
     if refusal.reason is Reason.SEARCH_LIMIT and any(role.followers for role in entry.gang.roles):
         refusal = _with_later_stages(machine, entry, refusal)
+    refusal = _with_usable_domain(machine, entry, refusal)
     return _by_rule(machine, entry, refusal) if refusal.reason in SHORTAGES else refusal
 
 
@@ -65,6 +69,24 @@ def _with_later_stages(
         return refusal
     detail = blocks.join("with the pods of its later stages", summed.detail)
     return replace(summed, detail=refusal.detail.replace(refusals.UNPROVEN, detail))
+
+
+def _with_usable_domain(
+    machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection
+) -> reasons.Rejection:
+    """Return a refusal whose nearest domain has a node for the gang: where none has room, the engine names the first."""
+    fleet = machine.scoring.topology
+    named = trees.vertices(fleet.tree).get(refusal.nearest, 0) if refusal.level else 0
+    if not named:
+        return refusal
+    asked, empty = machine.asked_whole(entry), node_capacity.empty_fleet(fleet)
+    wanted = [machine.scoring.demand(role.request) for role in asked.roles]
+    room = sum(fleet.tree.sums(node_capacity.pods_that_fit(empty, pod).astype(np.int64)) for pod in wanted)
+    room = room * (fleet.tree.level == fleet.tree.level[named])
+    if room[named] or not room.any():
+        return refusal
+    there = refusals.refuse(machine.open_to(entry.gang), asked, wanted, int(room.argmax()))
+    return replace(refusal, nearest=there.nearest, missing=there.missing, resource=there.resource)
 
 
 def _by_rule(machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection) -> reasons.Rejection:

@@ -198,3 +198,12 @@ def test_a_gang_with_all_its_pods_soon_says_which_claim_is_not_bound(lived: Live
         assert truths.records(town)["gang-train"][:2] == ("Waiting", "Incomplete")
 
     lived(play)
+
+
+def test_the_nearest_domain_is_one_that_the_gang_may_use() -> None:
+    machine, wide = core(), gang("wide", 2, 4, required="rack")
+    chosen = node_admission.Requirement(node_admission.NAME, "In", tuple(NAMES[3:5]), field=True)
+    role = replace(wide.roles[0], request=replace(wide.roles[0].request, nodes=node_admission.Admission((chosen,))))
+    machine.handle(events.GangSubmitted(replace(wide, name="other", roles=(role,))), 0)
+    machine.handle(events.GangSubmitted(replace(wide, roles=(role,))), 1)
+    assert "r1, which lacks 8 GPUs" in str(true_reasons.why(machine, "wide"))
