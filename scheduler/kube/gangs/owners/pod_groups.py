@@ -52,6 +52,17 @@ def sigs(
     return (replace(_grown(identity, members, where, least, edited=edited), owner=owner, item=item),)
 
 
+def lacking(identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
+    """Return by how many pods a PodGroup is below its minimum, 0 for other gangs; pods that succeeded count."""
+    is_group = identity.kind in (marks.POD_GROUP, marks.SIGS_POD_GROUP)
+    item = objects(identity.kind, identity.namespace, identity.owner) if is_group else None
+    if item is None:
+        return 0
+    least = (item.get("spec") or {}).get("minMember") or outlines.gang_rule(item).get("minCount") or 1
+    members = _latest_run(namesakes.without_former(members, item), lambda _: least)
+    return max(0, int(least) - sum(not member.gone or outlines.has_succeeded(member) for member in members))
+
+
 def kueue(
     identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
 ) -> tuple[outlines.GangOutline, ...]:

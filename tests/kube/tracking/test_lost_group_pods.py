@@ -1,0 +1,58 @@
+"""A PodGroup that falls below its minimum keeps the devices of its lost pods for a while, as other gangs do."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from tests.kube.days import test_later_runs, towns, truths
+from tests.kube.days.towns import Gang
+from tests.kube.tracking.test_true_reasons import said
+
+
+def running(town: towns.Town, name: str) -> int:
+    return sum(
+        bool(pod["spec"].get("nodeName")) and pod["status"].get("phase") not in towns.DONE for pod in town.pods(name)
+    )
+
+
+@pytest.mark.parametrize("then", ["successors", "nothing", "lower minimum"])
+def test_devices_are_kept_for_the_next_pods(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, then: str) -> None:
+    async def play(town: towns.Town) -> None:
+        group = Gang("group", "group", 3, 8)
+        town.submit(group)
+        await asyncio.sleep(5)
+        town.submit(Gang("next", "job", 1, 8))
+        await asyncio.sleep(5)
+        failed, deleted, _ = (pod["metadata"]["name"] for pod in town.pods("group"))
+        town.patch("pods", failed, {"status": {"phase": "Failed"}}, "status")
+        town.delete("pods", deleted)
+        await asyncio.sleep(30)
+        assert not running(town, "next")
+        assert "are kept for the next pod" in said(town, "group", "GangIncomplete")
+        for _ in range(2 if then == "successors" else 0):
+            town._make(group)
+            await asyncio.sleep(5)
+        if then == "lower minimum":
+            town.patch("podgroups.scheduling.x-k8s.io", "group", {"spec": {"minMember": 1}})
+        await asyncio.sleep(100 if then == "nothing" else 5)
+        assert (running(town, "group"), running(town, "next")) == ((3, 0) if then == "successors" else (1, 1))
+        [record] = [item for item in town.of(truths.RECORDS) if item["metadata"]["name"] == "sigs-podgroup-group"]
+        assert record["status"]["phase"] == "Running" and not record["status"].get("message")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+@pytest.mark.parametrize(("least", "phase"), [(1, "Failed"), (2, "Succeeded")])
+def test_nothing_is_kept_for_a_pod_that_is_not_needed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, least: int, phase: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("group", "group", 2, 8, least=least))
+        await asyncio.sleep(5)
+        town.submit(Gang("next", "job", 1, 8))
+        town.patch("pods", town.pods("group")[0]["metadata"]["name"], {"status": {"phase": phase}}, "status")
+        await asyncio.sleep(10)
+        assert running(town, "next")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
