@@ -190,9 +190,10 @@ def _minimum(
     gang_roles: Sequence[roles.Role],
     updated: bool,
 ) -> int:
-    """Return how many pods have to be placed for the gang to start, 0 for all."""
+    """Return how many pods have to be placed for the gang to start, 0 for all; the owner is the first of `everyone`."""
     size, spare = sum(role.count for role in gang_roles), sum(role.spare for role in gang_roles)
-    wishes = filter(None, (each.min_member for each in everyone))
+    by_role = outline.identity.kind == marks.JOBSET and any(part.least for part in outline.parts)
+    wishes = filter(None, (each.min_member for each in (everyone[:1] if by_role else everyone)))
     minimum = topology_requests.agreed(wishes, outline.where, names.MIN_MEMBER, updated) or 0
     most = outline.in_all_stages if outline.in_all_stages > outline.full else size  # a smaller stage starts whole
     if minimum > max(most, outline.full):

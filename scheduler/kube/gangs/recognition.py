@@ -114,7 +114,8 @@ def expected(
         several = [role for role in several if role.request and roles.has_devices(role.request)] or several
         several = [unlike_followers.foreseen(role, outline.identity, request_of) for role in several]
         if several:
-            gang, made = model_gangs.of(outline, several, objects), {role.name for role in several}
+            ordered = roles.in_order(several, outlines.annotations(outline.item))
+            gang, made = model_gangs.of(outline, ordered, objects), {role.name for role in several}
             apart = tuple(rule for rule in outline.roles_apart if made.issuperset(rule.roles))
             gang = gang and replace(gang, roles_apart=apart)
             stages.append(observed_gangs.ObservedGang(outline.identity, outline.owner, gang, within=outline.within))

@@ -95,7 +95,8 @@ def _has_topology(role: Role, owner: topology_requests.Notes) -> bool:
     """Return whether a rule says where the pods of a role are to each other."""
     members = [role.seats[position] for position in sorted(role.seats)]
     asked = topology_requests.of_role(topology_requests.notes(role.part, members), owner, role.part, role.count)
-    return bool(asked.constraint != gangs.TopologyConstraint() or asked.segment or asked.spread or asked.together)
+    rules = asked.segment, asked.spread, asked.together, role.part.followers
+    return asked.constraint != gangs.TopologyConstraint() or any(rules)
 
 
 def _parted(role: Role, count: int) -> tuple[Role, Role]:
@@ -176,7 +177,16 @@ def expected(part: outlines.RoleOutline, identity: observed_gangs.Identity, requ
     }
     pod = pods.read({"metadata": named, "spec": part.template.get("spec") or {}})
     count, request = together(pod, len(part.slots), request_of)
-    return Role(part.role, count, part, {0: pod}, request)
+    return Role(part.role, count, part, {0: pod}, request, spare=max(0, count - part.least) if part.least else 0)
+
+
+def in_order(foreseen: Sequence[Role], owner: topology_requests.Notes) -> tuple[Role, ...]:
+    """Return the roles of templates as their pods will be ordered.
+
+    Where one would have to be parted, all count whole: Kueue's pod sets are found by the names of the roles.
+    """
+    ordered = _spare_last(foreseen, owner)
+    return ordered if len(ordered) == len(foreseen) else tuple(replace(role, spare=0) for role in foreseen)
 
 
 def together(pod: pods.Pod, count: int, request_of: RequestOf) -> tuple[int, requests.PodRequest]:

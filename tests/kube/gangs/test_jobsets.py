@@ -437,3 +437,29 @@ def _of_train(attempt: int = 0) -> dict[str, object]:
         "labels": {"jobset.sigs.k8s.io/restart-attempt": str(attempt)},
         "ownerReferences": [{**reference, "controller": True}],
     }
+
+
+@pytest.mark.parametrize(
+    ("whole", "own", "order", "minimum"),
+    [
+        (5, (2, 3), [("b", 3), ("a", 6)], 5),
+        (7, (2, 3), [("b", 3), ("a", 6)], 7),
+        (0, (1, 0), [("b", 3), ("a", 6)], 4),
+        (0, (2, 2), [("b", 2), ("a", 6), ("b-from-2", 1)], 4),
+        (2, (2, 2), [("a", 6), ("b", 3)], 2),
+    ],
+)
+def test_the_minimum_on_a_template_is_that_of_its_role(
+    whole: int, own: tuple[int, int], order: list[tuple[str, int]], minimum: int
+) -> None:
+    above, first, second = ({names.MIN_MEMBER: str(least)} if least else {} for least in (whole, *own))
+    parts = {"a": bodies.role(1, 6, first), "b": bodies.role(1, 3, second)}
+    for part in parts.values():
+        claims = [{"name": "devices", "resourceClaimTemplateName": "eight"}]
+        part["template"]["spec"]["template"].setdefault("spec", {})["resourceClaims"] = claims
+    cluster = bodies.Cluster(bodies.jobset(parts, above))
+    pods = [*bodies.jobset_pods("a", [0], 6, annotations=first), *bodies.jobset_pods("b", [0], 3, annotations=second)]
+    gang = cluster.gang(*pods).gang
+    assert gang is not None and [(role.name, role.count) for role in gang.roles] == order and gang.minimum == minimum
+    [before] = recognition.expected(identities.jobset("ml", "train"), cluster.find, cluster.request_of)
+    assert before.gang == gang if len(order) == 2 else before.gang and before.gang.minimum == 9

@@ -19,7 +19,7 @@ from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import identities, marks, observed_gangs, outlines, ranks
 from scheduler.kube.gangs.owners import jobs
 from scheduler.kube.objects import pods
-from scheduler.model import gangs
+from scheduler.model import annotations, gangs
 
 API = "jobset.x-k8s.io/v1alpha2"
 
@@ -57,11 +57,27 @@ def read(
     gang_stages: list[outlines.GangOutline] = []
     for count, stage in enumerate(stages.values()):
         mine = identities.staged(identity, stage[0].part.role) if count else identity
-        whole = replace(base, identity=mine, parts=tuple(job.part for job in stage))
+        whole = replace(base, identity=mine, parts=_with_minimums(item, where, stage))
         gang_stages += _led(identity, whole, stage) if any(job.exclusive for job in stage) else [whole]
     if len(stages) > 1 and len(gang_stages) == len(stages):
         gang_stages[0] = _followed(gang_stages[0], gang_stages[1:], _beside(item["spec"], gang_stages[0]))
     return tuple(gang_stages)
+
+
+def _with_minimums(item: JsonObject, where: str, stage: Sequence[_Replicated]) -> tuple[outlines.RoleOutline, ...]:
+    """Return the parts of a stage with the minimums of their templates, where several of them have devices.
+
+    A template that repeats the minimum of the JobSet has none of its own. Nor has one whose leaders start first.
+    """
+    parts = tuple(job.part for job in stage)
+    if sum(part.claims for part in parts) < 2 or any(job.exclusive for job in stage):
+        return parts
+    whole = annotations.read(outlines.annotations(item), where, whole=False).min_member
+    own = [annotations.read(part.annotations, part.where, whole=False).min_member for part in parts]
+    return tuple(
+        replace(part, least=min(least, len(part.slots))) if least and least != whole else part
+        for part, least in zip(parts, own, strict=True)
+    )
 
 
 def behind_first(stages: Sequence[outlines.GangOutline]) -> list[observed_gangs.Identity]:
