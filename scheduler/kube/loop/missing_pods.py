@@ -143,8 +143,14 @@ class MissingPods:
         """Say what is left of a gang whose owner has ended, is suspended or is gone."""
         owner = gang.workload.identity.kind, gang.workload.identity.namespace, gang.workload.identity.owner
         left = [member.pod for member in gang.workload.members if member.pod.node and not member.pod.gone]
-        if self.core.view.object(*owner) is None and not all(pod.deleting for pod in left):
+        stays = [pod for pod in left if not pod.deleting]
+        if stays and self.core.view.object(*owner) is None:
             return f"the gang runs on without {observed_gangs.called(*owner)}, which is gone"
+        if stays:
+            return (
+                f"{observed_gangs.called(*owner)} has no use for the gang now, but has not deleted pod {stays[0].name}, "
+                "which keeps its devices until somebody does"
+            )
         return f"the gang ends: {reasons.counted(len(left), 'pod still has its', 'pods still have their')} devices"
 
     def _has_lost_quota(self, workload: observed_gangs.ObservedGang) -> bool:

@@ -110,6 +110,24 @@ async def test_a_gang_whose_owner_has_ended_is_not_said_to_wait(
         await until(lambda: tracked["default/job-first"].said.startswith("the gang ends: 1 pod still has its devices"))
 
 
+async def test_a_worker_that_outlives_its_replica_is_not_said_to_end(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    monkeypatch.setattr(patience, "ENDING_S", 0.1)
+    async with live.cluster(tmp_path, "hgx-h100=2") as home:
+        await define_sets(home)
+        await home.start()
+        owner = await created(home, leader_worker_sets.API, marks.LWS, {"leaderWorkerTemplate": {"size": 2}})
+        labels = {marks.LWS_NAME: "first", marks.LWS_GROUP: "0"}
+        await home.create(*(member(f"first-{index}", owner, labels | {marks.LWS_WORKER: index}) for index in "01"))
+        await home.bound("first-0", "first-1")
+        path = paths.of(leader_worker_sets.API, "leaderworkersets", "default", "first")
+        await home.api.patch(path, {"spec": {"replicas": 0}}, client.MERGE)
+        await home.api.delete(f"{PODS}/first-0", grace_s=0)
+        await home.until(status(home, "lws-first-0", "has not deleted pod first-1"))
+
+
 async def test_pods_that_run_on_without_their_owner_do_not_wait_for_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
