@@ -290,6 +290,9 @@ class Machine(machine_state.MachineState):
             self._resting[gang.name] = until, gang, number
         if gang.name not in self.held:
             return False
+        if self.config.edition > 7 and not stays and _got_its_id(self.held[gang.name], gang):
+            stays = tuple(range(gang.size))
+            event = replace(event, stays=stays)
         resized = self.config.edition > 5 and self._resize(event)
         holding = self.held[gang.name]
         grants = holding.placement.grants
@@ -501,6 +504,7 @@ class Machine(machine_state.MachineState):
         """Let a gang hold another placement, of which it holds the kept part already; `keeps` as in `effects.Refill`."""
         new = tuple(rank for rank in range(len(placement.grants)) if rank not in kept)
         self.take(placement.gang, [placement.grants[rank] for rank in new])
+        followed = self.followed.get(holding.gang.name)
         self.forget_holding(holding.gang.name)
         self.decisions += 1
         ran_s = holding.ran_s(now)
@@ -517,6 +521,10 @@ class Machine(machine_state.MachineState):
         self.keep(changed, confirmed=True)  # it runs: nothing of it expires
         if new and self.config.edition > 5:
             self.keep_for_followers(placement.gang, placement.grants, now)
+        elif (
+            followed is not None and self.config.edition > 7 and _followers(holding.gang) == _followers(placement.gang)
+        ):
+            self.followed[holding.gang.name] = replace(followed, gang=placement.gang)
         self._out.append(effects.Refill(placement.gang, placement, new, self.decisions, self._because, keeps))
 
     # Nodes and devices.
@@ -634,3 +642,14 @@ class Machine(machine_state.MachineState):
         rest = replacements.located(self.snapshot.topology, gang, grants, self.scoring, self.tiers)
         rest = replace(rest, choices=tuple(picks[rank] for rank in keeps) if picks else ())
         self._exchange(holding, rest, dict(enumerate(grants)), now, keeps)
+
+
+def _got_its_id(holding: holdings.Holding, gang: gangs.Gang) -> bool:
+    """Return whether a gang is the one that all these devices were kept for, before its pods had a decision id."""
+    whole = len(holding.placement.grants) == gang.size
+    return whole and bool(gang.decision_id) and holding.gang == replace(gang, decision_id="")
+
+
+def _followers(gang: gangs.Gang) -> list[tuple[int, gangs.Followers | None]]:
+    """Return for each role how many leaders it has, and who follows them."""
+    return [(role.count, role.followers) for role in gang.roles]

@@ -14,7 +14,7 @@ are expected to end soon, and keeps nodes for the first gang that is due.
 Way = Literal["preempt", "defragment"]
 """How room is made for a gang: others go, or others move."""
 
-EDITION = 7
+EDITION = 8
 """Of the rules that this program follows by default."""
 
 
@@ -95,6 +95,8 @@ class QueueConfig:
           and the quota that are kept for a gang that waits. Nobody leaves for a gang if the first choice of victims has devices
           that are tainted, or that foreign pods wait for.
           The least important gangs leave first also where they break a disruption budget together.
+        - up to 7: a gang whose devices were kept before its pods came is placed anew if only its decision id is new. Nodes
+          are kept for followers no longer once their leaders change in place.
     """
 
     mode: Mode = "skip"

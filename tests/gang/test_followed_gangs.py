@@ -132,3 +132,13 @@ def test_a_pass_ends_though_nodes_are_kept_in_vain_again_and_again(monkeypatch: 
         machine.handle(events.GangSubmitted(gang(f"small-{number}", 1, 1, tenant="web")), 10)
     assert {"small-0", "small-1"} <= {holding.gang.name for holding in machine.held}
     machine.check_invariants()
+
+
+@pytest.mark.parametrize(("edition", "kept"), [(7, False), (8, True)])
+def test_room_stays_kept_for_followers_when_their_leader_changes_in_place(edition: int, kept: bool) -> None:
+    machine = core(edition=edition)
+    machine.handle(events.GangSubmitted(led("first", 1)), 0)
+    machine.handle(events.GangChanged(led("first", 1, priority=1), (0,)), 1)
+    machine.handle(events.GangSubmitted(gang("later", 4, 4)), 2)
+    assert ("later" not in machine.held) is kept
+    machine.check_invariants()

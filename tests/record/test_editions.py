@@ -47,15 +47,27 @@ def leader_is_due() -> Iterator[events.Event]:
     yield events.GangSubmitted(gang("later", 3))
 
 
+def leader_comes() -> Iterator[events.Event]:
+    yield events.GangSubmitted(led("first", 1))
+    yield events.GangChanged(replace(led("first", 1), decision_id="7f3a"))
+    yield events.GangChanged(led("first", 1, priority=1), (0,))
+    yield events.GangSubmitted(gang("later", 4, 4))
+
+
 STORIES: dict[Any, dict[str, Any]] = {
     resized: {},
     quota_used_up: {"quotas": (queue_config.Quota("ml", 8),), "preempt": True},
     more_than_was_kept: {"reservation_s": 120.0},
     new_leader: {},
     leader_is_due: {"patience_s": 5.0},
+    leader_comes: {},
 }
 
-DIGESTS = {5: "fabc0827 abf546d3 2264c75e 524359bc d448d32b", 6: "d0f203ba 60de5513 52e13aa9 69af98ee afef7da9"}
+DIGESTS = {
+    5: "fabc0827 abf546d3 2264c75e 524359bc d448d32b 207925b5",
+    6: "d0f203ba 60de5513 52e13aa9 69af98ee afef7da9 207925b5",
+    7: "d0f203ba 60de5513 52e13aa9 69af98ee afef7da9 207925b5",
+}
 """By edition, one for each story."""
 
 

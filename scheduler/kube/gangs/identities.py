@@ -69,7 +69,7 @@ def of_workload(item: JsonObject) -> observed_gangs.Identity | None:
     LeaderWorkerSet it stands for.
     """
     metadata = item["metadata"]
-    namespace, owner = metadata.get("namespace", ""), _owner(metadata)
+    namespace, owner = metadata.get("namespace", ""), owner_of_workload(metadata)
     gang_name = _gang_name(item)
     if gang_name:
         return _annotated_as(namespace, gang_name)
@@ -219,7 +219,7 @@ def _grows(metadata: JsonObject) -> bool:
     return _text(metadata.get("annotations"), marks.KUEUE_ELASTIC) == "true"
 
 
-def _owner(metadata: JsonObject) -> pods.Owner:
+def owner_of_workload(metadata: JsonObject) -> pods.Owner:
     """Return the object that a Workload stands for; Kueue makes a LeaderWorkerSet its owner but not its controller."""
     for owner in metadata.get("ownerReferences") or ():
         if owner.get("kind") == "LeaderWorkerSet":

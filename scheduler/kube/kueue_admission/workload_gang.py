@@ -153,11 +153,11 @@ def _has_devices(
 
 
 def _completed(asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView) -> kueue.Workload:
-    """Return a Workload with templates as its pods will be: what the API server adds to them needs room too."""
+    """Return a Workload with its owner, and templates as its pods will be: what the API server adds needs room too."""
     whole = kueue.read_workload(pod_defaults.applied(raw, view.known.pod_defaults(asked.namespace)))
     templates = {podset.name: podset.template for podset in whole.podsets}
     podsets = (replace(podset, template=templates.get(podset.name, podset.template)) for podset in asked.podsets)
-    return replace(asked, podsets=tuple(podsets))
+    return replace(asked, podsets=tuple(podsets), owner=identities.owner_of_workload(raw["metadata"]))
 
 
 def _without_old_pins(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kueue.Workload:

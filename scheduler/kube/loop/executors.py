@@ -180,7 +180,9 @@ class Executor(gang_reports.GangReports):
         placement = gang.placement
         text = messages.grows(gang, more, None) if more else messages.where(gang)
         decision = placement.gang.decision_id if placement else ""
-        domain = f"{placement.level} {placement.domain}" if placement else ""
+        # Kueue writes the domain into all pods of the Workload, also into those that follow their leader to other nodes.
+        followed = placement is not None and any(role.followers for role in placement.gang.roles)
+        domain = f"{placement.level} {placement.domain}" if placement and not followed else ""
         identity = gang.workload.identity
         start = reservation_answer.Start(identity.name, decision, text, domain)
         if identity.kind == "Annotated" and placement is not None:

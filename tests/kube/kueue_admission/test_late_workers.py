@@ -39,10 +39,6 @@ async def asked(home: live.Cluster, sets: Hosts, flavors: bool = False) -> dict[
         group["leaderTemplate"] = template()
     spec = {"leaderWorkerTemplate": group, "startupPolicy": "LeaderReady"}
     owner = await created(home, leader_worker_sets.API, marks.LWS, spec)
-    metadata = {"name": "job-first", "ownerReferences": [owner], "annotations": {marks.KUEUE_COMPONENT: "0"}}
-    podsets = [{"name": name, "count": len(hosts), "template": template()} for name, hosts in sets.items()]
-    body = {"apiVersion": VERSION, "kind": "Workload", "metadata": metadata, "spec": {"podSets": podsets}}
-    await home.api.create(paths.of(VERSION, "workloads", "default"), body)
     assigned = [
         {
             "name": name,
@@ -52,13 +48,24 @@ async def asked(home: live.Cluster, sets: Hosts, flavors: bool = False) -> dict[
     ]
     if flavors:
         assigned = [{"name": name, "flavors": {"cpu": name}} for name in sets]
+    await queued(home, owner, [each | {"count": len(sets[str(each["name"])])} for each in assigned])
+    return owner
+
+
+async def queued(home: live.Cluster, owner: dict[str, Any], assigned: list[dict[str, Any]], group: int = 0) -> None:
+    """Create the Workload of a replica with quota; Kueue makes the set its owner, but not its controller."""
+    name = ("first", "second")[group]
+    owners = [{key: value for key, value in owner.items() if key != "controller"}]
+    metadata = {"name": f"job-{name}", "ownerReferences": owners, "annotations": {marks.KUEUE_COMPONENT: str(group)}}
+    podsets = [{"name": each["name"], "count": each["count"], "template": template()} for each in assigned]
+    body = {"apiVersion": VERSION, "kind": "Workload", "metadata": metadata, "spec": {"podSets": podsets}}
+    await home.api.create(paths.of(VERSION, "workloads", "default"), body)
     said = {
         "conditions": [{"type": "QuotaReserved", "status": "True"}],
         "admission": {"podSetAssignments": assigned},
         "admissionChecks": [{"name": CHECK, "state": "Pending"}],
     }
-    await home.api.patch(workload_path("first", "status"), {"status": said})
-    return owner
+    await home.api.patch(workload_path(name, "status"), {"status": said})
 
 
 async def make(home: live.Cluster, owner: dict[str, Any], index: int, podset: str) -> None:
@@ -163,3 +170,30 @@ async def test_nothing_is_kept_for_a_replica_that_kueue_has_evicted(home: live.C
     await home.create(successor, other)
     await home.bound("other")
     await home.until(status(home, "lws-first-0", "not planned yet: waiting for"))
+
+
+async def test_the_check_follows_what_the_set_itself_asks_for(home: live.Cluster) -> None:
+    """The Workload has only the templates."""
+    await define_sets(home)
+    await home.start()
+    spec = {"leaderWorkerTemplate": {"size": 2, "workerTemplate": template()}}
+    owner = await created(home, leader_worker_sets.API, marks.LWS, spec, **{names.REQUIRED_LEVEL: "node"})
+    await queued(home, owner, [{"name": "main", "count": 2}])
+    assert "no node can hold" in (await state(home, "first", "Retry"))["message"]
+
+
+async def test_a_leader_gets_the_node_that_was_kept_for_it(home: live.Cluster) -> None:
+    """The node of another replica's worker may look better by then."""
+    await define_sets(home)
+    await home.start()
+    spec = {"leaderWorkerTemplate": {"size": 2, "workerTemplate": template()}, "startupPolicy": "LeaderReady"}
+    owner = await created(home, leader_worker_sets.API, marks.LWS, spec)
+    for group, name in enumerate(("first", "second")):
+        await queued(home, owner, [{"name": "main", "count": 2}], group)
+        [update] = (await state(home, name, "Ready"))["podSetUpdates"]
+        assert names.DOMAIN not in update["annotations"]  # the workers would get the leader's node as their domain
+    [grant] = shell(home).machine.held["default/lws-first-1"].placement.grants
+    leader = member("first-1", owner, {marks.LWS_NAME: "first", marks.LWS_GROUP: "1", marks.LWS_WORKER: "0"})
+    leader["metadata"]["annotations"][names.DECISION] = "7f3a"
+    await home.create(leader)
+    assert await home.bound("first-1") == {"first-1": shell(home).compiled.topology.nodes[grant.node].name}
