@@ -9,7 +9,6 @@ from scheduler.apiserver import timestamps
 from scheduler.gang import effects, events
 from scheduler.gang.forecasts import due_times
 from scheduler.kube.gangs import identities, marks, observed_gangs, outlines
-from scheduler.kube.gangs.owners import pod_groups
 from scheduler.kube.loop import (
     adoptions,
     bindings,
@@ -23,7 +22,7 @@ from scheduler.kube.loop import (
 )
 from scheduler.kube.objects import pods
 from scheduler.kube.reports import annotation_advice, reservation_answer
-from scheduler.kube.tracking import messages, tracked_gangs
+from scheduler.kube.tracking import tracked_gangs
 from scheduler.kube.views import (
     last_checkpoints,
     other_devices,
@@ -37,7 +36,7 @@ from scheduler.kube.views import (
     workload_priorities,
 )
 from scheduler.kube.writer import devices_free
-from scheduler.model import gangs, names, reasons
+from scheduler.model import gangs, names
 
 NAMED = 3
 """Gangs that a sentence about a quota names."""
@@ -429,7 +428,8 @@ class GangUpdates:
             elif gang.placement is not None:
                 self.core.write(gang, now)
             return
-        if self._keeps_lost(gang, now):
+        missing = missing_pods.MissingPods(self.core, self.patience)
+        if missing.keeps_lost(gang, now):
             return
         uids, regained = gang.uids, gang.regained()
         if held.gang == asked and set(uids) <= set(gang.ranked):
@@ -446,35 +446,10 @@ class GangUpdates:
             gang.ranks(uids)
         elif (retry and self._give_back_unwritten(gang, now)) or not set(uids) <= set(gang.ranked):
             self._grow_partly(gang, gang.workload, now)
-            missing_pods.MissingPods(self.core, self.patience).check_places(gang, now)
+            missing.check_places(gang, now)
         begun = gang.state is tracked_gangs.State.WRITING and gang.settled
         if begun and gang.plan is not None and not self.core.registry.postponed(gang, now):
             self.core.executor.go_on(gang, gang.plan)
-
-    def _keeps_lost(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
-        """Return whether a PodGroup that runs below its minimum still keeps the devices of lost pods; say so after a while.
-
-        Its gang is the pods that exist, so none is ever missing. An operator that replaces a pod would find no room for it.
-        """
-        identity, there = gang.workload.identity, set(gang.uids)
-        planned = gang.plan.pods if gang.plan and gang.state is not tracked_gangs.State.WRITING else ()
-        lost = [pod.name for pod in planned if pod.uid not in there]
-        if not lost or not any(member.pod.released and not member.pod.deleting for member in gang.workload.members):
-            return False
-        lacking = pod_groups.lacking(identity, self.core.known.gangs.members(identity.key), self.core.view.object)
-        if not lacking:
-            return False
-        kept_s = min(patience.OWNER_S, self.patience.missing_s or patience.OWNER_S)
-        since = gang.misses_places(now)
-        if now >= since + kept_s:
-            return False
-        if now >= since + patience.SAY_S:
-            gang.runs_short()
-            self.core.registry.short.add(gang.key)
-            with gang.seen_as(replace(gang.workload, waiting_for=reasons.counted(lacking, "more pod"))):
-                self.core.executor.say_short(gang, messages.short(gang, lost, kept_s))
-        self.core.registry.look_at(gang, since + (patience.SAY_S if now < since + patience.SAY_S else kept_s))
-        return True
 
     def _ask_otherwise(self, gang: tracked_gangs.TrackedGang, asked: gangs.Gang, now: float) -> None:
         """Find other devices for pods that are not those for which some were kept; without room the gang holds none.

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.gang import events
 from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs, recognition
+from scheduler.kube.gangs.owners import pod_groups
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import kueue
 from scheduler.kube.tracking import messages, tracked_gangs
@@ -82,6 +83,31 @@ class MissingPods:
         """Give the devices of a gang back of which no pod is left, and whose next pods can't be planned."""
         if gang.plan is not None and not self._any_left(gang):
             self.check_places(gang, now)
+
+    def keeps_lost(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
+        """Return whether a PodGroup that runs below its minimum still keeps the devices of lost pods; say so after a while.
+
+        Its gang is the pods that exist, so none is ever missing. An operator that replaces a pod would find no room for it.
+        """
+        identity, there = gang.workload.identity, set(gang.uids)
+        planned = gang.plan.pods if gang.plan and gang.state is not tracked_gangs.State.WRITING else ()
+        lost = [pod.name for pod in planned if pod.uid not in there]
+        if not lost or not any(member.pod.released and not member.pod.deleting for member in gang.workload.members):
+            return False
+        lacking = pod_groups.lacking(identity, self.core.known.gangs.members(identity.key), self.core.view.object)
+        if not lacking:
+            return False
+        kept_s = min(patience.OWNER_S, self.patience.missing_s or patience.OWNER_S)
+        since = gang.misses_places(now)
+        if now >= since + kept_s:
+            return False
+        if now >= since + patience.SAY_S:
+            gang.runs_short()
+            self.core.registry.short.add(gang.key)
+            with gang.seen_as(replace(gang.workload, waiting_for=reasons.counted(lacking, "more pod"))):
+                self.core.executor.say_short(gang, messages.short(gang, lost, kept_s))
+        self.core.registry.look_at(gang, since + (patience.SAY_S if now < since + patience.SAY_S else kept_s))
+        return True
 
     def leaves(self, workload: observed_gangs.ObservedGang) -> bool:
         """Return whether all pods of a gang that ran are being deleted, and no others are about to be made.
