@@ -88,7 +88,7 @@ def jobset(site: sites.Site) -> list[dict[str, Any]]:
     pod = bodies.pod("w", ["ring"], template="four")["spec"]
     env = pod["containers"][0]["env"]
     env += [{"name": "RING_RANK", "valueFrom": RANK}, {"name": "RING_SIZE", "value": str(PODS)}]
-    env += [{"name": "RING_PORT", "value": "29650"}]
+    env += [{"name": "RING_PORT", "value": "31200"}]  # above the ports of the testbed's programs
     template = {"metadata": {"annotations": work.IN_ONE_RACK}, "spec": pod}
     of = {"parallelism": PODS, "completions": PODS, "completionMode": "Indexed", "template": template}
     apply(site, work.jobset("train", {"workers": of}, notes=work.IN_ONE_RACK))

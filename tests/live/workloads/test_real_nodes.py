@@ -14,6 +14,9 @@ from tests.live import sites, teams
 from tests.testbed import bodies
 
 SIZE = 4
+PORT = 31100
+"""Above the ports that the testbed gives its programs, and below those of outgoing connections."""
+
 RANK = {"fieldRef": {"fieldPath": f"metadata.annotations['{names.PLANNED_RANK}']"}}
 
 
@@ -31,14 +34,16 @@ async def test_a_ring_sees_its_devices_and_passes_its_token_in_rank_order(
     real_team: teams.Team, real_site: tuple[sites.Site, dict[str, live.Driver]]
 ) -> None:
     team, (_, drivers) = real_team, real_site
-    await team.create(ring_pod(i, 29600) for i in reversed(range(SIZE)))
+    await team.create(ring_pod(i, PORT) for i in reversed(range(SIZE)))
     await team.bound_of("ring")
     placement = await team.placement("gang-ring")
     planned = placement["spec"]["plan"]["pods"]
     assert {pod["node"] for pod in planned} == set(drivers)
 
     async def ended() -> bool:
-        return all(pod["status"].get("phase") == "Succeeded" for pod in await team.pods())
+        phases = {pod["status"].get("phase") for pod in await team.pods()}
+        assert "Failed" not in phases
+        return phases == {"Succeeded"}
 
     await team.until(ended, 60)
     token = []
