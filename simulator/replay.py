@@ -50,12 +50,15 @@ class EndedPod:
         From the job's end on.
     ending_s : float
         From the job's end until it is known that the pod is being deleted; 0 or less if that was known before.
+    devices : bool
+        Whether the holder is the pod's claim. Else it is the pod itself, which has CPU, memory and a place on its node.
     """
 
     holder: str
     rank: int
     kept_s: float
     ending_s: float = math.inf
+    devices: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -299,8 +302,11 @@ class Replay:
         held, nodes, remains = self.machine.held[name].placement, self.scored.topology.nodes, self.remains.get(name, ())
         for kept in remains:
             grant = held.grants[kept.rank]
-            devices = replace(grant, cpu_milli=0, memory_mib=0, pods=0)
-            self._handle(events.Occupied(kept.holder, nodes[grant.node].name, devices))
+            if kept.devices:
+                use = replace(grant, cpu_milli=0, memory_mib=0, pods=0)
+            else:
+                use = snapshots.Grant(grant.node, cpu_milli=grant.cpu_milli, memory_mib=grant.memory_mib)
+            self._handle(events.Occupied(kept.holder, nodes[grant.node].name, use))
             if kept.ending_s <= 0:
                 self._handle(events.Ending(kept.holder))
             elif kept.ending_s < kept.kept_s:

@@ -57,7 +57,8 @@ class Log:
             entry.event.gang.name: entry for entry in self.entries if isinstance(entry.event, events.GangSubmitted)
         }
         began = {effect.gang.name: entry.now for entry in self.entries for effect in entry.done if _starts(effect)}
-        ended = {entry.event.name: entry.now for entry in self.entries if isinstance(entry.event, events.GangFinished)}
+        late = reversed(self.entries)  # a Job ends when it is deleted, and once more when its pods are gone
+        ended = {entry.event.name: entry.now for entry in late if isinstance(entry.event, events.GangFinished)}
         gangs = [entry.event.gang for entry in arrived.values() if isinstance(entry.event, events.GangSubmitted)]
         tenants = list(dict.fromkeys(gang.tenant for gang in gangs))
         ran = [ended[gang.name] - began[gang.name] if gang.name in began else 0.0 for gang in gangs]
@@ -78,7 +79,7 @@ class Log:
         """Return which pods of each gang still held devices at its end, and for how long.
 
         A gang's claims are told as strangers' before its end, those of several gangs together when these end in one turn;
-        whose a claim is, its node and devices say.
+        whose a claim is, its node and devices say. The pods of a deleted Job are still there, and are told so too.
         """
         placed = {
             effect.gang.name: effect.placement for entry in self.entries for effect in entry.done if _starts(effect)
@@ -91,14 +92,15 @@ class Log:
         for entry in self.entries:
             if isinstance(entry.event, events.Occupied):
                 held.append(entry.event)
-            elif isinstance(entry.event, events.GangFinished) and held:
-                grants, nodes = placed[entry.event.name].grants, self.machine.scoring.topology.nodes
+            elif isinstance(entry.event, events.GangFinished) and entry.event.name in placed:
+                grants, nodes = placed.pop(entry.event.name).grants, self.machine.scoring.topology.nodes
                 seats = {(nodes[grant.node].name, grant.mask): rank for rank, grant in enumerate(grants)}
+                seats |= {(node, 0): rank for (node, _), rank in seats.items()}
                 own = [each for each in held if (each.node, each.use.mask) in seats]
                 for each in own:
                     rank = seats[each.node, each.use.mask]
                     times = gone[each.holder] - entry.now, ending.get(each.holder, math.inf) - entry.now
-                    remains[entry.event.name].append(replay.EndedPod(each.holder, rank, *times))
+                    remains[entry.event.name].append(replay.EndedPod(each.holder, rank, *times, bool(each.use.mask)))
                 held = [each for each in held if each not in own]
         return {name: tuple(sorted(rows, key=lambda row: row.kept_s)) for name, rows in remains.items()}
 
