@@ -71,6 +71,12 @@ class Decisions:
         """Return the machine."""
         return self.journal.machine if isinstance(self.journal, journals.Journal) else self.journal
 
+    def running(self, gang: tracked_gangs.TrackedGang) -> set[str]:
+        """Return the pods by UID that had devices of a gang, exist and have not finished."""
+        known = self.known
+        pods = (known.pod(known.by_uid[uid]) for uid in gang.ranked if uid in known.by_uid)
+        return {pod.uid for pod in pods if pod is not None and not pod.finished}
+
     def holding(self, gang: tracked_gangs.TrackedGang) -> holdings.Holding | None:
         """Return what the machine lets a gang hold."""
         held = self.machine.held

@@ -44,14 +44,14 @@ class MissingPods:
         present = self._joined(gang.workload, planned, over) if waits and not barred else None
         if present is not None:
             self.core.registry.short.add(gang.key)  # without room it asks again, and the machine says what it lacks
-            if self._change(gang, present, now):
+            if self.hold_only(gang, present, now):
                 return
         if lost and over:
             if not any(member.pod.node and not member.pod.gone for member in _planned(gang).members):
                 self._give_back(gang, now)
                 return
             part = self.core.view.remaining(_planned(gang), self.core.compiled)
-            lost = [] if self._change(gang, part, now) else lost
+            lost = [] if self.hold_only(gang, part, now) else lost
         if present is not None:
             return
         said_at = gang.incomplete_since + patience.SAY_S
@@ -77,7 +77,7 @@ class MissingPods:
         elif (part := self.core.view.remaining(_planned(gang), self.core.compiled)) is None:
             self._give_back(gang, now)
         else:
-            self._change(gang, part, now)
+            self.hold_only(gang, part, now)
 
     def check_refused(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Give the devices of a gang back of which no pod is left, and whose next pods can't be planned."""
@@ -127,6 +127,23 @@ class MissingPods:
         elif not gang.reserver and gang.key not in self.core.declined:
             overdue = self.core.overdue.text(member.pod for member in gang.workload.members)
             self.core.executor.say_short(gang, self._end(gang) + overdue)
+
+    def say_reserved(self, gang: tracked_gangs.TrackedGang, obstacle: str, now: float) -> None:
+        """Say after a while why devices are kept for a gang and not given to its pods."""
+        since = self.core.machine.held[gang.key].since
+        if now >= since + patience.SAY_S:
+            self.core.executor.say_reserved(gang, obstacle)
+        else:
+            self.core.registry.look_at(gang, since + patience.SAY_S)
+
+    def hold_only(self, gang: tracked_gangs.TrackedGang, part: observed_gangs.ObservedGang | None, now: float) -> bool:
+        """Let the gang hold devices for a part of its pods and no others; return whether it does."""
+        if part is None or part.gang is None:
+            return False
+        with gang.seen_as(part):
+            self.core.decide(events.GangChanged(part.gang, gang.stays(gang.uids)), now)
+        holding = self.core.holding(gang)
+        return holding is not None and holding.gang == part.gang
 
     def _joined(
         self, workload: observed_gangs.ObservedGang, planned: set[str], over: bool
@@ -197,15 +214,6 @@ class MissingPods:
             (member.pod.owner.kind, member.pod.owner.api_version) == identities.BATCH_JOB for member in workload.members
         )
         return patience.OWNER_S if pauses else min(patience.OWNER_S, self.patience.missing_s or patience.OWNER_S)
-
-    def _change(self, gang: tracked_gangs.TrackedGang, part: observed_gangs.ObservedGang | None, now: float) -> bool:
-        """Let the gang hold devices for a part of its pods and no others; return whether it does."""
-        if part is None or part.gang is None:
-            return False
-        with gang.seen_as(part):
-            self.core.decide(events.GangChanged(part.gang, gang.stays(gang.uids)), now)
-        holding = self.core.holding(gang)
-        return holding is not None and holding.gang == part.gang
 
 
 def _planned(gang: tracked_gangs.TrackedGang) -> observed_gangs.ObservedGang:

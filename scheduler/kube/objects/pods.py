@@ -1,6 +1,6 @@
 """The few fields of a pod by which it is recognised, placed and followed."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from scheduler.apiserver.json_objects import JsonObject
@@ -329,3 +329,8 @@ def _only(term: JsonObject) -> str:
         ):
             return str(match_field["values"][0])
     return ""
+
+
+def newest_created(members: Iterable[Pod]) -> str:
+    """Return when the newest of some pods was created, "" for none."""
+    return max((pod.created for pod in members), default="")

@@ -22,9 +22,16 @@ def comes_back(view: gang_views.GangView, identity: observed_gangs.Identity) -> 
         replicas = 1 if spec.get("replicas") is None else spec["replicas"]
         return _is_replica(identity, replicas) or _is_surge(view, identity, item, replicas)
     ended = status.get("terminalState") or jobs.ended(status)
-    if spec.get("suspend") or spec.get("parallelism") == 0 or ended:
+    if is_suspended(view, identity) or spec.get("parallelism") == 0 or ended:
         return False
     return identity.kind != marks.JOBSET or _has_work(view, stage)
+
+
+def is_suspended(view: gang_views.GangView, identity: observed_gangs.Identity) -> bool:
+    """Return whether a Job or JobSet was stopped before its end, as Kueue does to evict it."""
+    suspends = identity.kind in (marks.JOB, marks.JOBSET)
+    owner = view.object(identity.kind, identity.namespace, identity.owner) if suspends else None
+    return bool(((owner or {}).get("spec") or {}).get("suspend"))
 
 
 def _has_work(view: gang_views.GangView, stage: observed_gangs.Identity) -> bool:

@@ -1,0 +1,113 @@
+"""Ends gangs, and waits for those whose owners are about to make all their pods anew."""
+
+from dataclasses import dataclass, field
+
+from scheduler.gang import events
+from scheduler.gang.forecasts import due_times
+from scheduler.kube.gangs import identities, marks, outlines
+from scheduler.kube.loop import (
+    decisions,
+    missing_pods,
+    patience,
+    usage_updates,
+)
+from scheduler.kube.tracking import tracked_gangs
+from scheduler.kube.views import (
+    remade_gangs,
+)
+
+
+@dataclass(slots=True, eq=False)
+class GangEnds:
+    """Looks at gangs of which no pod is left.
+
+    Attributes
+    ----------
+    _paused : dict of str to tuple of float
+        Since when gangs had waited that were evicted, and until when their owners may make the next pods.
+    """
+
+    core: decisions.Decisions
+    usage: usage_updates.UsageUpdates
+    missing: missing_pods.MissingPods
+    _paused: dict[str, tuple[float, float]] = field(default_factory=dict)
+
+    def end(self, gang: tracked_gangs.TrackedGang, now: float, keep_record: bool = False) -> None:
+        """Forget a gang, and its record unless that is to stay; what it holds in the API is foreign until given back.
+
+        Nothing is learned from the run time of one whose pods run on, as those of another gang; of a service, since others like
+        it may run for good; and of one that was suspended, or failed early.
+        """
+        serves = any(member.pod.owner.kind in marks.SERVICES for member in gang.workload.members)
+        runs_on = any(
+            not self.core.known.store["pods"][self.core.known.by_uid[uid]].deleting for uid in self.core.running(gang)
+        )
+        suspended = remade_gangs.is_suspended(self.core.view, gang.workload.identity)
+        untold = runs_on or serves or suspended or self._failed_early(gang, now)
+        self.core.registry.forget(gang)
+        self.core.executor.observer.ended(gang.key)
+        self.core.drop_plan(gang)
+        self.usage.update_foreign_usage(now)
+        self.core.room_appeared = True
+        self.core.decide(events.GangCancelled(gang.key) if untold else events.GangFinished(gang.key), now)
+        if not keep_record:
+            gang.says("")
+            self.core.executor.finished(gang)
+
+    def check_vanished(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """End a gang without pods, unless they are about to come or to be recreated."""
+        if gang.reserver and gang.plan is None:
+            return
+        if gang.evicted_at is not None and gang.plan is None and not gang.renamed and not gang.bare:
+            kept_until = gang.evicted_at + self.missing.patience.respawn_s
+            left = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
+            comes = self._comes_back(gang, now)
+            if now < kept_until and (left or gang.placement is not None or comes):
+                until = kept_until if left or gang.placement is not None else gang.vanishes(now) + patience.REMAKE_S
+                self.core.registry.postpone(gang, min(until, kept_until))
+                if gang.placement is not None and not left:
+                    self.missing.say_reserved(gang, "its pods have still to be made anew", now)
+                return
+            self.pause(gang, now)
+        elif gang.plan is not None and self._comes_back(gang, now):
+            self.core.registry.postpone(gang, now + patience.LOOK_S)  # the owner may go meanwhile
+            return
+        self.end(gang, now)
+
+    def pause(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Remember the place in the queue of an evicted gang whose owner takes its time to make the next pods."""
+        self._paused = {key: place for key, place in self._paused.items() if now < place[1]}
+        since = self.core.machine.submitted.get(gang.key)
+        if since is not None and remade_gangs.comes_back(self.core.view, gang.workload.identity):
+            self._paused[gang.key] = since, now + patience.OWNER_S
+
+    def resume(self, gang: tracked_gangs.TrackedGang, now: float) -> float:
+        """Return for how many seconds a gang that is submitted has waited before its pause."""
+        since, _ = self._paused.pop(gang.key, (now, now))
+        return now - since
+
+    def _comes_back(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
+        """Return whether all pods are about to be made anew; their owner needs no more than a moment for that."""
+        known, since = self.core.known, gang.vanishes(now)
+        there = [known.store["pods"][known.by_uid[uid]] for uid in gang.ranked if uid in known.by_uid]
+        if there and all(map(outlines.has_succeeded, there)):
+            return False
+        if gang.workload.identity.kind == "Pod":  # a StatefulSet makes the next pod under the same name
+            owned = gang.placement is not None and gang.placement.gang.movable
+            return owned and not gang.renamed and now < since + patience.BEHIND_S
+        return now < since + patience.REMAKE_S and remade_gangs.comes_back(self.core.view, gang.workload.identity)
+
+    def _failed_early(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
+        """Return whether a gang failed by itself before it had run as long as others like it do.
+
+        Those that were deleted count as ended: many users end their work that way.
+        """
+        known = self.core.known
+        there = [known.pod(known.by_uid[uid]) for uid in gang.ranked if uid in known.by_uid]
+        pods = [*there, *(member.pod for member in gang.workload.members)]
+        failed = any(pod is not None and pod.phase == "Failed" and not pod.deleting for pod in pods)
+        if gang.key not in self.core.machine.held or not failed:
+            return False
+        holding = self.core.machine.held[gang.key]
+        expected_s = self.core.machine.runs.expected_s(holding.gang)
+        return holding.ran_s(now) < (due_times.UNKNOWN_S if expected_s is None else expected_s)

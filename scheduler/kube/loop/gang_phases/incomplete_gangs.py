@@ -1,0 +1,125 @@
+"""Says what a gang lacks that can't be planned yet, or what it contradicts."""
+
+import math
+import time
+from dataclasses import dataclass
+
+from scheduler.apiserver import timestamps
+from scheduler.gang import effects, events
+from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.loop import (
+    decisions,
+    missing_pods,
+    patience,
+)
+from scheduler.kube.loop.gang_phases import gang_ends, running_gangs
+from scheduler.kube.objects import pods
+from scheduler.kube.reports import reservation_answer
+from scheduler.kube.tracking import tracked_gangs
+from scheduler.kube.views import (
+    used_quotas,
+    volume_holders,
+    workload_priorities,
+)
+from scheduler.model import names
+
+NAMED = 3
+"""Gangs that a sentence about a quota names."""
+
+
+@dataclass(slots=True, eq=False)
+class IncompleteGangs:
+    """Looks at gangs that lack pods, claims or volumes."""
+
+    core: decisions.Decisions
+    missing: missing_pods.MissingPods
+    priorities: workload_priorities.WorkloadPriorities
+    running: running_gangs.RunningGangs
+    ends: gang_ends.GangEnds
+
+    def check(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Say what a gang lacks: at once if it had all its pods and claims before, else after a while."""
+        since = gang.misses_pods(now)
+        if gang.plan is not None:
+            if not gang.workload.missing and now >= since + patience.SAY_S:
+                self.running.grow_beside(gang, now)
+            self.missing.check(gang, now)
+            return
+        for key in self.holders().leaving(gang, now):
+            self._leave_volume(self.core.registry.gangs[key], gang.key, now)
+        overdue = self.core.overdue.text(member.pod for member in gang.workload.members)
+        if (gang.workload.unbindable or overdue) and not gang.reserver and self.core.machine.knows(gang.key):
+            if overdue:
+                self.ends.pause(gang, now)
+            self.core.decide(events.GangCancelled(gang.key), now)  # in the queue it would get devices that stand idle
+            self.core.room_appeared = True
+        waits_for_lost = gang.waits_for_lost(submitted=self.core.machine.knows(gang.key))
+        soon = waits_for_lost or gang.workload.unbindable or overdue
+        overdue_at = since + (patience.BEHIND_S if soon else self.missing.patience.incomplete_s)
+        overdue_at = min(overdue_at, max(since, _all_gated_since(gang.workload, now)) + patience.SAY_S)
+        if now >= overdue_at:
+            self.core.executor.say_lacks(gang, self._lacks_quota(gang) or overdue.removeprefix("; "))
+            return
+        if not soon:
+            self.core.executor.say_incomplete(gang)
+        self.core.registry.look_at(gang, overdue_at)
+
+    def refuse(self, gang: tracked_gangs.TrackedGang, problem: str, now: float) -> None:
+        """Have a gang that contradicts itself wait no more, or that asks for something which is not there."""
+        if self.core.view.may_come(gang.workload, self.core.compiled):
+            due = gang.misses_objects(now) + patience.BEHIND_S
+            if now < due:
+                self.core.registry.look_at(gang, due)
+                return
+        if gang.key not in self.core.machine.held:
+            if self.core.machine.knows(gang.key):
+                self.core.decide(events.GangCancelled(gang.key), now)
+            gang.rejected(invalid=True)
+        self.core.executor.say_problem(gang, problem)
+        if gang.reserver:
+            self.core.answers[gang.key] = reservation_answer.Reject(problem)
+
+    def holders(self) -> volume_holders.VolumeHolders:
+        core = self.core
+        return volume_holders.VolumeHolders(
+            core.view, core.compiled, core.registry, core.machine, core.executor.members, self.priorities
+        )
+
+    def _lacks_quota(self, gang: tracked_gangs.TrackedGang) -> str:
+        """Say which quota keeps missing pods or claims from being made, and which other gangs wait with a part of it."""
+        workload, space, view = gang.workload, gang.workload.identity.namespace, self.core.view
+        if not workload.members:
+            return ""
+        quotas = (item for (own, _), item in self.core.known.store["resourcequotas"].items() if own == space)
+        if workload.missing:
+            full = used_quotas.full(quotas, workload.members[0].pod)
+        else:
+            full = used_quotas.full_for_claims(quotas, view.unmade_claims(workload), view.classes())
+        if not full:
+            return ""
+        others = sorted(
+            key
+            for key, other in self.core.registry.gangs.items()
+            if other is not gang and other.workload.identity.namespace == space
+            if other.plan is None and not other.workload.complete and other.workload.members
+        )
+        if not others:
+            return f"{full}; raise it, or wait until others end"
+        names = ", ".join(others[:NAMED])
+        return f"{full}, also by pods of {names}, which can't start either: raise it, or delete one of these gangs for a while"
+
+    def _leave_volume(self, gang: tracked_gangs.TrackedGang, other: str, now: float) -> None:
+        """Evict a gang whose volume a more important one needs."""
+        self.core.drop_plan(gang)
+        gang.evicted(now)
+        self.core.decide(events.BindFailed(gang.key, f"{other} needs its volume"), now)
+        self.core.executor.evict(gang, effects.Eviction.PREEMPTED)
+
+
+def _all_gated_since(workload: observed_gangs.ObservedGang, now: float) -> float:
+    """Return since when all pods of a gang are there and gated, in the time of the loop; infinite while they are not."""
+    members = [member.pod for member in workload.members]
+    created = pods.newest_created(members)
+    if workload.missing or not created or any(names.GATE not in pod.gates or pod.deleting for pod in members):
+        return math.inf
+    return now - max(0.0, time.time() - timestamps.seconds(created))

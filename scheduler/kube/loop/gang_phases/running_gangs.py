@@ -1,0 +1,99 @@
+"""Follows a gang whose plan is written: pods that replace others, pods that join, checkpoints."""
+
+from dataclasses import dataclass
+
+from scheduler.gang import events
+from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.loop import (
+    decisions,
+    missing_pods,
+)
+from scheduler.kube.reports import annotation_advice
+from scheduler.kube.tracking import tracked_gangs
+from scheduler.kube.views import (
+    last_checkpoints,
+    partial_growths,
+    refused_nodes,
+    running_parts,
+    workload_priorities,
+)
+from scheduler.model import gangs, names
+
+
+@dataclass(slots=True, eq=False)
+class RunningGangs:
+    """Looks at gangs whose pods have devices."""
+
+    core: decisions.Decisions
+    missing: missing_pods.MissingPods
+    refused: refused_nodes.RefusedNodes
+    priorities: workload_priorities.WorkloadPriorities
+
+    def exchange(self, gang: tracked_gangs.TrackedGang, asked: gangs.Gang, now: float) -> None:
+        """Find devices for the new pods of a gang, and give those of its former pods back."""
+        held = self.core.machine.held[gang.key]
+        if self.missing.keeps_lost(gang, now):
+            return
+        uids, regained = gang.uids, gang.regained()
+        if held.gang == asked and set(uids) <= set(gang.ranked):
+            if regained or gang.key in self.core.registry.short:
+                self.core.registry.short.discard(gang.key)
+                self.core.executor.say_bound(gang)
+        else:
+            self.core.registry.short.add(gang.key)
+        retry = gang.unwritten and not self.core.registry.postponed(gang, now)
+        busy = gang.busy(uids, self.core.running(gang), retry)
+        self.core.decide(events.GangChanged(asked, gang.stays(uids, retry), busy, overdue=bool(busy) and retry), now)
+        holding = self.core.holding(gang)
+        if holding is not None and holding.decision != held.decision:
+            gang.ranks(uids)
+        elif (retry and self._give_back_unwritten(gang, now)) or not set(uids) <= set(gang.ranked):
+            self._grow_partly(gang, gang.workload, now)
+            self.missing.check_places(gang, now)
+        begun = gang.state is tracked_gangs.State.WRITING and gang.settled
+        if begun and gang.plan is not None and not self.core.registry.postponed(gang, now):
+            self.core.executor.go_on(gang, gang.plan)
+
+    def grow_beside(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Let the new pods of a gang that runs start without those that can't be planned, now and when room appears."""
+        self.core.registry.short.add(gang.key)
+        able = self.core.view.able(gang.workload.identity, self.core.compiled)
+        if able is not None:
+            able = self.refused.apply(self.priorities.apply(able), now)
+            self._grow_partly(gang, able, now)
+
+    def note_checkpoint(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Let the machine know how much a gang that runs would lose now."""
+        holding = self.core.holding(gang)
+        if holding is None:  # its binding has just been given up
+            return
+        try:
+            age_s = last_checkpoints.age_s(annotation_advice.annotations_of(self.core.known, gang.workload))
+        except ValueError as problem:
+            self.core.executor.say_no_time(gang, names.CHECKPOINT, str(problem))
+            return
+        if now - age_s > holding.saved_at + last_checkpoints.NEWER_S:
+            self.core.decide(events.CheckpointWritten(gang.key, age_s), now)
+
+    def _grow_partly(self, gang: tracked_gangs.TrackedGang, seen: observed_gangs.ObservedGang, now: float) -> None:
+        """Let those new pods join for which there is room, or others make some; the next come when these are written."""
+        if gang.sheds(seen):
+            return
+        fitting = partial_growths.find(self.core.machine, gang, seen)
+        part = fitting or partial_growths.contested(self.core.machine, gang, seen, now)
+        if part is not None and part.gang is not None:
+            with gang.seen_as(part):
+                self.core.decide(events.GangChanged(part.gang, gang.stays(gang.uids), evicts=fitting is None), now)
+
+    def _give_back_unwritten(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
+        """Give back what a gang got to grow and could not have, as from a pod that hangs; return whether it did.
+
+        The new pods then ask as if they had just come, and others may have to leave for them.
+        """
+        written = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
+        running = [member for member in gang.workload.members if member.pod.uid in written]
+        if not 0 < len(running) == len(written) < len(gang.ranked):
+            return False
+        self.missing.hold_only(gang, running_parts.some(gang.workload, running), now)
+        self.core.registry.short.add(gang.key)
+        return True
