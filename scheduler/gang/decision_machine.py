@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
 from scheduler.gang import effects, events, holdings, machine_state, replacements, room_search, serving
-from scheduler.gang.node_choice import followed_gangs, growing_gangs, short_gangs
+from scheduler.gang.node_choice import followed_gangs, growing_gangs, label_values, short_gangs
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, scorings
 from scheduler.placement.evictions import victim_search
@@ -464,6 +464,8 @@ class Machine(machine_state.MachineState):
         bulk.release_all(room, tuple(kept.values()))
         if self.config.edition > 5:
             asked = followed_gangs.beside_leaders(asked, self.scoring.topology)
+        if asked.label_rules:
+            return isinstance(label_values.place(self.search.on(room), asked), placements.Placement)
         return engine.fits(room, asked, self.scoring, self.tiers)
 
     def _fill(

@@ -387,7 +387,9 @@ class MachineState:
         return gang if elastic else followed_gangs.with_followers(gang, self.scoring.topology)
 
     def best_bandwidth(self, gang: gangs.Gang) -> int:
-        """Return the predicted bandwidth that a gang would have if nothing else ran."""
+        """Return the predicted bandwidth that a gang would have if nothing else ran; 0 where that is not known."""
+        if gang.label_rules:
+            return 0
         asks = gang.roles, gang.constraint, gang.min_member, gang.within
         if asks not in self._best:
             empty = node_capacity.empty_fleet(self.scoring.topology)

@@ -21,6 +21,7 @@ ShapeKey = tuple[
     gangs.Apart | None,
     tuple[gangs.Balance, ...],
     tuple[str, ...],
+    tuple[gangs.LabelRule, ...],
     int,
 ]
 """Roles, constraint, minimum and domain; the tenant if quotas tell tenants apart; what it has to respect of other gangs;
@@ -245,6 +246,7 @@ class Queue:
             gang.apart,
             gang.balances,
             gang.alike,
+            gang.label_rules,
             lasts_s,
         )
 

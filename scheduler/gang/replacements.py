@@ -9,8 +9,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 
+from scheduler.gang.node_choice import label_values
 from scheduler.model import gangs, reasons
-from scheduler.placement import alike_devices, bandwidths, engine, placements, scorings, searches, transactions
+from scheduler.placement import alike_devices, bandwidths, placements, scorings, searches, transactions
 from scheduler.placement.feasibility import domain_capacity
 from scheduler.placement.packing import assigned_domains, role_choice
 from scheduler.snapshot import snapshots, topologies, trees
@@ -73,9 +74,9 @@ def fill(
     Placement
         Of the whole gang, with the kept grants as they are.
     """
-    if not kept:
-        return engine.place(snapshot, gang, score, tiers)
     search = searches.Search(snapshot, score, tiers)
+    if not kept:
+        return label_values.place(search, gang)
     trial, grants, picks = transactions.Plan(snapshot), dict(kept), dict(chosen)
     try:
         for group in _groups(alike_devices.bound(snapshot.topology, gang, kept.values()), kept):
@@ -191,18 +192,20 @@ def _place(
     """
     alone = gangs.TopologyConstraint(_finest(search.tree, _unbound(gang, group, grants)))
     role = gangs.Role(group.role.name, len(group.ranks), group.role.request, alone, group.segment, places=group.places)
-    part = gangs.Gang(gang.name, (role,), gang.tenant, within=gang.within)
+    part = gangs.Gang(gang.name, (role,), gang.tenant, within=gang.within, label_rules=gang.label_rules)
     if group.whole:
         part = replace(part, roles=group.whole, constraint=gang.constraint)
     for each in group.whole or (group.role,):
         part = gangs.closed_to(part, _full(search.tree, gang, each, grants), each.name)
-    snapshot, score, tiers = search.snapshot, search.score, search.tiers
+    running = (
+        [(each.name, grants[rank].node) for rank, each, _ in gang.ranks() if rank in grants] if gang.label_rules else []
+    )
     answer: placements.Placement | reasons.Rejection | None = None
-    for within in _climb(snapshot.topology, gang, group, grants):
-        answer = engine.place(snapshot, part, score, tiers, within)
+    for within in _climb(search.snapshot.topology, gang, group, grants):
+        answer = label_values.place(search.inside(within), part, running=running)
         if isinstance(answer, placements.Placement):
             return answer
-    return answer or engine.place(snapshot, part, score, tiers)
+    return answer or label_values.place(search, part, running=running)
 
 
 def _full(tree: trees.CompiledTree, gang: gangs.Gang, role: gangs.Role, grants: Kept) -> Iterator[str]:

@@ -320,7 +320,7 @@ def lessened(
     Beside the victims those are asked that are no more important than these, and that no disruption budget protects. Nobody
     is for a gang whose places depend on which pods stay.
     """
-    if not plan.victims or gang.balances or gang.roles_apart:
+    if not plan.victims or gang.balances or gang.roles_apart or gang.label_rules:
         return plan
     priority = {victim.gang.name: holders.held[victim.gang.name].gang.priority for victim in weaker}
     chosen = [victim.gang.name for victim in plan.victims]
@@ -386,7 +386,7 @@ def _is_movable(holding: holdings.Holding, gang: gangs.Gang) -> bool:
     bound = own.apart is not None or any(
         not rule.soft for rule in own.balances
     )  # by the places of gangs that would move at the same time
-    return own.preemptible and own.movable and not bound and own.as_victim <= gang.priority
+    return own.preemptible and own.movable and not (bound or own.label_rules) and own.as_victim <= gang.priority
 
 
 def find_offer(

@@ -457,7 +457,7 @@ class Service:
 
     def _is_uneven(self, gang: gangs.Gang, plan: preemption.Preemption) -> bool:
         """Return whether a gang would not be even with those that stay."""
-        if not (gang.balances or gang.roles_apart):
+        if not (gang.balances or gang.roles_apart or gang.label_rules):
             return False
         staying = self._without(plan.victims)
         return separate_roles.is_broken(self.state.snapshot.topology, gang, plan.placement, staying)

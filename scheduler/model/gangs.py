@@ -5,6 +5,7 @@ import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field, replace
+from typing import Literal
 
 from scheduler.model import node_admission, requests
 
@@ -128,6 +129,39 @@ class RolesApart:
 
 
 @dataclass(frozen=True, slots=True, order=True)
+class LabelRule:
+    """How the pods of some `roles` of a gang share the values of a node `label` that is no level.
+
+    Attributes
+    ----------
+    kind : str
+        ``apart``: no two pods of one role share a value, or no pods of two roles. ``together``: all have one value.
+        ``even``: no value that gets pods has more than `skew` above the emptiest.
+    there : tuple of (str, int)
+        All values that ``even`` compares, sorted, with the pods of others that count too.
+    wanted : int
+        As in `Balance`.
+    """
+
+    label: str
+    kind: Literal["apart", "together", "even"]
+    roles: tuple[str, ...]
+    skew: int = 0
+    there: tuple[tuple[str, int], ...] = ()
+    wanted: int = 0
+
+    def __str__(self) -> str:
+        if self.kind == "even":
+            return f"its pods have to be even over {self.label}, with those that run: maxSkew {self.skew}"
+        if self.kind == "together":
+            return (
+                f"its pods need room on nodes with one value of {self.label}, for their podAffinity or what they share"
+            )
+        who = f"roles {' and '.join(self.roles)}" if len(self.roles) > 1 else "pods"
+        return f"the podAntiAffinity of its {who} needs room on nodes with more values of {self.label}"
+
+
+@dataclass(frozen=True, slots=True, order=True)
 class Replica:
     """What a gang serves that is one of the replicas of an inference pool.
 
@@ -237,6 +271,8 @@ class Gang:
         What its pods themselves say where another program gave the gang another priority: kube-scheduler reads the pods.
     top_priority : int or None
         That of its most important pod, one without devices too, where it is above `priority`.
+    label_rules : tuple of LabelRule
+        Sorted.
 
     Raises
     ------
@@ -264,6 +300,7 @@ class Gang:
     replica: Replica | None = None
     pod_priority: int | None = field(default=None, compare=False)
     top_priority: int | None = field(default=None, compare=False)
+    label_rules: tuple[LabelRule, ...] = ()
 
     def __post_init__(self) -> None:
         for problem in _problems(self):

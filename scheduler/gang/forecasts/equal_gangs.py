@@ -139,7 +139,7 @@ def is_plain(gang: gangs.Gang) -> bool:
     role = gang.roles[0]
     pod = role.request
     bound = (role.segment, role.spread, role.places, role.followers, pod.caps, pod.alternatives)
-    others = (gang.apart, gang.balances, gang.roles_apart, gang.within, gang.alike)
+    others = (gang.apart, gang.balances, gang.roles_apart, gang.within, gang.alike, gang.label_rules)
     return len(gang.roles) == 1 and gang.minimum == gang.size and not any((*bound, *others))
 
 

@@ -1,13 +1,14 @@
 """Nodes that are kept for a gang that is due, until it is expected to start; who ends before may run there meanwhile."""
 
+import bisect
 import math
 from collections.abc import Iterable, Sequence
 
 from scheduler.gang import backfill, machine_state, queues
-from scheduler.gang.node_choice import closed_domains
+from scheduler.gang.node_choice import closed_domains, label_values
 from scheduler.model import gangs
 from scheduler.placement import engine, placements, searches
-from scheduler.snapshot import snapshots
+from scheduler.snapshot import bulk, snapshots
 
 End = tuple[float, Sequence[snapshots.Grant]]
 """When a gang that runs is expected to end, and what it holds."""
@@ -26,14 +27,31 @@ def keep(
     asked : Gang
         The gang as the engine is asked for it.
     """
-    ahead = backfill.shadow(search.snapshot, asked, ends, search.score, search.tiers)
-    answer = None
-    if ahead.time < math.inf:
-        answer = engine.place(ahead.at_start, asked, search.score, search.tiers)
+    if asked.label_rules:
+        time, answer = _first_by_labels(search, asked, list(ends))
+    else:
+        ahead = backfill.shadow(search.snapshot, asked, ends, search.score, search.tiers)
+        time = ahead.time
+        answer = engine.place(ahead.at_start, asked, search.score, search.tiers) if time < math.inf else None
     if not isinstance(answer, placements.Placement):
         return closed_domains.Drain(entry.gang.name, entry.key, frozenset(), now + REST_S)
     names = frozenset(search.snapshot.topology.nodes[node].name for node in answer.nodes)
-    return closed_domains.Drain(entry.gang.name, entry.key, names, ahead.time)
+    return closed_domains.Drain(entry.gang.name, entry.key, names, time)
+
+
+def _first_by_labels(
+    search: searches.Search, asked: gangs.Gang, ends: Sequence[End]
+) -> tuple[float, label_values.Answer | None]:
+    """Return the first end of others after which a gang can keep its rules over labels, and its places then."""
+
+    def place(time: float) -> label_values.Answer:
+        room = search.snapshot.copy()
+        bulk.release_all(room, [grant for end, grants in ends if end <= time for grant in grants])
+        return label_values.place(search.on(room), asked)
+
+    times = sorted({end for end, _ in ends if end < math.inf})
+    first = bisect.bisect(times, False, key=lambda time: isinstance(place(time), placements.Placement))
+    return (times[first], place(times[first])) if first < len(times) else (math.inf, None)
 
 
 def lacks_room(state: machine_state.MachineState, entry: queues.Waiting) -> bool:

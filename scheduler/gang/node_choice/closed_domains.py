@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from scheduler.gang import holdings, queues
+from scheduler.gang.node_choice import label_values
 from scheduler.model import gangs, node_admission, reasons
 from scheduler.placement import searches
 from scheduler.placement.evictions import preemption, victim_search
@@ -147,5 +148,10 @@ def drain(search: searches.Search, entry: queues.Waiting, held: Iterable[holding
     plan = preemption.preempt(search.snapshot, entry.gang, search.score, running, search.tiers, TRIALS)
     if isinstance(plan, reasons.Rejection):
         return None
-    nodes = search.snapshot.topology.nodes
-    return Drain(entry.gang.name, entry.key, frozenset(nodes[node].name for node in plan.placement.nodes))
+    fleet, answer = search.snapshot.topology, plan.placement
+    if label_values.is_broken(fleet, entry.gang, answer):
+        other = label_values.place(search.on(victim_search.without(search.snapshot, running)), entry.gang)
+        if isinstance(other, reasons.Rejection):
+            return None
+        answer = other
+    return Drain(entry.gang.name, entry.key, frozenset(fleet.nodes[node].name for node in answer.nodes))

@@ -4,9 +4,10 @@ Leaders of exclusive Jobs keep off each other so, and servers off the workers th
 """
 
 from collections.abc import Iterable
+from dataclasses import replace
 
 from scheduler.gang import holdings
-from scheduler.gang.node_choice import even_domains
+from scheduler.gang.node_choice import even_domains, label_values
 from scheduler.model import gangs, reasons
 from scheduler.placement import placements, searches
 from scheduler.snapshot import topologies
@@ -27,6 +28,8 @@ def place(
     roles, which then move on together from one to the next: in a second search the first role stays where it is.
     """
     others = list(held)
+    if gang.label_rules:
+        return label_values.place(search, gang, lambda room, way: place(room, replace(way, label_rules=()), others))
     answer, exhausted = _search(search, gang, others, stays=False)
     if exhausted:
         second, _ = _search(search, gang, others, stays=True)
@@ -80,6 +83,8 @@ def is_broken(
     fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
 ) -> bool:
     """Return whether kube-scheduler could not bind all pods of a placement."""
+    if label_values.is_broken(fleet, gang, answer):
+        return True
     return _shared(fleet, gang, answer) is not None or even_domains.broken(fleet, gang, answer, held) is not None
 
 

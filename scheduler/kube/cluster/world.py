@@ -366,6 +366,8 @@ class World:
         before, after, limited = change.before, change.after, self.live.limited_drivers
         if before is not None and (after is None or _moved(before, after)):
             self.live.remove(before)
+        if isinstance(after, resource_slices.ResourceSlice) and after.reach:
+            self.look_for(node_admission.Admission(terms=after.reach))
         if after is not None:
             self.live.update(after)
         if self.live.limited_drivers != limited:

@@ -96,6 +96,24 @@ def level_of(label: str, spellings: Mapping[str, str]) -> str:
     return fabrics.NODE_LEVEL if label in ("", levels.HOSTNAME) else spellings.get(label, label)
 
 
+@lru_cache(maxsize=256)
+def _are_alike(fleet: topologies.Topology, label: str, level: int) -> bool:
+    """Return whether the values of a label part the nodes that have it as the domains of a level do."""
+    column = admissions.labelled(fleet, label)
+    pairs = set(zip(column.code.tolist(), fleet.tree.ancestor[level].tolist(), strict=True))
+    named = [(code, vertex) for code, vertex in pairs if column.values[code] is not None]
+    return len(named) == len(dict(named)) == len({vertex for _, vertex in named if vertex >= 0})
+
+
+def is_level(label: str, fleet: topologies.Topology, spellings: Mapping[str, str]) -> bool:
+    """Return whether kube-scheduler, which compares the values of a label, sees the domains of a level in it.
+
+    It does not where racks of two blocks have one name, or where a label ``zone`` stands beside the well-known one.
+    """
+    level = fleet.tree.level_index(level_of(label, spellings))
+    return level is not None and (label == levels.HOSTNAME or _are_alike(fleet, label, level))
+
+
 def _domain(assigned: observed_gangs.AssignedDomain, fleet: topologies.Topology, spellings: Mapping[str, str]) -> str:
     """Return the name of a chosen domain in the fleet; what was written where the fleet has no such domain."""
     compiled = fleet.tree

@@ -6,7 +6,7 @@ from dataclasses import replace
 from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.cluster import fleet, served_pools, webhook_lookup
-from scheduler.kube.cluster.node_choice import member_affinity
+from scheduler.kube.cluster.node_choice import label_rules, member_affinity
 from scheduler.kube.gangs import (
     assigned_domains,
     identities,
@@ -218,6 +218,7 @@ def _bound(
     pods = {name: replace(podset.template, namespace=asked.namespace) for name, podset in sets.items()}
     by_role = {role: pods[podset.name] for role, podset in named.items() if podset is not None}
     kept = member_affinity.gathered(kept, view.known, compiled, by_role)
+    kept = label_rules.added(kept, view.known, compiled, by_role)
     return served_pools.served(kept, view.known, pods.values())
 
 

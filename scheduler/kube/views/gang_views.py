@@ -11,6 +11,7 @@ from scheduler.kube.cluster.node_choice import (
     allocated_claims,
     attached_volumes,
     declared_features,
+    label_rules,
     local_disks,
     member_affinity,
     pod_affinity,
@@ -77,6 +78,7 @@ class GangView:
                     known = spread_counts.counted(known, self.known, compiled)
                     known = member_affinity.separated(known, self.known, compiled)
                     known = member_affinity.gathered(known, self.known, compiled)
+                    known = label_rules.added(known, self.known, compiled)
                     known = local_disks.limited(known, self.known)
                     known = attached_volumes.limited(known, self.known)
                     known = shared_claims.kept(known, self.known)
@@ -384,6 +386,8 @@ class GangView:
         """
         if gang.plan is not None or gang.placement is None:
             return False
+        if label_rules.is_outdated(gang.workload, self.known, compiled):
+            return True
         able: dict[node_admission.Admission, admissions.Mask] = {}
         for member, grant in zip(gang.workload.members, gang.placement.grants, strict=False):
             identity = self.known.gangs.gang_of((member.pod.namespace, member.pod.name))

@@ -61,15 +61,18 @@ def confined(
         if gang is not None and shared is not None:
             roles = {member.role for member in members}
             gpus = sum(role.count * role.request.gpus for role in gang.roles if role.name in roles)
-            level = _level(_reach(shared, known), gpus, compiled)
-            gang = shared_volumes.in_one_domain(gang, roles, level, compiled.topology.tree) if level else gang
+            reach = _reach(shared, known)
+            if level := _level(reach, gpus, compiled):
+                gang = shared_volumes.in_one_domain(gang, roles, level, compiled.topology.tree)
+            elif label := _label(reach, compiled):
+                gang = shared_volumes.on_one_value(gang, roles, label)
     return replace(seen, gang=gang)
 
 
 def _level(reach: Mapping[str, Hashable], gpus: int, compiled: fleet.Compiled) -> str:
     """Return the coarsest level whose domains each can use the same devices on all their nodes; "" where none is needed.
 
-    Devices may reach further than a domain, by a label that is no level. A gang that is too large for one is then left free.
+    Devices may reach further than a domain, by a label that is no level. A gang that is too large for one gets no level.
     """
     topology, tree = compiled.topology, compiled.topology.tree
     rows = {topology.row[node]: devices for node, devices in reach.items() if node in topology.row}
@@ -81,6 +84,17 @@ def _level(reach: Mapping[str, Hashable], gpus: int, compiled: fleet.Compiled) -
             sizes[int(above[row])] += int(topology.gpus[row])
         if len(pairs) == len(sizes) and -1 not in sizes:
             return level if len(sizes) == kinds or gpus <= max(sizes.values()) else ""
+    return ""
+
+
+def _label(reach: Mapping[str, Hashable], compiled: fleet.Compiled) -> str:
+    """Return a label whose values say which devices a node can use; "" where there is none, or all use the same."""
+    nodes = [(dict(node.labels), reach[node.name]) for node in compiled.topology.nodes if node.name in reach]
+    kinds = len({devices for _, devices in nodes})
+    for key in nodes[0][0] if kinds > 1 else ():
+        pairs = {(labels.get(key), devices) for labels, devices in nodes}
+        if len(pairs) == len(dict(pairs)) == kinds and None not in dict(pairs):
+            return key
     return ""
 
 

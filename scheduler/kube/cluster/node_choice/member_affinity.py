@@ -4,7 +4,7 @@ Other gangs are `pod_affinity`'s matter: their pods are somewhere already. The m
 """
 
 import itertools
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler.kube.cluster import fleet, world
@@ -25,11 +25,10 @@ def separated(
     gang = seen.gang
     if gang is None or not any(term.apart for member in seen.members for term in member.pod.affinity):
         return seen
-    by_role = _by_role(seen)
+    by_role = pods_by_role(seen)
     rules = {
         gangs.RolesApart(level, (first, second))
-        for first, second in itertools.combinations(by_role, 2)
-        if _subgroups(by_role[first]).isdisjoint(_subgroups(by_role[second]))
+        for first, second in separable(by_role)
         for level in _levels(by_role[first][0], by_role[second][:1], known, compiled)
     }
     roles = tuple(_capped(role, by_role.get(role.name, ()), known, compiled) for role in gang.roles)
@@ -56,26 +55,45 @@ def gathered(
     gang = seen.gang
     if gang is None or gang.size < 2:
         return seen
-    by_role = {role: [pod] for role, pod in templates.items()} if templates else _by_role(seen)
+    for label, roles in companions(pods_by_role(seen, templates), known, bool(templates)):
+        level = assigned_domains.level_of(label, compiled.spellings)
+        if compiled.topology.tree.level_index(level) is not None:
+            gang = shared_volumes.in_one_domain(gang, roles, level, compiled.topology.tree)
+    return replace(seen, gang=gang)
+
+
+def companions(
+    by_role: Mapping[str, Sequence[pods.Pod]], known: world.World, foreseen: bool
+) -> Iterator[tuple[str, set[str]]]:
+    """Yield node labels, each with roles that have to share one value of it; `foreseen` pods are templates."""
     for role, members in by_role.items():
         pod = members[0]
         terms = [term for term in pod.affinity if not (term.apart or leader_worker_sets.of_subgroup(term))]
         if not terms or pod_affinity.is_drawn(pod, known):
             continue
         near = {name: {pod_affinity.beside(pod, other, known) for other in others} for name, others in by_role.items()}
-        roles = {name for name, all_or_none in near.items() if all_or_none == {True}} or set(templates or ()) & {role}
+        roles = {name for name, all_or_none in near.items() if all_or_none == {True}} or ({role} if foreseen else set())
         for term in terms if roles and len(near[role]) == 1 else ():
-            level = assigned_domains.level_of(term.topology, compiled.spellings)
-            if compiled.topology.tree.level_index(level) is not None:
-                gang = shared_volumes.in_one_domain(gang, {role, *roles}, level, compiled.topology.tree)
-    return replace(seen, gang=gang)
+            yield term.topology, {role, *roles}
+
+
+def separable(by_role: Mapping[str, Sequence[pods.Pod]]) -> Iterator[tuple[str, str]]:
+    """Yield the pairs of roles across which no subgroup runs."""
+    for first, second in itertools.combinations(by_role, 2):
+        if _subgroups(by_role[first]).isdisjoint(_subgroups(by_role[second])):
+            yield first, second
 
 
 def _subgroups(members: Sequence[pods.Pod]) -> set[str]:
     return {pod.labels[marks.LWS_SUBGROUP] for pod in members if marks.LWS_SUBGROUP in pod.labels}
 
 
-def _by_role(seen: observed_gangs.ObservedGang) -> dict[str, list[pods.Pod]]:
+def pods_by_role(
+    seen: observed_gangs.ObservedGang, templates: Mapping[str, pods.Pod] | None = None
+) -> dict[str, list[pods.Pod]]:
+    """Return the pods of each role, or its template where there are any."""
+    if templates:
+        return {role: [pod] for role, pod in templates.items()}
     by_role: dict[str, list[pods.Pod]] = {}
     for member in seen.members:
         by_role.setdefault(member.role, []).append(member.pod)
@@ -98,10 +116,15 @@ def _capped(role: gangs.Role, members: Sequence[pods.Pod], known: world.World, c
 
 def _levels(pod: pods.Pod, others: Sequence[pods.Pod], known: world.World, compiled: fleet.Compiled) -> set[str]:
     """Return the levels of which a pod shares no domain with any of some others, by its own terms or by theirs."""
+    return {compiled.spellings.get(label, "") for label in labels_apart(pod, others, known)} - {""}
+
+
+def labels_apart(pod: pods.Pod, others: Sequence[pods.Pod], known: world.World) -> set[str]:
+    """Return the node labels of which a pod shares no value with any of some others."""
     shared: set[str] | None = None
     for other in others:
         terms = [term for term in pod.affinity if term.apart and pod_affinity.selected(term, other, known)]
         terms += [term for term in other.affinity if term.apart and pod_affinity.selected(term, pod, known)]
-        levels = {compiled.spellings.get(term.topology, "") for term in terms} - {""}
-        shared = levels if shared is None else shared & levels
+        labels = {term.topology for term in terms}
+        shared = labels if shared is None else shared & labels
     return shared or set()

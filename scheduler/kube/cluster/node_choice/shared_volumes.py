@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from scheduler.kube.cluster import fleet, world
-from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.gangs import assigned_domains, observed_gangs
 from scheduler.kube.objects import pods, volumes
 from scheduler.model import gangs, node_admission
-from scheduler.snapshot import trees
+from scheduler.snapshot import admissions, trees
 
 
 def confined(
@@ -24,10 +24,22 @@ def confined(
         for volume in member.pod.volumes if not member.pod.node else ():
             users.setdefault(volume.claim, []).append(member)
     for claim, members in sorted(users.items()):
-        level = _level(seen.identity.namespace, claim, known, compiled) if len(members) > 1 else ""
-        if gang is not None and level:
-            gang = in_one_domain(gang, {member.role for member in members}, level, tree)
+        if gang is None or len(members) < 2:
+            continue
+        roles, keys = {member.role for member in members}, _keys(seen.identity.namespace, claim, known)
+        if level := _level(keys, compiled):
+            gang = in_one_domain(gang, roles, level, tree)
+        for key in keys:
+            parts_nodes = len(admissions.labelled(compiled.topology, key).values) > 1
+            if parts_nodes and not assigned_domains.is_level(key, compiled.topology, compiled.spellings):
+                gang = on_one_value(gang, roles, key)
     return replace(seen, gang=gang)
+
+
+def on_one_value(gang: gangs.Gang, roles: set[str], label: str) -> gangs.Gang:
+    """Return a gang of which some roles share one value of a node label that is no level."""
+    rule = gangs.LabelRule(label, "together", tuple(sorted(roles)))
+    return replace(gang, label_rules=tuple(sorted({*gang.label_rules, rule})))
 
 
 def in_one_domain(gang: gangs.Gang, roles: set[str], level: str, tree: trees.CompiledTree) -> gangs.Gang:
@@ -61,10 +73,10 @@ def beside(pod: pods.Pod, claim: str, known: world.World) -> volumes.Terms:
     return (tuple(node_admission.Requirement(key, "In", (labels[key],)) for key in keys),) if keys else ()
 
 
-def _level(namespace: str, claim: str, known: world.World, compiled: fleet.Compiled) -> str:
-    """Return the finest level of the fleet whose domains can share the volume of a claim; "" for none."""
+def _level(keys: list[str], compiled: fleet.Compiled) -> str:
+    """Return the finest level of the fleet whose domains can share a volume with some labels; "" for none."""
     tree, spellings = compiled.topology.tree, compiled.spellings
-    named = (spellings.get(key) or spellings.get(key.rpartition("/")[2], "") for key in _keys(namespace, claim, known))
+    named = (spellings.get(key) or spellings.get(key.rpartition("/")[2], "") for key in keys)
     levels = {tree.level_index(level): level for level in named if level}
     return levels.get(max((index for index in levels if index is not None), default=None), "")
 

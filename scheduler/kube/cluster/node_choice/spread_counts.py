@@ -6,7 +6,7 @@ domain to be even, because others have filled the rest or these take nothing.
 
 import heapq
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -89,11 +89,10 @@ def narrowed(pod: pods.Pod, known: world.World, compiled: fleet.Compiled) -> pod
         return pod
     terms, closed = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}, []
     for rule in pod.shared_rules:
-        level = assigned_domains.level_of(rule.level, compiled.spellings)
-        if rule.soft or not rule.skew or compiled.topology.tree.level_index(level) is not None:
+        if rule.soft or not rule.skew or assigned_domains.is_level(rule.level, compiled.topology, compiled.spellings):
             continue
         known.gangs.sensitive.add(gang.key)
-        counts = _by_value(rule, terms[rule.level, rule.group], pod, known, compiled)
+        counts = by_value(rule, terms[rule.level, rule.group], pod, known, compiled, {pod.uid})
         least = min(counts.values(), default=0) if len(counts) >= rule.wanted else 0
         if full := tuple(sorted(value for value, count in counts.items() if count - least >= rule.skew)):
             why = f"it has to be spread over {rule.level}"
@@ -101,17 +100,22 @@ def narrowed(pod: pods.Pod, known: world.World, compiled: fleet.Compiled) -> pod
     return replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted({*pod.nodes.selector, *closed}))))
 
 
-def _by_value(
-    rule: gangs.Balance, term: pod_spreading.AffinityTerm, pod: pods.Pod, known: world.World, compiled: fleet.Compiled
+def by_value(
+    rule: gangs.Balance,
+    term: pod_spreading.AffinityTerm,
+    pod: pods.Pod,
+    known: world.World,
+    compiled: fleet.Compiled,
+    own: Container[str],
 ) -> dict[str, int]:
-    """Count the other pods by the value of a rule's label on their nodes, those that are only planned too."""
+    """Count pods by the value of a rule's label on their nodes: those that are only planned too, but not the `own` UIDs."""
     able = closed_domains.counted_nodes(compiled.topology, rule, _nodes(pod, rule, known))
     machines = (compiled.topology.nodes[row] for row in np.flatnonzero(able))
     values = {node.name: value for node in machines for key, value in node.labels if key == rule.level}
     counts = dict.fromkeys(values.values(), 0)
     labels = known.store["namespaces"].get(("", pod.namespace)) or {}
     for other in known.store["pods"].values():
-        if other.uid == pod.uid or other.finished or other.deleting or known.node_of(other) not in values:
+        if other.uid in own or other.finished or other.deleting or known.node_of(other) not in values:
             continue
         counts[values[known.node_of(other)]] += term.pods.selects(other.namespace, other.labels, labels)
     return counts

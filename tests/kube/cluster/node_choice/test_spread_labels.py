@@ -53,11 +53,11 @@ async def test_a_replica_waits_for_the_emptiest_value_unless_it_honours_taints(t
 
 
 @pytest.mark.parametrize("levels", ["", LABEL], ids=["no level", "a level"])
-async def test_a_gang_hears_that_its_rule_needs_a_level(tmp_path: Path, levels: str) -> None:
+async def test_a_gang_hears_that_its_wish_needs_a_level(tmp_path: Path, levels: str) -> None:
     async with live.cluster(tmp_path, "hgx-h100=3") as home:
         await labelled(home)
         await home.start(level_labels=levels)
-        pods = [replica(name) for name in "ab"]
+        pods = [replica(name, whenUnsatisfiable="ScheduleAnyway") for name in "ab"]
         for pod in pods:
             pod["metadata"]["annotations"] = live.pod("any", "g", 2)["metadata"]["annotations"]
         await home.create(*pods)

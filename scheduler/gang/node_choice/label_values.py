@@ -1,0 +1,244 @@
+"""Gangs whose pods keep apart, together or even over a node label that is no level.
+
+The engine knows only the tree of domains. Where its answer breaks such a rule, it is asked again with fewer nodes, or with
+room for fewer pods on them. Every placement that is returned keeps the rules; a refusal is no proof that none exists.
+"""
+
+import heapq
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+
+from scheduler.model import gangs, reasons, requests
+from scheduler.placement import engine, placements, searches
+from scheduler.snapshot import admissions, snapshots, topologies
+
+TRIES = 64
+"""Questions to the engine for one gang, and one more for each of its pods."""
+
+Answer = placements.Placement | reasons.Rejection
+Ask = Callable[[searches.Search, gangs.Gang], Answer]
+
+Pods = Sequence[tuple[str, int]]
+"""Role and node of each pod."""
+
+
+def _ask_engine(search: searches.Search, gang: gangs.Gang) -> Answer:
+    return engine.place(search.snapshot, gang, search.score, search.tiers, search.within)
+
+
+def place(search: searches.Search, gang: gangs.Gang, ask: Ask = _ask_engine, running: Pods = ()) -> Answer:
+    """Place as many pods of a gang as can keep its rules over labels.
+
+    Parameters
+    ----------
+    ask : callable
+        Places a gang by all its other rules.
+    running : sequence of (str, int)
+        Pods that the rules count too, and that have their nodes.
+    """
+    first = ask(search, gang)
+    if not gang.label_rules or isinstance(first, reasons.Rejection):
+        return first
+    rules = _Rules(search.snapshot.topology, gang, running)
+    broken = rules.broken(first)
+    if broken is None:
+        return first
+    best, open_ways = None, [rules.narrower(_Way(gang), first, broken, search.snapshot)]
+    for _ in range(TRIES + gang.size):
+        way = _next(open_ways)
+        if way is None:
+            break
+        answer = way.place(search, ask)
+        if isinstance(answer, reasons.Rejection) or (best is not None and len(answer.grants) <= len(best.grants)):
+            continue
+        if (rule := rules.broken(answer)) is not None:
+            open_ways.append(rules.narrower(way, answer, rule, search.snapshot))
+            continue
+        best = replace(answer, gang=gang)
+        if len(best.grants) == len(first.grants):
+            break
+    return best or reasons.Rejection(
+        gang.name, reasons.Reason.SPREAD, gang.constraint.required, missing=gang.minimum, detail=str(broken)
+    )
+
+
+def is_broken(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> bool:
+    """Return whether a placement breaks a rule over a label."""
+    return _Rules(fleet, gang).broken(answer) is not None
+
+
+def _next(open_ways: list[Iterator["_Way"]]) -> "_Way | None":
+    """Take the next way, the narrowest first."""
+    while open_ways:
+        if (way := next(open_ways[-1], None)) is not None:
+            return way
+        open_ways.pop()
+    return None
+
+
+@dataclass(frozen=True, slots=True)
+class _Way:
+    """A gang with fewer places than it asked for.
+
+    Attributes
+    ----------
+    room : mapping of roles to mapping of node to int
+        How many pods some roles may have together on some nodes.
+    settled : frozenset of str
+        Roles that keep to one domain of the level that they require.
+    """
+
+    gang: gangs.Gang
+    room: Mapping[tuple[str, ...], Mapping[int, int]] = field(default_factory=dict)
+    settled: frozenset[str] = frozenset()
+
+    def place(self, search: searches.Search, ask: Ask) -> Answer:
+        """Ask for places; the room on the nodes is a resource that exists only during the question."""
+        if not self.room:
+            return ask(search, self.gang)
+        gang, free, size = self.gang, search.snapshot.copy(), self.gang.size
+        names = {roles: f"places for {' and '.join(roles)}{requests.ALIKE}{size}" for roles in self.room}
+        for roles, name in names.items():
+            for node, pods in self.room[roles].items():
+                free.hold(snapshots.Grant(node, pods=0, resources=((name, size - pods),)))
+            parts = (replace(r, request=_needing(r.request, name)) if r.name in roles else r for r in gang.roles)
+            gang = replace(gang, roles=tuple(parts))
+        answer = ask(search.on(free), gang)
+        if isinstance(answer, reasons.Rejection):
+            return answer
+        grants = (
+            replace(grant, resources=tuple(each for each in grant.resources if each[0] not in names.values()))
+            for grant in answer.grants
+        )
+        return replace(answer, grants=tuple(grants))
+
+
+def _needing(request: requests.PodRequest, resource: str) -> requests.PodRequest:
+    others = tuple(_needing(other, resource) for other in request.alternatives)
+    return replace(request, resources=tuple(sorted((*request.resources, (resource, 1)))), alternatives=others)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Rules:
+    """Judges placements of a gang, and says what to ask for instead."""
+
+    fleet: topologies.Topology
+    gang: gangs.Gang
+    running: Pods = ()
+
+    def broken(self, answer: placements.Placement) -> gangs.LabelRule | None:
+        """Return the first rule by which kube-scheduler could not bind all pods; None for none."""
+        new = self._pods(answer)
+        return next((rule for rule in self.gang.label_rules if self._wrong(rule, new)), None)
+
+    def narrower(
+        self, way: _Way, answer: placements.Placement, rule: gangs.LabelRule, free: snapshots.Snapshot
+    ) -> Iterator[_Way]:
+        """Yield the ways to try after a placement has broken a rule, the most promising first."""
+        new = self._pods(answer)
+        if domains := self._in_or_out(way, new, rule):
+            yield from domains
+        elif rule.kind == "together":
+            for value in self._shared_values(rule, new, free):
+                yield self._closed(way, ~self._having(rule, {value}), rule.roles)
+        elif rule.kind == "apart" and len(rule.roles) > 1:
+            yield from self._parted(way, new, rule)
+        else:
+            yield self._limited(way, new, rule)
+
+    def _pods(self, answer: placements.Placement) -> Pods:
+        ranks = zip(self.gang.ranks(), answer.grants, strict=False)
+        return [(role.name, grant.node) for (_, role, _), grant in ranks]
+
+    def _counts(self, rule: gangs.LabelRule, pods: Pods, roles: Collection[str] = ()) -> Counter[str]:
+        """Count the pods of a rule, or of some of its roles, by value; nodes without the label are in nobody's way."""
+        column = admissions.labelled(self.fleet, rule.label)
+        values = (column.values[column.code[node]] for role, node in pods if role in (roles or rule.roles))
+        return Counter(value for value in values if value is not None)
+
+    def _wrong(self, rule: gangs.LabelRule, new: Pods) -> list[str]:
+        """Return the values on which new pods break a rule."""
+        added, before = self._counts(rule, new), self._counts(rule, self.running)
+        if rule.kind == "together":
+            return [value for value in added if value not in (before or list(added)[:1])]
+        if rule.kind == "even":
+            after = {value: pods + before[value] + added[value] for value, pods in rule.there}
+            least = min(after.values(), default=0) if len(after) >= rule.wanted else 0
+            return [value for value in added if value in after and after[value] - least > rule.skew]
+        if len(rule.roles) == 1:
+            return [value for value in added if before[value] + added[value] > 1]
+        first, second = (self._counts(rule, (*self.running, *new), (role,)) for role in rule.roles)
+        return [value for value in added if first[value] and second[value]]
+
+    def _in_or_out(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> list[_Way]:
+        """Return the gang inside a required domain that it has got, and outside: room kept in one is no use in another."""
+        tree, nodes = self.fleet.tree, dict(new)
+        parts = [(self.gang.constraint.required, [role.name for role in self.gang.roles], "")]
+        parts += [(role.constraint.required, [role.name], role.name) for role in self.gang.roles]
+        for required, roles, name in parts:
+            level = tree.level_index(required) if required else None
+            if level and name not in way.settled and roles[0] in nodes and not set(roles).isdisjoint(rule.roles):
+                inside = tree.ancestor[level] == tree.ancestor[level][nodes[roles[0]]]
+                settled = replace(way, settled=way.settled | {name})
+                return [self._closed(settled, ~inside, roles), self._closed(way, inside, roles)]
+        return []
+
+    def _shared_values(self, rule: gangs.LabelRule, new: Pods, free: snapshots.Snapshot) -> list[str]:
+        """Return the values that all pods may share: those that the engine liked, then those with the most free GPUs."""
+        if before := self._counts(rule, self.running):
+            return list(before)
+        column, liked = admissions.labelled(self.fleet, rule.label), self._counts(rule, new)
+        milli = np.bincount(column.code, free.gpu_free.sum(axis=1))
+        order = ((-liked[value], -milli[code], value) for code, value in enumerate(column.values) if value is not None)
+        return [value for *_, value in sorted(order)]
+
+    def _parted(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> Iterator[_Way]:
+        """Yield ways to part two roles: one stays where it is, or one leaves a value that they share."""
+        for stays, leaves in (rule.roles, rule.roles[::-1]):
+            its = self._having(rule, self._counts(rule, (*self.running, *new), (stays,)))
+            labelled = ~self._having(rule, {None})
+            yield self._closed(self._closed(way, its, (leaves,)), labelled & ~its, (stays,))
+        shared = self._having(rule, self._wrong(rule, new)[:1])
+        placed = {role for role, node in new if shared[node]}
+        yield from (self._closed(way, shared, (role,)) for role in rule.roles if role in placed)
+
+    def _limited(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> _Way:
+        """Return a way in which values with too many pods have room only for the first of these, where they are."""
+        room = dict(way.room.get(rule.roles, {}))
+        for value, most in self._most(rule, new).items():
+            having = self._having(rule, {value})
+            kept = Counter([node for role, node in new if role in rule.roles and having[node]][: max(0, most)])
+            having[list(kept)] = False
+            room |= kept
+            way = self._closed(way, having, rule.roles)
+        return replace(way, room={**way.room, rule.roles: room})
+
+    def _most(self, rule: gangs.LabelRule, new: Pods) -> dict[str, int]:
+        """Return how many new pods to try next on values that have too many."""
+        added, before, wrong = self._counts(rule, new), self._counts(rule, self.running), self._wrong(rule, new)
+        if rule.kind == "apart":
+            return {value: 1 - before[value] for value in wrong}
+        there = {value: pods + before[value] for value, pods in rule.there}
+        filled = sorted(there.values())
+        for _ in range(added.total()):
+            heapq.heapreplace(filled, filled[0] + 1)
+        ceiling = rule.skew + (filled[0] if len(there) >= rule.wanted else 0)
+        if len(new) < self.gang.size:  # the emptiest value has no more room
+            ceiling = min(ceiling, rule.skew + min(pods + added[value] for value, pods in there.items()))
+        above = {value: ceiling - there[value] for value in wrong if there[value] + added[value] > ceiling}
+        fullest = max(wrong, key=lambda value: there[value] + added[value])
+        return above or {fullest: added[fullest] - 1}
+
+    def _having(self, rule: gangs.LabelRule, values: Collection[str | None]) -> admissions.Mask:
+        column = admissions.labelled(self.fleet, rule.label)
+        return np.array([value in values for value in column.values], dtype=np.bool_)[column.code]
+
+    def _closed(self, way: _Way, nodes: admissions.Mask, roles: Collection[str]) -> _Way:
+        gang, machines = way.gang, self.fleet.nodes
+        names = [machines[row].name for row in np.flatnonzero(nodes)]
+        for role in roles:
+            gang = gangs.closed_to(gang, names, role)
+        return replace(way, gang=gang)

@@ -1,0 +1,70 @@
+"""What the pods of one gang ask of each other over node labels that are no level, as rules of the gang."""
+
+import itertools
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from scheduler.kube.cluster import fleet, world
+from scheduler.kube.cluster.node_choice import member_affinity, pod_affinity, spread_counts
+from scheduler.kube.gangs import assigned_domains, observed_gangs
+from scheduler.kube.objects import pod_spreading, pods
+from scheduler.model import gangs
+
+ByRole = Mapping[str, Sequence[pods.Pod]]
+
+
+def added(
+    seen: observed_gangs.ObservedGang,
+    known: world.World,
+    compiled: fleet.Compiled,
+    templates: Mapping[str, pods.Pod] | None = None,
+) -> observed_gangs.ObservedGang:
+    """Return a gang with its rules over labels; `templates` as in `member_affinity.gathered`."""
+    gang = seen.gang
+    if gang is None or seen.identity.kind == "Pod":
+        return seen
+    by_role = member_affinity.pods_by_role(seen, templates)
+    own = (members[0] for members in by_role.values())
+    asked = {term.topology for pod in own for term in (*pod.affinity, *pod.spread)}
+    labels = {label for label in asked if not assigned_domains.is_level(label, compiled.topology, compiled.spellings)}
+    if not labels:
+        return seen
+    rules = {*_apart(by_role, known), *_even(by_role, labels, known, compiled)}
+    for label, roles in member_affinity.companions(by_role, known, bool(templates)):
+        rules.add(gangs.LabelRule(label, "together", tuple(sorted(roles))))
+    rules = {*gang.label_rules, *(rule for rule in rules if rule.label in labels)}
+    return replace(seen, gang=replace(gang, label_rules=tuple(sorted(rules))))
+
+
+def is_outdated(seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled) -> bool:
+    """Return whether a spread of a gang counts other pods by now: those of a gang that was planned a moment ago."""
+    before = [rule for rule in seen.gang.label_rules if rule.kind == "even"] if seen.gang else []
+    labels = {rule.label for rule in before}
+    counted = _even(member_affinity.pods_by_role(seen), labels, known, compiled) if before else ()
+    return not {rule.there for rule in counted} <= {rule.there for rule in before}
+
+
+def _apart(by_role: ByRole, known: world.World) -> Iterator[gangs.LabelRule]:
+    """Yield the anti-affinity between roles, and of the pods of one role to their like."""
+    for role, (pod, *others) in by_role.items():
+        labels = {term.topology for term in pod.affinity if term.apart and pod_affinity.selected(term, pod, known)}
+        for label in labels | member_affinity.labels_apart(pod, others, known):
+            yield gangs.LabelRule(label, "apart", (role,))
+    for first, second in member_affinity.separable(by_role):
+        for label in member_affinity.labels_apart(by_role[first][0], by_role[second][:1], known):
+            yield gangs.LabelRule(label, "apart", (first, second))
+
+
+def _even(by_role: ByRole, labels: set[str], known: world.World, compiled: fleet.Compiled) -> Iterator[gangs.LabelRule]:
+    """Yield the topology spreads, each for all roles that it counts."""
+    members = list(itertools.chain(*by_role.values()))
+    uids, waits = {pod.uid for pod in members}, not all(pod.node or pod.released for pod in members)
+    for pod, *_ in by_role.values():
+        terms = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}
+        for rule in (rule for rule in pod.shared_rules if rule.skew and not rule.soft and rule.level in labels):
+            if waits and (identity := known.gangs.gang_of((pod.namespace, pod.name))) is not None:
+                known.gangs.sensitive.add(identity.key)
+            term = terms[rule.level, rule.group]
+            roles = tuple(role for role, own in by_role.items() if pod_affinity.selected(term, own[0], known))
+            there = tuple(sorted(spread_counts.by_value(rule, term, pod, known, compiled, uids).items()))
+            yield gangs.LabelRule(rule.level, "even", roles, rule.skew, there, rule.wanted)

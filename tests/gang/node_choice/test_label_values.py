@@ -1,0 +1,121 @@
+"""Rules over a label that cuts across the racks: kube-scheduler can bind every plan, and no gang waits that has one."""
+
+import itertools
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from hypothesis import given, settings, strategies
+
+from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.model import gangs, requests
+from scheduler.placement import scorings
+from tests.gang.test_even_domains import GPUS, binds
+from tests.gang.test_machine_live import NAMES, compiled, gang, gpus, nodes_of, only
+from tests.placement import fleets
+
+POOL = dict(zip(NAMES, "aabbca", strict=True))
+APART = gangs.LabelRule("pool", "apart", ("worker",))
+
+
+def core(**fields: Any) -> decision_machine.Machine:
+    machines = {name: replace(fleets.machine(name, GPUS, 16), labels=(("pool", POOL[name]),)) for name in NAMES}
+    fleet = fleets.fleet({name: ("b0", name[:2]) for name in NAMES}, machines)
+    scoring = scorings.compile_scoring(compiled().policy, fleet)
+    return decision_machine.Machine(scoring, queue_config.QueueConfig(**fields))
+
+
+def pools(machine: decision_machine.Machine, name: str) -> str:
+    return "".join(sorted(POOL[node] for node in nodes_of(machine.held[name].placement, machine)))
+
+
+def is_kept(asked: gangs.Gang, nodes: Sequence[str]) -> bool:
+    [rule] = asked.label_rules
+    pods = [(role.name, POOL[node]) for (_, role, _), node in zip(asked.ranks(), nodes, strict=False)]
+    values = [value for role, value in pods if role in rule.roles]
+    if rule.kind == "even":
+        return binds(Counter(dict(rule.there)), Counter(values), gangs.Balance("", "", skew=rule.skew))
+    if rule.kind == "together":
+        return len(set(values)) <= 1
+    if len(rule.roles) == 1:
+        return len(set(values)) == len(values)
+    return not any(pod[0] != other[0] and pod[1] == other[1] for pod, other in itertools.combinations(pods, 2))
+
+
+def most_pods(asked: gangs.Gang, free: dict[str, int]) -> int:
+    """Try every node for every pod."""
+    for size in range(asked.size, asked.minimum - 1, -1):
+        for nodes in itertools.product(NAMES, repeat=size):
+            used: Counter[str] = Counter()
+            for (_, role, _), node in zip(asked.ranks(), nodes, strict=False):
+                used[node] += role.request.gpus
+            near = not asked.constraint.required or len({node[:2] for node in nodes}) == 1
+            if near and all(count <= free[node] for node, count in used.items()) and is_kept(asked, nodes):
+                return size
+    return 0
+
+
+@strategies.composite
+def asked_gangs(draw: strategies.DrawFn) -> gangs.Gang:
+    counts = draw(strategies.sampled_from(((2,), (3,), (4,), (1, 1), (1, 2), (2, 2))))
+    sizes = strategies.integers(1, GPUS)
+    roles = tuple(gangs.Role(f"r{n}", count, requests.PodRequest(gpus=draw(sizes))) for n, count in enumerate(counts))
+    names = tuple(role.name for role in roles)
+    there = tuple((value, draw(strategies.integers(0, 2))) for value in "abc")
+    rules = [gangs.LabelRule("pool", "apart", names), gangs.LabelRule("pool", "together", names)]
+    rules += [gangs.LabelRule("pool", "even", names, skew, there) for skew in (1, 2) if len(roles) == 1]
+    return gangs.Gang(
+        "g",
+        roles,
+        constraint=gangs.TopologyConstraint(draw(strategies.sampled_from(("", "rack")))),
+        min_member=draw(strategies.sampled_from((0, 1))) if len(roles) == 1 else 0,
+        label_rules=(draw(strategies.sampled_from(rules)),),
+    )
+
+
+@settings(max_examples=100, deadline=None, derandomize=True)
+@given(asked=asked_gangs(), taken=strategies.tuples(*(strategies.integers(0, GPUS) for _ in NAMES)))
+def test_a_gang_starts_with_as_many_pods_as_can_keep_its_rule(asked: gangs.Gang, taken: tuple[int, ...]) -> None:
+    machine = core()
+    for name, count in zip(NAMES, taken, strict=True):
+        machine.handle(events.Occupied(name, name, gpus((1 << count) - 1)), 0)
+    machine.handle(events.GangSubmitted(asked), 0)
+    machine.check_invariants()
+    nodes = nodes_of(machine.held["g"].placement, machine) if "g" in machine.held else []
+    assert is_kept(asked, nodes)
+    assert len(nodes) == most_pods(asked, {name: GPUS - count for name, count in zip(NAMES, taken, strict=True)})
+    assert not machine.snapshot.resources_used
+
+
+def test_new_pods_keep_off_those_that_run() -> None:
+    machine = core()
+    machine.handle(events.GangSubmitted(gang("g", 1, 1, label_rules=(APART,))), 0)
+    machine.handle(events.GangChanged(gang("g", 3, 1, label_rules=(APART,)), (0, -1, -1)), 1)
+    assert pools(machine, "g") == "abc"
+    machine.handle(events.GangChanged(gang("g", 4, 1, label_rules=(APART,)), (0, 1, 2, -1)), 2)
+    assert pools(machine, "g") == "abc"
+
+
+def with_full_pool(**fields: Any) -> decision_machine.Machine:
+    machine = core(**fields)
+    machine.handle(events.GangSubmitted(gang("low", 1, within="r1n1", expected_s=600.0)), 0)
+    return machine
+
+
+def test_the_gang_leaves_that_has_the_missing_value() -> None:
+    machine = with_full_pool(preempt=True)
+    machine.handle(events.GangSubmitted(gang("g", 3, 1, priority=1, label_rules=(APART,))), 1)
+    assert pools(machine, "g") == "abc"
+
+
+@pytest.mark.parametrize("mode", ["skip", "quick"])
+@pytest.mark.parametrize("pods", [3, 4])
+def test_only_nodes_are_kept_on_which_the_rule_can_hold(mode: str, pods: int) -> None:
+    machine = with_full_pool(mode=mode, patience_s=5.0)
+    waits = only(machine.handle(events.GangSubmitted(gang("g", pods, 1, label_rules=(APART,))), 1), effects.Wait)
+    assert "more values of pool" in str(waits.rejection)
+    machine.handle(events.GangSubmitted(gang("later", 1, 1)), 10)
+    kept = machine.drain.nodes if machine.drain else ()
+    assert sorted(POOL[node] for node in kept) == (["a", "b", "c"] if pods == 3 else [])
