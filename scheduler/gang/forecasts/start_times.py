@@ -29,6 +29,9 @@ LEAST = 1.2
 GRAIN_S = 60.0
 """Waits that differ by less are alike."""
 
+SOON_S = 600.0
+"""A gang whose interval ends later than this is not said to start within a minute, whatever the median is."""
+
 
 @dataclass(frozen=True, slots=True)
 class Expected:
@@ -64,11 +67,16 @@ class Expected:
         'starts in about 40 min (80 %: 10 min to 2 h)'
         >>> Expected(90, 100, 156).in_words(100)
         'starts within a minute if the gangs that run end as expected (80 %: 0 s to 56 s)'
+        >>> Expected(100, 110, 7300).in_words(100)
+        'may start within a minute, or take up to 2 h (80 %): it depends on when the gangs that run end'
         """
         if self.latest <= now:
             return "was expected to start by now"
         early, late = run_times.span(max(0.0, self.earliest - now)), run_times.span(self.latest - now)
         until = f"{early} to {late}" if self.latest < math.inf else f"in {early} or later"
+        if self.median - now < GRAIN_S and self.latest - now > SOON_S:
+            limit = f"up to {late} (80 %)" if self.latest < math.inf else "much longer"
+            return f"may start within a minute, or take {limit}: it depends on when the gangs that run end"
         if self.median - now < GRAIN_S:  # no forecast is so exact, and it may rest on a few short runs
             return f"starts within a minute if the gangs that run end as expected (80 %: {until})"
         return f"starts in about {run_times.span(max(0.0, self.median - now))} (80 %: {until})"
