@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler import bad_input
+from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import marks, outlines, roles, templates, topology_requests
 from scheduler.kube.objects import pods
 from scheduler.model import annotations, gangs, names, reasons
@@ -54,7 +55,7 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         min_member=_minimum(outline, everyone, gang_roles, latest is not None),
         preemptible=all(each.preemptible is not False for each in everyone),
         apart=outline.apart,
-        preempts=all(pod.preempts for pod in members),
+        preempts=_may_preempt(outline.item) and all(pod.preempts for pod in members),
         balances=_balances(members),
         movable=outline.identity.kind in REMADE or all(pod.owner.uid and not _has_state(pod) for pod in members),
         expected_s=topology_requests.agreed(
@@ -68,6 +69,33 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         )
         or (),
     )
+
+
+def with_standing(gang: gangs.Gang, owner: JsonObject, members: Sequence[pods.Pod]) -> gangs.Gang:
+    """Return a gang that was made from its running pods with what its owner and its other pods say of evictions.
+
+    Raises
+    ------
+    ValueError
+        An annotation of the owner can't be read.
+    """
+    living = [pod for pod in members if not pod.gone]
+    own = (owner.get("spec") or {}).get("priority")
+    most = max((pod.priority for pod in living), default=gang.priority)
+    above = annotations.read(outlines.annotations(owner), gang.name, whole=False)
+    return replace(
+        gang,
+        priority=gang.priority if own is None else own,
+        pod_priority=None if own in (None, gang.priority) else gang.priority,
+        top_priority=most if most > gang.priority else None,
+        preemptible=gang.preemptible and above.preemptible is not False,
+        preempts=_may_preempt(owner) and all(pod.preempts for pod in living if pod.claims),
+    )
+
+
+def _may_preempt(owner: JsonObject) -> bool:
+    """Return whether an owner lets others be evicted for its gang; PodGroups have a policy of their own."""
+    return (owner.get("spec") or {}).get("preemptionPolicy") != "Never"
 
 
 def _priority(outline: outlines.GangOutline, members: Sequence[pods.Pod], least: int) -> int:
@@ -204,6 +232,8 @@ def _minimum(
             value=str(minimum),
             remedy=f"write at most {most}",
         )
+    if updated and outline.min_member > 1:
+        minimum = 0  # the group's own minimum follows its pods once it has started
     if minimum and outline.min_member > 1 and minimum != outline.min_member:
         raise bad_input.BadInput(
             f"is {minimum}, but the group's own minimum is {outline.min_member}",

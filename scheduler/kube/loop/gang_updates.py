@@ -261,6 +261,7 @@ class GangUpdates:
         elif gang.key in self.core.machine.held:
             self._compare(gang, workload.gang, now)
             bindings.Bindings(self.core, self.refused, self.signs, self.patience).check(gang, now)
+            self._missing.say_below_minimum(gang)
             self.budgets.update_gang(gang, now)
             self._running.note_checkpoint(gang, now)
         elif self.core.machine.knows(gang.key):

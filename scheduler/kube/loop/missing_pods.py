@@ -14,6 +14,8 @@ from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.views import remade_gangs
 from scheduler.model import reasons
 
+GROUPS = (*pod_groups.KINDS, marks.COMPOSITE_POD_GROUP)
+
 
 @dataclass(slots=True, eq=False)
 class MissingPods:
@@ -109,6 +111,25 @@ class MissingPods:
         self.core.registry.look_at(gang, since + (patience.SAY_S if now < since + patience.SAY_S else kept_s))
         return True
 
+    def below_minimum(self, gang: tracked_gangs.TrackedGang) -> str:
+        """Say that a PodGroup runs with fewer pods than its minimum, and keeps nothing for others; "" if it does not."""
+        identity, members = gang.workload.identity, [member.pod for member in gang.workload.members]
+        if identity.kind not in pod_groups.KINDS or gang.plan is None or set(gang.uids) != set(gang.ranked):
+            return ""
+        if not all(pod.node for pod in members) or all(pod.deleting for pod in members):
+            return ""
+        everyone = self.core.known.gangs.members(identity.key)
+        lacking = pod_groups.lacking(identity, everyone, self.core.view.object)
+        living = sum(not pod.gone for pod in everyone)
+        text = f"the gang runs with {living} of {living + lacking} pods; more join it when they are made"
+        return text if lacking else ""
+
+    def say_below_minimum(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Say what such a PodGroup lacks, until it has its minimum again."""
+        if text := self.below_minimum(gang):
+            gang.runs_short()
+            self.core.executor.say_short(gang, text)
+
     def leaves(self, workload: observed_gangs.ObservedGang) -> bool:
         """Return whether all pods of a gang that ran are being deleted, and no others are about to be made.
 
@@ -117,7 +138,18 @@ class MissingPods:
         left = [member.pod for member in workload.members if not member.pod.gone]
         if workload.evicted or not any(pod.node for pod in left) or not all(pod.deleting for pod in left):
             return False
+        if workload.identity.kind in GROUPS and not self.has_group(workload.identity):
+            return True
         return self._ends(workload.identity) or self._has_lost_quota(workload)
+
+    def has_group(self, identity: observed_gangs.Identity) -> bool:
+        """Return whether a gang is a PodGroup, or a group of these, that nobody has deleted, nor the group above it."""
+        is_group = identity.kind in GROUPS
+        item = self.core.view.object(identity.kind, identity.namespace, identity.owner) if is_group else None
+        if item is None or "deletionTimestamp" in item["metadata"]:
+            return False
+        parent = (item.get("spec") or {}).get("parentCompositePodGroupName")
+        return not parent or self.core.view.object(marks.COMPOSITE_POD_GROUP, identity.namespace, parent) is not None
 
     def say_leaving(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Say after a while what is left of such a gang, unless its status answers a new question of Kueue."""
@@ -194,7 +226,8 @@ class MissingPods:
                 f"{observed_gangs.called(*owner)} has no use for the gang now, but has not deleted pod {stays[0].name}, "
                 "which keeps its devices until somebody does"
             )
-        return f"the gang ends: {reasons.counted(len(left), 'pod still has its', 'pods still have their')} devices"
+        holders = sum(bool(pod.claims) for pod in left)
+        return f"the gang ends: {reasons.counted(holders, 'pod still has its', 'pods still have their')} devices"
 
     def _has_lost_quota(self, workload: observed_gangs.ObservedGang) -> bool:
         """Return whether Kueue has evicted the pods: the next ones wait in its queue, or are not made before their turn."""

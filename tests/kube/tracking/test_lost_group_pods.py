@@ -38,7 +38,8 @@ def test_devices_are_kept_for_the_next_pods(tmp_path: Path, monkeypatch: pytest.
         await asyncio.sleep(100 if then == "nothing" else 5)
         assert (running(town, "group"), running(town, "next")) == ((3, 0) if then == "successors" else (1, 1))
         [record] = [item for item in town.of(truths.RECORDS) if item["metadata"]["name"] == "sigs-podgroup-group"]
-        assert record["status"]["phase"] == "Running" and not record["status"].get("message")
+        short = "the gang runs with 1 of 3 pods; more join it when they are made" if then == "nothing" else ""
+        assert (record["status"]["phase"], record["status"].get("message", "")) == ("Running", short)
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
 

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import identities, marks, observed_gangs, outlines
+from scheduler.kube.gangs.owners import disruptions
 from scheduler.kube.objects import pods
 
 KIND = marks.COMPOSITE_POD_GROUP
@@ -43,7 +44,11 @@ def read(
     )
     if len(below) < least:
         raise outlines.NotYet(f"{least - len(below)} of {least} groups of {where}")
-    parts = tuple(_part(identity.namespace, name, several, objects) for name, several in sorted(seated.items()))
+    held_up = (
+        any(map(_waits, members))
+        and sum(_is_ready(identity.namespace, *each, objects) for each in seated.items()) < least
+    )
+    parts = tuple(_part(identity, name, several, objects, held_up) for name, several in sorted(seated.items()))
     owner = outlines.owner_of(item, "scheduling.k8s.io/v1beta1", KIND)
     required = outlines.topology(spec, where)
     priority = spec.get("priority")
@@ -114,16 +119,48 @@ def _below(identity: observed_gangs.Identity, group: str, objects: outlines.Obje
     return between[-1] if between else group
 
 
-def _part(namespace: str, name: str, members: Sequence[pods.Pod], objects: outlines.Objects) -> outlines.RoleOutline:
-    """Return the role of a PodGroup: the pods that exist, at least as many as it asks for."""
-    item = outlines.required(objects, marks.POD_GROUP, namespace, name)
+def _least(namespace: str, name: str, objects: outlines.Objects) -> int:
+    """Return the minimum of a PodGroup."""
+    rule = outlines.gang_rule(outlines.required(objects, marks.POD_GROUP, namespace, name))
     where = f"PodGroup {namespace}/{name}"
-    least = (
-        outlines.amount(outlines.gang_rule(item).get("minCount"), 1, where, "spec.schedulingPolicy.gang.minCount") or 1
-    )
-    count = max(least, sum(not member.gone for member in members))
+    return outlines.amount(rule.get("minCount"), 1, where, "spec.schedulingPolicy.gang.minCount") or 1
+
+
+def _is_ready(namespace: str, name: str, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
+    """Return whether a PodGroup has its minimum as kube-scheduler counts it: without pods that have ended."""
+    return sum(not member.gone for member in members) >= _least(namespace, name, objects)
+
+
+def _waits(pod: pods.Pod) -> bool:
+    return not (pod.node or pod.gone)
+
+
+def _part(
+    identity: observed_gangs.Identity, name: str, members: Sequence[pods.Pod], objects: outlines.Objects, held_up: bool
+) -> outlines.RoleOutline:
+    """Return the role of a PodGroup: the pods that exist, at least as many as it asks for.
+
+    Those that succeeded have done their part, unless kube-scheduler misses them: a pod of this group waits, or the gang is
+    `held_up` by too few whole groups.
+    """
+    namespace = identity.namespace
+    spec = outlines.required(objects, marks.POD_GROUP, namespace, name).get("spec") or {}
+    where, least = f"PodGroup {namespace}/{name}", _least(namespace, name, objects)
+    done = 0 if held_up or any(map(_waits, members)) else sum(map(outlines.has_succeeded, members))
+    count = max(least - done, disruptions.places(members, least))
+    above = (objects(KIND, namespace, each) or {} for each in _above(namespace, name, objects))
+    if any(map(disruptions.only_whole, (spec, *(each.get("spec") or {} for each in above)))):
+        least = max(least, disruptions.running(members))
     seated = tuple(outlines.IndexedPod(None, member) for member in members)
-    required = outlines.topology(item.get("spec") or {}, where)
+    required = outlines.topology(spec, where)
     return outlines.RoleOutline(
-        name, where, range(count), seated, numbered=False, full=count, required=required, least=least
+        name,
+        where,
+        range(count),
+        seated,
+        numbered=False,
+        full=count + done,
+        span=count + done,
+        required=required,
+        least=min(least, count),
     )

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import marks, observed_gangs, outlines, ranks
+from scheduler.kube.gangs.owners import disruptions
 from scheduler.kube.objects import pods
 
 
@@ -60,6 +61,8 @@ def read(
     scheduling = spec.get("scheduling") or {}
     gang = (scheduling.get("schedulingPolicy") or {}).get("gang") or {}
     least = outlines.amount(gang.get("minCount"), 0, where, "spec.scheduling.schedulingPolicy.gang.minCount")
+    if least and disruptions.only_whole(scheduling):
+        least = max(least, disruptions.running(seat.pod for seat in left.seated))
     return (
         outlines.GangOutline(
             identity,

@@ -10,11 +10,12 @@ from dataclasses import replace
 
 from scheduler import bad_input
 from scheduler.kube.gangs import marks, observed_gangs, outlines, ranks
-from scheduler.kube.gangs.owners import composite_pod_groups, namesakes
+from scheduler.kube.gangs.owners import composite_pod_groups, disruptions, namesakes
 from scheduler.kube.objects import pods
 from scheduler.model import names, reasons
 
 MIN_COUNT = "spec.schedulingPolicy.gang.minCount"
+KINDS = (marks.POD_GROUP, marks.SIGS_POD_GROUP)
 
 
 def native(
@@ -29,6 +30,8 @@ def native(
     # kube-scheduler counts no pod that has ended, and binds none below the minimum.
     waits = any(not (member.node or member.gone) for member in members)
     whole = _grown(identity, members, where, least, keeps=waits)
+    if disruptions.only_whole(spec):
+        whole = replace(whole, min_member=max(whole.min_member, disruptions.running(members)))
     return (
         replace(
             whole,
@@ -54,7 +57,7 @@ def sigs(
 
 def lacking(identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
     """Return by how many pods a PodGroup is below its minimum, 0 for other gangs; pods that succeeded count."""
-    is_group = identity.kind in (marks.POD_GROUP, marks.SIGS_POD_GROUP)
+    is_group = identity.kind in KINDS
     item = objects(identity.kind, identity.namespace, identity.owner) if is_group else None
     if item is None:
         return 0
@@ -120,7 +123,8 @@ def _grown(
     """Return the gang of the pods that exist, at least so many; those that succeeded have done their part.
 
     A group that ran with its minimum needs none any more where fewer pods live: some may have ended and be gone, or the
-    group was made smaller. With enough of them, those that wait start together up to the minimum.
+    group was made smaller. With enough of them, those that wait start together up to the minimum. Pods that run within
+    the minimum stay needed: the group gives up none of them for another gang.
 
     Parameters
     ----------
@@ -143,8 +147,9 @@ def _grown(
     else:
         done = sum(map(outlines.has_succeeded, members))
     seated = tuple(outlines.IndexedPod(_any_index(member), member) for member in members)
-    part = _mixed(where, seated, max(living, least - done))
-    return outlines.GangOutline(identity, pods.Owner(), where, (part,), min_member=max(1, least - done))
+    part = _mixed(where, seated, max(disruptions.places(members, least), least - done))
+    needed = max(1, least - done, min(least, disruptions.running(members)))
+    return outlines.GangOutline(identity, pods.Owner(), where, (part,), min_member=needed)
 
 
 def _latest_run(members: Sequence[pods.Pod], size_of: Callable[[pods.Pod], int]) -> Sequence[pods.Pod]:

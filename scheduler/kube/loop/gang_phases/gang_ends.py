@@ -92,10 +92,14 @@ class GangEnds:
         there = [known.store["pods"][known.by_uid[uid]] for uid in gang.ranked if uid in known.by_uid]
         if there and all(map(outlines.has_succeeded, there)):
             return False
-        if gang.workload.identity.kind == "Pod":  # a StatefulSet makes the next pod under the same name
-            owned = gang.placement is not None and gang.placement.gang.movable
+        identity, owned = gang.workload.identity, gang.placement is not None and gang.placement.gang.movable
+        if identity.kind == "Pod":  # a StatefulSet makes the next pod under the same name
             return owned and not gang.renamed and now < since + patience.BEHIND_S
-        return now < since + patience.REMAKE_S and remade_gangs.comes_back(self.core.view, gang.workload.identity)
+        if owned and self.missing.has_group(identity):
+            return now < since + patience.REMAKE_S
+        if identity.kind == "Annotated" and any(kind == "StatefulSet" for kind, _ in gang.owners):
+            return now < since + patience.BEHIND_S
+        return now < since + patience.REMAKE_S and remade_gangs.comes_back(self.core.view, identity)
 
     def _failed_early(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
         """Return whether a gang failed by itself before it had run as long as others like it do.

@@ -38,7 +38,8 @@ class RunningGangs:
         if held.gang == asked and set(uids) <= set(gang.ranked):
             if regained or gang.key in self.core.registry.short:
                 self.core.registry.short.discard(gang.key)
-                self.core.executor.say_bound(gang)
+                if not self.missing.below_minimum(gang):
+                    self.core.executor.say_bound(gang)
         else:
             self.core.registry.short.add(gang.key)
         retry = gang.unwritten and not self.core.registry.postponed(gang, now)

@@ -1,0 +1,130 @@
+"""What the manual promises of lost pods and evictions holds for PodGroups as for Jobs."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from tests.kube.days import towns
+from tests.kube.tracking import groups
+from tests.kube.tracking.groups import Group, job, running
+
+
+@pytest.mark.parametrize("kind", groups.KINDS)
+def test_a_successor_does_not_wait_for_a_pod_that_hangs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        group = Group(town, kind, (2,))
+        _, lost = group.make(0, 0)
+        await asyncio.sleep(5)
+        town.patch("pods", lost, {"metadata": {"finalizers": [towns.SLOW]}})
+        monkeypatch.setattr(towns, "END_S", 1e6)
+        group.delete(lost)
+        group.make(0)
+        await asyncio.sleep(60)
+        assert running(town) == 2
+
+    groups.run(tmp_path, monkeypatch, play, 3)
+
+
+@pytest.mark.parametrize(("kind", "pause_s"), [*((kind, 15) for kind in groups.KINDS), ("annotated", 4)])
+def test_devices_are_kept_while_all_pods_are_made_anew(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, pause_s: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        group = Group(town, kind, (2,), owner="StatefulSet")
+        pods = group.make(0, 0)
+        await job(town, "next")
+        group.delete(*pods)
+        await asyncio.sleep(pause_s)
+        pods = group.make(0, 0)
+        await asyncio.sleep(5)
+        assert running(town) == 2
+        group.delete(*pods)
+        await asyncio.sleep(25)
+        assert running(town, "next") and not group.status()
+
+    groups.run(tmp_path, monkeypatch, play, 2)
+
+
+@pytest.mark.parametrize("kind", groups.KINDS)
+def test_a_deleted_group_is_not_evicted_while_it_ends(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        monkeypatch.setattr(towns, "END_S", 25.0)
+        group = Group(town, kind, (2,))
+        pods = group.make(0, 0)
+        await asyncio.sleep(5)
+        group.delete(*pods)
+        town.delete(group.storage, "g")
+        await job(town, "urgent", 2, priority=9)
+        await asyncio.sleep(25)
+        assert running(town, "urgent") == 2
+        assert not [event for event in town.of("events") if event["reason"] == "GangEvicted"]
+
+    groups.run(tmp_path, monkeypatch, play, 2)
+
+
+@pytest.mark.parametrize("kind", ["native", "sigs"])
+def test_a_group_below_its_minimum_says_so_and_has_no_pods_to_spare(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        group = Group(town, kind, (3,))
+        lost, *_ = group.make(0, 0, 0)
+        await asyncio.sleep(5)
+        group.delete(lost)
+        for _ in range(2):
+            await asyncio.sleep(150)
+            assert group.status()["message"].startswith("the gang runs with 2 of 3 pods")
+            await town.restart()
+        [lost] = group.make(0)
+        await asyncio.sleep(15)
+        assert running(town) == 3 and not group.status().get("message")
+        group.delete(lost)
+        await asyncio.sleep(150)
+        await job(town, "urgent", 2, priority=9)
+        assert running(town) == 0
+
+    groups.run(tmp_path, monkeypatch, play, 3)
+
+
+def test_nothing_is_kept_for_pods_of_a_composite_group_that_succeeded(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        group = Group(town, "composite", (2, 2))
+        pods = group.make(0, 0, 1, 1)
+        await job(town, "next", 3)
+        for name in pods[:3]:
+            town.patch("pods", name, {"status": {"phase": "Succeeded"}}, "status")
+        await asyncio.sleep(15)
+        assert running(town, "next") == 3 and not group.status().get("message")
+
+    groups.run(tmp_path, monkeypatch, play, 4)
+
+
+@pytest.mark.parametrize("kind", ["native", "composite"])
+@pytest.mark.parametrize(("mode", "left"), [("single", 2), ("all", 0)])
+def test_the_disruption_mode_says_whether_single_pods_leave(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, mode: str, left: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        Group(town, kind, (1,), {"disruptionMode": {mode: {}}}).make(0, 0, 0)
+        await job(town, "urgent", priority=9)
+        assert (running(town), running(town, "urgent")) == (left, 1)
+
+    groups.run(tmp_path, monkeypatch, play, 3)
+
+
+@pytest.mark.parametrize("kind", ["native", "composite"])
+def test_a_group_that_never_preempts_evicts_nobody(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
+    async def play(town: towns.Town) -> None:
+        await job(town, "low")
+        Group(town, kind, (1,), {"preemptionPolicy": "Never", "priority": 9}).make(0, priority=9)
+        await asyncio.sleep(10)
+        assert (running(town), running(town, "low")) == (0, 1)
+
+    groups.run(tmp_path, monkeypatch, play, 1)
