@@ -9,6 +9,9 @@ from scheduler.kube.gangs import observed_gangs, outlines, ranks, topology_reque
 from scheduler.kube.objects import pods
 from scheduler.model import gangs, names, node_admission, requests
 
+PARTED = "-from-"
+"""Stands between the name of a role and the first index of its later part."""
+
 RequestOf = Callable[[pods.Pod], requests.PodRequest]
 
 
@@ -105,7 +108,7 @@ def _parted(role: Role, count: int) -> tuple[Role, Role]:
     rest = {position - count: pod for position, pod in role.seats.items() if position >= count}
     return (
         replace(role, count=count, seats=first, numbers=role.numbers[:count], spare=0),
-        replace(role, name=f"{role.name}-from-{count}", count=role.spare, seats=rest, numbers=role.numbers[count:]),
+        replace(role, name=f"{role.name}{PARTED}{count}", count=role.spare, seats=rest, numbers=role.numbers[count:]),
     )
 
 
@@ -181,12 +184,14 @@ def expected(part: outlines.RoleOutline, identity: observed_gangs.Identity, requ
 
 
 def in_order(foreseen: Sequence[Role], owner: topology_requests.Notes) -> tuple[Role, ...]:
-    """Return the roles of templates as their pods will be ordered.
+    """Return the roles of templates as their pods will be ordered and parted; each part has the pod of its template."""
+    templates = {role.part.role: role.seats for role in foreseen}
+    return tuple(replace(role, seats=role.seats or templates[role.part.role]) for role in _spare_last(foreseen, owner))
 
-    Where one would have to be parted, all count whole: Kueue's pod sets are found by the names of the roles.
-    """
-    ordered = _spare_last(foreseen, owner)
-    return ordered if len(ordered) == len(foreseen) else tuple(replace(role, spare=0) for role in foreseen)
+
+def origin(name: str) -> str:
+    """Return the role of which the role of this name is a later part, "" for none."""
+    return name.rpartition(PARTED)[0]
 
 
 def together(pod: pods.Pod, count: int, request_of: RequestOf) -> tuple[int, requests.PodRequest]:

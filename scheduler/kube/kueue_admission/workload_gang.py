@@ -188,7 +188,10 @@ def _bound(
     assert workload.gang is not None
     sets = {podset.name: podset for podset in asked.podsets}
     only = asked.podsets[0] if len(asked.podsets) == 1 else None
-    named = {role.name: sets.get(POD_SETS.get(role.name, role.name), only) for role in workload.gang.roles}
+    named = {
+        role.name: sets.get(POD_SETS.get(role.name, role.name)) or sets.get(roles.origin(role.name), only)
+        for role in workload.gang.roles
+    }
     flavored, bound = [], list(workload.within)
     shared: dict[str, list[kueue_domains.RoleRanks]] = {}
     for role in workload.gang.roles:

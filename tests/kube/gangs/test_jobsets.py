@@ -462,4 +462,4 @@ def test_the_minimum_on_a_template_is_that_of_its_role(
     gang = cluster.gang(*pods).gang
     assert gang is not None and [(role.name, role.count) for role in gang.roles] == order and gang.minimum == minimum
     [before] = recognition.expected(identities.jobset("ml", "train"), cluster.find, cluster.request_of)
-    assert before.gang == gang if len(order) == 2 else before.gang and before.gang.minimum == 9
+    assert before.gang == gang

@@ -124,3 +124,19 @@ def test_pods_above_the_size_of_a_group_are_left_to_kueue(held: bool) -> None:
     gates = (marks.KUEUE_ADMISSION_GATE,) if held else ()
     seen = bodies.Cluster().gang(*(bodies.pod(name, annotations=notes, gates=gates) for name in "abc"))
     assert ("Kueue to delete 1 pod" in seen.waiting_for, bool(seen.problem)) == (held, not held)
+
+
+async def test_two_roles_of_a_jobset_need_room_only_for_their_minimums(home: live.Cluster) -> None:
+    version = "jobset.x-k8s.io/v1alpha2"
+    await test_kinds_live.install(home, version, marks.JOBSET)
+    pods = template() | {"metadata": {"annotations": {names.MIN_MEMBER: "2"}}}
+    work = {"parallelism": 3, "completions": 3, "completionMode": "Indexed", "template": pods}
+    listed = [{"name": name, "template": {"spec": work}} for name in ("main", "other")]
+    owner = await created(home, version, marks.JOBSET, {"replicatedJobs": listed})
+    await job(home, "ring", 3)
+    podsets = [{"name": name, "count": 3, "template": pods} for name in ("main", "other")]
+    queued = {"metadata": {"ownerReferences": [owner]}, "spec": {"podSets": podsets}}
+    await home.api.patch(workload_path("ring"), queued, client.MERGE)
+    await home.start()
+    await admit(home, "ring", 3)
+    assert "4 pods on 4 nodes" in (await state(home, "ring", "Ready"))["message"]
