@@ -118,6 +118,7 @@ class Term:
             check.answer,
             check.pods_came,
             self.observer,
+            reword=check.reword,
         )
         make = self._journal if self.number else self._machine  # the decisions of a replica that stands by are not kept
         loop = control_loop.ControlLoop(

@@ -9,13 +9,17 @@ in place of Retry, and the planner is asked again when the other has answered: n
 would otherwise be given up each time. It also stays Pending for a job that runs and is to grow, whose pods Kueue would
 stop, and for room that ending pods are about to leave.
 
+Ready holds for one reservation of quota. Kueue begins the checks anew when it evicts, but not when it takes the quota of a
+Workload that is not admitted yet, as for a stopped queue. With its next quota that would be admitted unasked, so the check
+is set back here.
+
 Kueue 0.19 keeps the quota of a Workload in Retry until the delay is over, then evicts it and sets the check back to
 Pending: a long delay starves others of quota, a missing one spins. So the delay is always set and kept within bounds.
 """
 
 import math
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from scheduler.apiserver.timestamps import timestamp
@@ -45,6 +49,9 @@ SETTLE_S = 600.0
 cluster-autoscaler keeps such nodes for as long.
 """
 
+SCALED = "the job was scaled after its admission; its GangPlacement says where it runs"
+NO_QUOTA = "the Workload has lost its quota, and no devices are kept for it"
+
 
 @dataclass(frozen=True, slots=True)
 class Reserve:
@@ -71,6 +78,14 @@ class Report:
 
 
 @dataclass(frozen=True, slots=True)
+class Reset:
+    """Take back Ready of a Workload without quota, unless it has changed since `workload`."""
+
+    workload: kueue.Workload
+    entries: tuple[Mapping[str, Any], ...]
+
+
+@dataclass(frozen=True, slots=True)
 class Activate:
     """Write the condition Active of an AdmissionCheck."""
 
@@ -80,7 +95,8 @@ class Activate:
     message: str
 
 
-Effect = Reserve | Cancel | Report | Activate
+Write = Report | Reset | Activate
+Effect = Reserve | Cancel | Write
 
 
 @dataclass(slots=True)
@@ -126,6 +142,7 @@ class CheckedWorkloads:
         self.provisioning: set[str] = set()
         self.workloads: dict[str, kueue.Workload] = {}
         self._cases: dict[str, _Case] = {}
+        self._without_quota: set[str] = set()
 
     @property
     def open(self) -> tuple[str, ...]:
@@ -162,15 +179,19 @@ class CheckedWorkloads:
         uid, states = workload.uid, self._states(workload)
         self.workloads[uid] = workload
         case = self._cases.get(uid)
+        if "Ready" in states and not workload.reserved:
+            self._without_quota.add(uid)
         if not states or not workload.reserved:
             return self._close(uid, _ended(workload))
         if case is None:
             return self._open(workload, now) if states & {"Pending", "Ready"} else []
         before, case.workload = case.workload, workload
-        kept = isinstance(case.answer, reservation_answer.Start) and not (case.here or workload.admitted)
-        if kept and _counts(before) != _counts(workload):
+        scaled = _counts(before) != _counts(workload)
+        if _is_kept(case) and (scaled or before.priority != workload.priority):
             # No Cancel: other gangs could take all the devices between it and the new question.
             return self._open(workload, now)
+        if scaled and isinstance(case.answer, reservation_answer.Start):
+            case.answer = replace(case.answer, message=SCALED)
         if case.again_at is not None:
             return self._other_checks_changed(case, now)
         if case.answer is None:
@@ -180,6 +201,12 @@ class CheckedWorkloads:
         elif case.seen:  # Kueue asks anew
             return [*self._close(uid, "Kueue asks anew"), *self._open(workload, now)]
         return self._report(case, now)
+
+    def flavor_changed(self, name: str, now: float) -> list[Effect]:
+        """Ask again for the Workloads whose pods will get other node labels or tolerations than devices are kept for."""
+        kept = [case.workload for case in self._cases.values() if _is_kept(case)]
+        theirs = [workload for workload in kept if any(name in podset.flavors for podset in workload.podsets)]
+        return [effect for workload in theirs for effect in self._open(workload, now)]
 
     def gone(self, uid: str) -> list[Effect]:
         """Take note that a Workload was deleted."""
@@ -203,10 +230,19 @@ class CheckedWorkloads:
         if case is None or refused or case.again_at is not None:
             return [Cancel(uid, "", "the answer came too late")] if starts else []
         if starts and case.answer:
-            return []
+            return self.reworded(uid, answer.message, now)
         if case.workload.admitted and not starts:
-            return []  # its job may run already, so nothing is taken from it; its pods wait in the planner's own queue
+            # Its job may run already, so nothing is taken from it; its pods wait in the planner's own queue.
+            return self.reworded(uid, reservation_answer.NOTHING_KEPT, now)
         return self._take(case, answer, now)
+
+    def reworded(self, uid: str, message: str, now: float) -> list[Effect]:
+        """Have a check that stays Ready say what has become of the devices that it named."""
+        case = self._cases.get(uid)
+        if case is None or not isinstance(case.answer, reservation_answer.Start) or case.answer.message == message:
+            return []
+        case.answer = replace(case.answer, message=message)
+        return self._report(case, now)
 
     def pods_came(self, uid: str) -> list[Effect]:
         """Take note that all pods are there: from now on the reservation is theirs, and time does not end it."""
@@ -224,7 +260,15 @@ class CheckedWorkloads:
         effects: list[Effect] = []
         for uid, case in tuple(self._cases.items()):
             effects += self._overdue(uid, case, now) if case.again_at is None else self._stay_pending(case, now)
-        return effects
+        uids, self._without_quota = self._without_quota, set()
+        return effects + [effect for uid in uids & self.workloads.keys() for effect in self._reset(uid, now)]
+
+    def _reset(self, uid: str, now: float) -> Iterator[Reset]:
+        workload = self.workloads[uid]
+        ready = [check for check in workload.checks if check.name in self.checks and check.state == "Ready"]
+        if ready and not (workload.deleting or {"QuotaReserved", "Finished"} & workload.true):
+            entry = {"state": "Pending", "lastTransitionTime": timestamp(now), "message": NO_QUOTA}
+            yield Reset(workload, tuple({"name": check.name, **entry} for check in ready))
 
     def _states(self, workload: kueue.Workload) -> set[str]:
         return {check.state for check in workload.checks if check.name in self.checks}
@@ -251,7 +295,7 @@ class CheckedWorkloads:
         cancel = Cancel(uid, case.workload.key, message)
         if case.workload.admitted:  # its job may run; pods that come later wait in the planner's own queue
             case.here = True
-            return [cancel]
+            return [cancel, *self.reworded(uid, message, now)]
         return [cancel, *self._take(case, reservation_answer.Wait(message), now)]
 
     def _take(self, case: _Case, answer: reservation_answer.Answer, now: float) -> list[Effect]:
@@ -294,7 +338,10 @@ class CheckedWorkloads:
         """Ask again when it is time; until then the check says why it is Pending."""
         if case.again_at is not None and now >= case.again_at:
             return self._ask_again(case, now)
-        message = case.pending[: reservation_answer.MESSAGE_LENGTH]
+        message = case.pending
+        if case.again_at == math.inf and now - case.since > self.answer_s:  # what it lacked may be free by now
+            message = f"Muster looks again when the other checks have answered; the last answer was {message}"
+        message = message[: reservation_answer.MESSAGE_LENGTH]
         own = [check for check in case.workload.checks if check.name in self.checks]
         stale = [check for check in own if (check.state, check.message) != ("Pending", message)]
         if case.noted or not stale:
@@ -306,12 +353,32 @@ class CheckedWorkloads:
     def _report(self, case: _Case, now: float) -> list[Effect]:
         """Return what of the answer the Workload does not say yet."""
         assert case.answer is not None
-        state = reservation_answer.STATES[type(case.answer)]
-        stale = [check for check in case.workload.checks if check.name in self.checks and check.state != state]
-        if not stale:
+        own = [check for check in case.workload.checks if check.name in self.checks]
+        if not any(_is_stale(check, case.answer) for check in own):
             return []
         said = reservation_answer.entry(case.answer, case.workload, now)
-        return [Report(case.workload, tuple({"name": check.name, **said} for check in stale))]
+        return [Report(case.workload, tuple(_entry(check, said) for check in own))]
+
+
+def _is_kept(case: _Case) -> bool:
+    """Return whether a Workload is Ready, and its job has not been started."""
+    return isinstance(case.answer, reservation_answer.Start) and not (case.here or case.workload.admitted)
+
+
+def _is_stale(check: kueue.Check, answer: reservation_answer.Answer) -> bool:
+    """Return whether a check has another state than the answer, or names other devices."""
+    if check.state != reservation_answer.STATES[type(answer)]:
+        return True
+    names_devices = isinstance(answer, reservation_answer.Start) and bool(answer.gang)
+    return names_devices and check.message not in ("", answer.message[: reservation_answer.MESSAGE_LENGTH])
+
+
+def _entry(check: kueue.Check, said: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the next entry of a check; only the message of one that stays Ready may change."""
+    entry = {"name": check.name, **said}
+    if check.state == said["state"] == "Ready":
+        entry |= {"lastTransitionTime": timestamp(check.since_s), "podSetUpdates": list(check.updates)}
+    return entry
 
 
 def _activation(check: kueue.AdmissionCheck) -> Iterator[Activate]:

@@ -58,7 +58,7 @@ class Controller:
     ) -> None:
         self.api, self.served, self.planner, self.clock = api, served, planner, clock
         self.workloads = workloads or admission_check.CheckedWorkloads()
-        self._writes: dict[str, admission_check.Report | admission_check.Activate] = {}
+        self._writes: dict[str, admission_check.Write] = {}
         self._failures: dict[str, int] = {}
         self._wake = asyncio.Event()
 
@@ -76,10 +76,16 @@ class Controller:
                 self._do(workloads.check_gone(change.before.name))
             case kueue.CHECKS, check:
                 self._do(workloads.check_changed(check, now))
+            case kueue.FLAVORS, flavor if flavor and change.before and change.before.nodes != flavor.nodes:
+                self._do(workloads.flavor_changed(flavor.name, now))
 
     def answer(self, uid: str, answer: reservation_answer.Answer) -> None:
         """Take the planner's answer about a Workload."""
         self._do(self.workloads.answered(uid, answer, self.clock()))
+
+    def reword(self, uid: str, message: str) -> None:
+        """Take what has become of the devices of a Workload that is Ready."""
+        self._do(self.workloads.reworded(uid, message, self.clock()))
 
     def pods_came(self, uid: str) -> None:
         """Take note that all pods of a Workload exist."""
@@ -111,25 +117,25 @@ class Controller:
                 case admission_check.Cancel():
                     log.info("reservation given back", workload=effect.key, uid=effect.uid, because=effect.because)
                     self.planner.cancel(effect.uid)
-                case admission_check.Report():
+                case admission_check.Report() | admission_check.Reset():
                     self._queue(f"workload {effect.workload.key}", effect)
                 case admission_check.Activate():
                     self._queue(f"check {effect.check.name}", effect)
 
-    def _queue(self, key: str, effect: admission_check.Report | admission_check.Activate) -> None:
+    def _queue(self, key: str, effect: admission_check.Write) -> None:
         self._writes[key] = effect  # a newer write of the same object takes the place of an older one
         self._wake.set()
 
     async def _write(self, key: str) -> None:
         """Write one object; what fails and may succeed later is tried again, unless a newer write has come."""
         effect = self._writes.pop(key)
-        kind = kueue.WORKLOADS if isinstance(effect, admission_check.Report) else kueue.CHECKS
+        kind = kueue.WORKLOADS if isinstance(effect, admission_check.Report | admission_check.Reset) else kueue.CHECKS
         watched = self.served.get(kind)
         if watched is None:
             return  # Kueue was taken away; when it comes back, everything is listed again
         version = watched.removeprefix("/apis/").removesuffix(f"/{kind}")
         try:
-            if isinstance(effect, admission_check.Report):
+            if isinstance(effect, admission_check.Report | admission_check.Reset):
                 await self._report(effect, version)
             else:
                 await self._activate(effect, version)
@@ -145,17 +151,17 @@ class Controller:
         else:
             self._failures.pop(key, None)
 
-    def _later(self, key: str, effect: admission_check.Report | admission_check.Activate, cause: str) -> None:
+    def _later(self, key: str, effect: admission_check.Write, cause: str) -> None:
         count = self._failures[key] = self._failures.get(key, 0) + 1
         wait_s = PAUSES.pause_s(count)
         log.warning("status not written", object=key, cause=cause, again_s=wait_s)
         asyncio.get_running_loop().call_later(wait_s, self._again, key, effect)
 
-    def _again(self, key: str, effect: admission_check.Report | admission_check.Activate) -> None:
+    def _again(self, key: str, effect: admission_check.Write) -> None:
         if key not in self._writes:
             self._queue(key, effect)
 
-    async def _report(self, effect: admission_check.Report, version: str) -> None:
+    async def _report(self, effect: admission_check.Report | admission_check.Reset, version: str) -> None:
         workload = effect.workload
         metadata = {"name": workload.name, "namespace": workload.namespace, "resourceVersion": workload.version}
         body = _body(version, "Workload", metadata, {"admissionChecks": list(effect.entries)})

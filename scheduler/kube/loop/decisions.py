@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from scheduler.apiserver import backoffs
 from scheduler.gang import decision_machine, effects, events, holdings
 from scheduler.kube.cluster import fleet, world
-from scheduler.kube.gangs import plans
+from scheduler.kube.gangs import marks, plans
 from scheduler.kube.loop import executors
 from scheduler.kube.objects import pods
 from scheduler.kube.reports import device_holders, empty_domains, reservation_answer, true_reasons
@@ -83,6 +83,11 @@ class Decisions:
         if gang.key not in held:
             return None
         return held[gang.key]
+
+    def is_answered(self, gang: tracked_gangs.TrackedGang) -> bool:
+        """Return whether Kueue holds pods of a gang back and has got an answer about it, which says more than its gate."""
+        asked = bool(gang.reserver) or gang.key in self.declined
+        return asked and any(marks.KUEUE_ADMISSION_GATE in member.pod.gates for member in gang.workload.members)
 
     def decide(self, event: events.Event, now: float) -> None:
         """Let the machine decide, and have its effects carried out."""
@@ -316,6 +321,8 @@ class Decisions:
     def _answer(self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer) -> None:
         if gang.reserver:
             self.answers[gang.key] = answer
+        elif gang.promised and gang.key not in self.machine.held:
+            self.executor.reword(gang.promised, reservation_answer.NOTHING_KEPT)
 
     def _replace_lost_pods(self, gang: tracked_gangs.TrackedGang) -> None:
         """Delete the pods whose nodes are gone, so that their owner recreates them for the devices kept for them."""

@@ -55,6 +55,8 @@ class Executor(gang_reports.GangReports):
         Gives Kueue's admission check the answer to a reservation, by UID of the Workload.
     came : callable
         Notifies it that the pods of a Workload have come.
+    reword : callable
+        Gives it another message for a Workload that stays Ready.
 
     Attributes
     ----------
@@ -76,6 +78,7 @@ class Executor(gang_reports.GangReports):
     unbegun: dict[asyncio.Task[None] | None, plans.Plan | None] = field(default_factory=dict)
     late: set[str] = field(default_factory=set)
     _done: list[WriteResult] = field(default_factory=list)
+    reword: Callable[[str, str], None] = field(default=lambda _uid, _message: None, kw_only=True)
 
     def __post_init__(self) -> None:
         self.known.planned = self.members_node
@@ -159,6 +162,8 @@ class Executor(gang_reports.GangReports):
         """All pods of the gang were released; a gang that only became smaller gets no Event."""
         gang.says("")
         self.observer.written(gang)
+        if gang.promised:
+            self.reword(gang.promised, messages.promised(gang))
         if gang.announces():
             self._record(gang, kubernetes_events.Reason.GANG_PLANNED, messages.where(gang))
             self._advise(gang)
@@ -178,7 +183,7 @@ class Executor(gang_reports.GangReports):
     def reserved(self, gang: tracked_gangs.TrackedGang, more: int = 0) -> None:
         """The gang has its devices before its pods exist, or there is room for so many more pods of it."""
         placement = gang.placement
-        text = messages.grows(gang, more, None) if more else messages.where(gang)
+        text = messages.grows(gang, more, None) if more else messages.promised(gang)
         decision = placement.gang.decision_id if placement else ""
         # Kueue writes the domain into all pods of the Workload, also into those that follow their leader to other nodes.
         followed = placement is not None and any(role.followers for role in placement.gang.roles)

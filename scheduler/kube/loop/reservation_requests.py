@@ -85,7 +85,9 @@ class ReservationRequests:
         for key, (reserver, gang) in list(self.core.declined.items()) if ended else ():
             if reserver in ended:
                 del self.core.declined[key]
-                if key not in self.core.registry.gangs:
+                if key in self.core.registry.gangs:
+                    self.core.registry.look_again(self.core.registry.gangs[key])
+                else:
                     self.core.executor.finished(gang)
 
     def _say_unasked(self, now: float) -> None:
@@ -96,7 +98,8 @@ class ReservationRequests:
                 self.core.registry.look_at(gang, due)
                 continue
             del self._unasked[key]
-            if gang is not None and key not in self.core.registry.gangs:
+            tracked = self.core.registry.gangs.get(key)
+            if gang is not None and (tracked is None or self.core.is_answered(tracked)):
                 self.core.executor.say_unasked(gang)
 
     def _say_kept(self, now: float) -> None:
@@ -118,6 +121,8 @@ class ReservationRequests:
         """Ask for devices for a gang without pods."""
         self.updates.catch_up(workload, now)
         gang = self.updates.track(workload)
+        if _is_superseded(gang, workload):
+            self._change(gang, workload, reserver, now)
         moves = self._moves(gang, workload) or _is_superseded(gang, workload)
         if moves:
             self.updates.end(gang, now, keep_record=True)
@@ -141,6 +146,18 @@ class ReservationRequests:
         elif not self.core.machine.knows(gang.key) and workload.gang is not None:
             gang.see(workload)
             self.core.decide(events.GangSubmitted(workload.gang), now)
+
+    def _change(
+        self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, reserver: str, now: float
+    ) -> None:
+        """Exchange what is kept in one step where there is room: gangs that wait would take what is given back first."""
+        if gang.placement is not None and workload.gang is not None:
+            gang.reserved_by(reserver)
+            gang.see(workload)
+            self.core.decide(events.GangChanged(workload.gang), now)
+            if holding := self.core.holding(gang):
+                gang.holds(holding.placement)
+            self.core.answers.pop(gang.key, None)
 
     def _moves(self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:
         """Return whether the pods of a gang end, and the next ones can't have their places.

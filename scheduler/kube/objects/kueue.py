@@ -92,13 +92,17 @@ class PodSet:
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """An entry of ``status.admissionChecks``; `state` is Pending, Ready, Retry or Rejected, since `since_s` (of the epoch)."""
+    """An entry of ``status.admissionChecks``; `state` is Pending, Ready, Retry or Rejected, since `since_s` (of the epoch).
+
+    `updates` are its ``podSetUpdates``, which Kueue lets nobody change while it is Ready.
+    """
 
     name: str
     state: str
     message: str = ""
     retries: int = 0
     since_s: float = 0.0
+    updates: tuple[JsonObject, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -276,7 +280,8 @@ def _check(item: JsonObject) -> Check:
         since_s = timestamps.seconds(item.get("lastTransitionTime") or "")
     except ValueError:
         since_s = 0.0
-    return Check(item["name"], item["state"], item.get("message") or "", item.get("retryCount") or 0, since_s)
+    updates = tuple(item.get("podSetUpdates") or ())
+    return Check(item["name"], item["state"], item.get("message") or "", item.get("retryCount") or 0, since_s, updates)
 
 
 def read_assignment(item: JsonObject, where: str) -> Assignment:

@@ -14,6 +14,9 @@ RETRY_S = (5, 600)
 
 MESSAGE_LENGTH = 1024
 
+NOTHING_KEPT = "no devices are kept for it any more; its pods wait for room as without Kueue"
+"""What a check says that stays Ready, since the job has been admitted."""
+
 
 @dataclass(frozen=True, slots=True)
 class Start:

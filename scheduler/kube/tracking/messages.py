@@ -117,6 +117,13 @@ def where(gang: tracked_gangs.TrackedGang) -> str:
     return "placed" if gang.placement is None else placed(gang.placement)
 
 
+def promised(gang: tracked_gangs.TrackedGang) -> str:
+    """Say where a gang goes, for Kueue's check: its Workload counts the pods that follow their leaders too."""
+    roles = gang.placement.gang.roles if gang.placement else ()
+    later = sum(role.followers.count * (role.count if role.followers.level else 1) for role in roles if role.followers)
+    return f"{where(gang)}; {reasons.counted(later, 'more pod follows', 'more pods follow')}" if later else where(gang)
+
+
 def placed(placement: placements.Placement) -> str:
     """Say where a placement is."""
     pods, nodes = len(placement.grants), len(placement.nodes)

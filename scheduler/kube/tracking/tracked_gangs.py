@@ -56,6 +56,8 @@ class TrackedGang:
         The event that led to the start.
     reserver : str
         UID of the Kueue Workload for which devices are kept before the pods exist, "" for none.
+    promised : str
+        UID of the Workload whose check has named its devices; it stays when the pods have come.
     evicted_at : float or None
         When Muster last began to delete its pods.
     failures : int
@@ -147,6 +149,7 @@ class TrackedGang:
     shown_at: float = -math.inf
     reason: str = ""
     offer: JsonDict | None = None
+    promised: str = ""
 
     @property
     def key(self) -> str:
@@ -296,7 +299,7 @@ class TrackedGang:
 
     def reserved_by(self, workload_uid: str) -> None:
         """Keep devices for a Workload of Kueue whose pods do not exist yet."""
-        self.reserver = workload_uid
+        self.reserver = self.promised = workload_uid
 
     def end_reservation(self) -> str:
         """Be a gang like any other; return the UID of the Workload for which devices were kept, "" for none."""

@@ -1,26 +1,29 @@
 """What a plan changes of a pod: the one node that it may run on, its rank and devices, and the gate."""
 
+from collections.abc import Mapping
+
 from scheduler.apiserver.json_objects import JsonDict
 from scheduler.kube.gangs import plans
 from scheduler.kube.objects import pods
 from scheduler.model import names
 
 
-def release(pod: JsonDict, gang: str, planned: plans.PlannedPod, size: int = 1) -> None:
+def release(pod: JsonDict, gang: str, planned: plans.PlannedPod, size: int = 1, domain: str = "") -> None:
     """Pin a pod of a gang of so many and take our gate off, in place.
 
     A pod that was never gated by us keeps its spec, which can't be changed any more: the taint of our devices keeps
     kube-scheduler from choosing others for it, and its allocated claims admit the planned node only.
     """
     spec, metadata = pod["spec"], pod["metadata"]
-    metadata.setdefault("annotations", {}).update(_annotations(planned, size))
+    notes = metadata.setdefault("annotations", {})
+    notes.update(_annotations(planned, size) | _corrected(notes, domain))
     metadata.setdefault("labels", {})[names.GANG] = gang
     if gated(pod):
         ungate(pod)
         node(spec, planned.node)
 
 
-def patch(pod: pods.Pod, gang: str, planned: plans.PlannedPod, size: int = 1) -> JsonDict | None:
+def patch(pod: pods.Pod, gang: str, planned: plans.PlannedPod, size: int = 1, domain: str = "") -> JsonDict | None:
     """Return `release` as a merge patch of the version that is known; None where the pod has to be read for it.
 
     A merge patch replaces lists whole: the version makes sure that the other gates are still those that are known.
@@ -30,7 +33,7 @@ def patch(pod: pods.Pod, gang: str, planned: plans.PlannedPod, size: int = 1) ->
     spec: JsonDict = {"schedulingGates": [{"name": gate} for gate in pod.gates if gate != names.GATE]}
     node(spec, planned.node)
     labels = {names.GANG: gang}
-    notes = _annotations(planned, size)
+    notes = _annotations(planned, size) | _corrected(pod.annotations, domain)
     metadata = {"uid": pod.uid, "resourceVersion": pod.version, "labels": labels, "annotations": notes}
     return {"metadata": metadata, "spec": spec}
 
@@ -39,6 +42,11 @@ def _annotations(planned: plans.PlannedPod, size: int) -> dict[str, str]:
     devices = ",".join(row.device for claim in planned.claims for row in claim.rows)
     rank = {names.PLANNED_RANK: str(planned.rank), names.PLANNED_SIZE: str(size)}
     return rank | {names.PLANNED_DEVICES: devices}
+
+
+def _corrected(notes: Mapping[str, str], domain: str) -> dict[str, str]:
+    """Return the domain of the plan for a pod that names one: Kueue writes what its check said first into all later pods."""
+    return {names.DOMAIN: domain} if domain and names.DOMAIN in notes else {}
 
 
 def gated(pod: JsonDict) -> bool:

@@ -84,7 +84,7 @@ class PodWriter:
         def change(pod: JsonDict) -> bool:
             if pod["spec"].get("nodeName"):
                 return False
-            pod_patch.release(pod, whole.identity.name, planned, len(whole.pods))
+            pod_patch.release(pod, whole.identity.name, planned, len(whole.pods), _domain(whole))
             return True
 
         if await self._patched(path, whole, planned) or await self._change(path, planned.uid, change):
@@ -95,7 +95,7 @@ class PodWriter:
         pod = self.seen((whole.identity.namespace, planned.name))
         if pod is None or pod.uid != planned.uid:
             return False
-        change = pod_patch.patch(pod, whole.identity.name, planned, len(whole.pods))
+        change = pod_patch.patch(pod, whole.identity.name, planned, len(whole.pods), _domain(whole))
         if change is None:
             return False
         try:
@@ -122,3 +122,7 @@ class PodWriter:
                 raise
             return True
         raise fenced_client.Refused(f"{path.rpartition('namespaces/')[2]} changed under every try")
+
+
+def _domain(plan: plans.Plan) -> str:
+    return f"{plan.level} {plan.domain}" if plan.level else ""

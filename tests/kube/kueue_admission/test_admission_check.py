@@ -379,6 +379,14 @@ def test_while_another_check_is_pending_ours_stays_pending(desk: admission_check
     assert entries(desk.answered("u", START, 10_002))[0]["state"] == READY
 
 
+def test_a_pending_check_says_that_its_reason_is_an_old_one(desk: admission_check.CheckedWorkloads) -> None:
+    desk.changed(both(PENDING, PENDING), 0)
+    desk.answered("u", WAIT, 1)
+    desk.tick(2)
+    desk.changed(both(PENDING, PENDING, version="2"), 3)
+    assert entries(desk.tick(100))[0]["message"].endswith(f"the last answer was {WAIT.message}")
+
+
 def test_a_reservation_that_lapses_beside_a_pending_check_is_made_again_after_it(
     desk: admission_check.CheckedWorkloads,
 ) -> None:

@@ -190,7 +190,9 @@ async def test_a_leader_gets_the_node_that_was_kept_for_it(home: live.Cluster) -
     owner = await created(home, leader_worker_sets.API, marks.LWS, spec)
     for group, name in enumerate(("first", "second")):
         await queued(home, owner, [{"name": "main", "count": 2}], group)
-        [update] = (await state(home, name, "Ready"))["podSetUpdates"]
+        entry = await state(home, name, "Ready")
+        assert entry["message"].endswith("; 1 more pod follows")
+        [update] = entry["podSetUpdates"]
         assert names.DOMAIN not in update["annotations"]  # the workers would get the leader's node as their domain
     [grant] = shell(home).machine.held["default/lws-first-1"].placement.grants
     leader = member("first-1", owner, {marks.LWS_NAME: "first", marks.LWS_GROUP: "1", marks.LWS_WORKER: "0"})

@@ -36,14 +36,14 @@ class GangEnds:
         """Forget a gang, and its record unless that is to stay; what it holds in the API is foreign until given back.
 
         Nothing is learned from the run time of one whose pods run on, as those of another gang; of a service, since others like
-        it may run for good; and of one that was suspended, or failed early.
+        it may run for good; and of one that did not start, was suspended, or failed early.
         """
         serves = any(member.pod.owner.kind in marks.SERVICES for member in gang.workload.members)
         runs_on = any(
             not self.core.known.store["pods"][self.core.known.by_uid[uid]].deleting for uid in self.core.running(gang)
         )
         suspended = remade_gangs.is_suspended(self.core.view, gang.workload.identity)
-        untold = runs_on or serves or suspended or self._failed_early(gang, now)
+        untold = gang.plan is None or runs_on or serves or suspended or self._failed_early(gang, now)
         self.core.registry.forget(gang)
         self.core.executor.observer.ended(gang.key)
         self.core.drop_plan(gang)

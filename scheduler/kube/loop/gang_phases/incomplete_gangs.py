@@ -54,6 +54,8 @@ class IncompleteGangs:
             self.core.decide(events.GangCancelled(gang.key), now)  # in the queue it would get devices that stand idle
             self.core.room_appeared = True
         waits_for_lost = gang.waits_for_lost(submitted=self.core.machine.knows(gang.key))
+        if self.core.is_answered(gang):
+            return
         soon = waits_for_lost or gang.workload.unbindable or overdue
         overdue_at = since + (patience.BEHIND_S if soon else self.missing.patience.incomplete_s)
         overdue_at = min(overdue_at, max(since, _all_gated_since(gang.workload, now)) + patience.SAY_S)

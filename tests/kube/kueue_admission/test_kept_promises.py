@@ -1,0 +1,161 @@
+"""What is kept for a Workload, what its check says and what its pods get stay the same thing while any of them changes."""
+
+import pytest
+
+from scheduler.apiserver import client, paths
+from scheduler.kube.gangs import marks
+from scheduler.kube.loop import patience, reservation_requests
+from scheduler.kube.objects import kueue
+from scheduler.model import names
+from tests.kube import live
+from tests.kube.gangs.test_unranked_pods import indexed
+from tests.kube.kueue_admission.test_kueue_whole import (
+    HOST,
+    VERSION,
+    admit,
+    come,
+    evict,
+    forgotten,
+    home,
+    job,
+    placed,
+    says,
+    shell,
+    state,
+    template,
+    workload_path,
+)
+from tests.kube.loop.test_members_and_bindings import status
+from tests.kube.objects.test_node_selection import nodes
+from tests.patience import until
+
+__all__ = ["home"]
+
+JOB = paths.of("batch/v1", "jobs", "default", "ring")
+
+
+async def kept(home: live.Cluster, pods: int) -> dict[str, str]:
+    """Have devices kept for a Job, and return it as an owner."""
+    await home.start()
+    owner = await job(home, "ring", pods)
+    await admit(home, "ring", pods)
+    await state(home, "ring", "Ready")
+    return owner
+
+
+async def admitted(home: live.Cluster) -> None:
+    conditions = [{"type": name, "status": "True"} for name in ("QuotaReserved", "Admitted")]
+    await home.api.patch(workload_path("ring", "status"), {"status": {"conditions": conditions}}, client.MERGE)
+    await until(lambda: shell(home).known.store[kueue.WORKLOADS]["default", "job-ring"].admitted)
+
+
+async def scale(home: live.Cluster, pods: int) -> None:
+    await home.api.patch(JOB, {"spec": {"parallelism": pods, "completions": pods}}, client.MERGE)
+    podset = {"name": "main", "count": pods, "template": template()}
+    await home.api.patch(workload_path("ring"), {"spec": {"podSets": [podset]}}, client.MERGE)
+
+
+async def other(home: live.Cluster, host: str) -> str:
+    return next(node for node in await nodes(home) if node != host)
+
+
+async def test_a_job_that_shrinks_keeps_its_turn(home: live.Cluster) -> None:
+    await kept(home, 4)
+    waiting = [live.pod(f"next-{rank}") for rank in range(4)]
+    for pod in waiting:
+        pod["metadata"]["annotations"] = {names.GANG_NAME: "next", names.GANG_SIZE: "4"}
+    await home.create(*waiting)
+    await until(lambda: any(shell(home).why(key) for key in shell(home).tracked))
+    await scale(home, 2)
+    assert await says(home, "ring", "2 pods on 2 nodes") == "Ready"
+
+
+async def test_a_job_that_is_scaled_while_it_runs_is_not_counted_as_before(home: live.Cluster) -> None:
+    owner = await kept(home, 2)
+    await admitted(home)
+    await come(home, owner, 2)
+    await home.bound("ring-0", "ring-1")
+    await scale(home, 1)
+    assert await says(home, "ring", "was scaled") == "Ready"
+
+
+async def test_what_is_kept_follows_the_flavor(home: live.Cluster) -> None:
+    """Kueue refuses other updates of pod sets in a check that stays Ready."""
+    await kept(home, 1)
+    before = await state(home, "ring", "Ready")
+    host = await other(home, *placed(home, "ring"))
+    labels = {"spec": {"nodeLabels": {HOST: host}}}
+    await home.api.patch(paths.of(VERSION, "resourceflavors", "", "plain"), labels, client.MERGE)
+    assert await says(home, "ring", host) == "Ready"
+    assert (await state(home, "ring", "Ready"))["podSetUpdates"] == before["podSetUpdates"]
+
+
+async def test_what_is_kept_follows_the_priority(home: live.Cluster) -> None:
+    await kept(home, 1)
+    await home.api.patch(workload_path("ring"), {"spec": {"priority": 7}}, client.MERGE)
+    await until(lambda: [holding.gang.priority for holding in shell(home).machine.held] == [7])
+
+
+async def test_pods_that_go_elsewhere_say_so_as_their_check_does(home: live.Cluster) -> None:
+    owner = await kept(home, 1)
+    host = await other(home, *placed(home, "ring"))
+    await admitted(home)
+    await come(home, owner, 1, nodeSelector={HOST: host})
+    await home.bound("ring-0")
+    pod = await home.api.get(paths.of("v1", "pods", "default", "ring-0"))
+    assert pod["metadata"]["annotations"][names.DOMAIN] == f"node {host}"
+    assert await says(home, "ring", host) == "Ready"
+
+
+@pytest.mark.parametrize("comes", [True, False])
+async def test_the_check_of_an_admitted_job_says_that_its_devices_are_lost(home: live.Cluster, comes: bool) -> None:
+    owner = await kept(home, 4)
+    await admitted(home)
+    if comes:
+        await come(home, owner, 4, nodeSelector={"pool": "last"})
+        await home.until(status(home, "job-ring", "NoNodeMatchesSelector"))
+    else:
+        await home.api.delete(paths.of("v1", "nodes", "", placed(home, "ring")[0]))
+    assert await says(home, "ring", "no devices are kept") == "Ready"
+
+
+async def test_the_time_for_which_devices_were_kept_is_no_run_time(home: live.Cluster) -> None:
+    """Only Jobs and JobSets are suspended while they wait, and elastic ones are not."""
+    await kept(home, 1)
+    await home.api.patch(JOB, {"spec": {"suspend": False}}, client.MERGE)
+    await until(lambda: not shell(home).view.object("Job", "default", "ring")["spec"]["suspend"])
+    [holding] = shell(home).machine.held
+    await evict(home, "ring")
+    await forgotten(home, "ring")
+    assert shell(home).machine.runs.expected_s(holding.gang) is None
+
+
+async def test_ready_does_not_outlast_the_quota(home: live.Cluster) -> None:
+    """Kueue leaves the checks of a Workload that is not admitted as they are when its queue is stopped."""
+    await kept(home, 1)
+    await home.api.patch(workload_path("ring", "status"), {"status": {"conditions": [], "admission": None}})
+    assert await says(home, "ring", "has lost its quota") == "Pending"
+
+
+@pytest.mark.parametrize(("pods", "words"), [(1, "devices are kept for it"), (5, "the last answer was")])
+async def test_the_gate_of_kueue_does_not_hide_the_answer(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch, pods: int, words: str
+) -> None:
+    """The pods of a LeaderWorkerSet or pod group exist while their Workload waits."""
+    monkeypatch.setattr(patience, "SAY_S", 0.0)
+    monkeypatch.setattr(reservation_requests, "ASKS_AGAIN_S", 0.2)
+    owner = await job(home, "ring", pods)
+    await home.api.patch(JOB, {"spec": {"suspend": False}}, client.MERGE)
+    for index in range(pods):
+        pod = indexed(f"ring-{index}", owner, index)
+        pod["spec"]["schedulingGates"].append({"name": marks.KUEUE_ADMISSION_GATE})
+        await home.create(pod)
+    await home.start()
+    await admit(home, "ring", pods)
+    await home.until(status(home, "job-ring", words))
+    gates = [{"name": names.GATE}, {"name": marks.KUEUE_ADMISSION_GATE}]
+    changed = {"metadata": {"labels": {"seen": "again"}}, "spec": {"schedulingGates": gates}}
+    await home.api.patch(paths.of("v1", "pods", "default", "ring-0"), changed, client.MERGE)
+    tracked = shell(home).tracked
+    await until(lambda: any("seen" in each.pod.labels for gang in tracked.values() for each in gang.workload.members))
+    assert "not planned yet" not in tracked["default/job-ring"].said
