@@ -35,6 +35,7 @@ class GangRegistry:
     hidden: set[str] = field(default_factory=set)
     _due: dict[str, float] = field(default_factory=dict)
     _stages: dict[str, set[str]] = field(default_factory=dict)
+    _postponed: set[str] = field(default_factory=set)
 
     def track(self, workload: observed_gangs.ObservedGang) -> tuple[tracked_gangs.TrackedGang, bool]:
         """Return the tracked gang of a workload, and whether it is new here."""
@@ -55,6 +56,7 @@ class GangRegistry:
         if not self._stages[first]:
             del self._stages[first]
         self._due.pop(gang.key, None)
+        self._postponed.discard(gang.key)
         self.short.discard(gang.key)
         self.hidden.discard(gang.key)
 
@@ -80,10 +82,11 @@ class GangRegistry:
     def postpone(self, gang: tracked_gangs.TrackedGang, due: float) -> None:
         """Look at a gang at a time, and not before on its own account."""
         self._due[gang.key] = due
+        self._postponed.add(gang.key)
 
     def postponed(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
-        """Return whether a gang is due later."""
-        return self._due.get(gang.key, now) > now
+        """Return whether a gang is to pause still. A time of `look_at` is no pause: it may be minutes away."""
+        return gang.key in self._postponed and self._due.get(gang.key, now) > now
 
     def next_due(self) -> float:
         """Return when the next gang is due; infinite for never."""
@@ -93,6 +96,7 @@ class GangRegistry:
         """Look again at the gangs that are due."""
         for key in [key for key, due in self._due.items() if due <= now]:
             del self._due[key]
+            self._postponed.discard(key)
             if key in self.gangs:
                 self.look_again(self.gangs[key])
 

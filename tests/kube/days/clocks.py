@@ -4,9 +4,10 @@ Everything runs on this loop, the API server as well. As long as a request is on
 """
 
 import asyncio
+import functools
 import selectors
 import time
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 import pytest
@@ -75,3 +76,14 @@ def run(job: Coroutine[Any, Any, Result], monkeypatch: pytest.MonkeyPatch) -> Re
         finally:
             loop.run_until_complete(loop.shutdown_asyncgens())
             loop.close()
+
+
+def virtual(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
+    """Let a test run in this time. It makes its cluster itself: a fixture would be of another loop."""
+
+    @functools.wraps(test)
+    def plain(*args: Any, **fixtures: Any) -> None:
+        with pytest.MonkeyPatch.context() as patched:
+            run(test(*args, **fixtures), patched)
+
+    return plain

@@ -14,6 +14,7 @@ from scheduler.kube.gangs import plans
 from scheduler.kube.loop import control_loop, patience
 from scheduler.kube.writer import devices_free, pod_writer
 from tests.kube import live
+from tests.kube.days import clocks
 from tests.kube.loop.test_members_and_bindings import owned
 from tests.patience import patient, until
 
@@ -206,6 +207,7 @@ async def test_a_replacement_goes_elsewhere_when_its_node_closes_before_the_old_
         assert await home.bound("i-1", "i-2") == {"i-1": before["i-1"], "i-2": room["weak"]}
 
 
+@clocks.virtual
 async def test_a_replacement_whose_node_closes_for_a_while_is_placed_when_it_opens(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
         await home.start()
@@ -225,7 +227,8 @@ async def test_a_replacement_whose_node_closes_for_a_while_is_placed_when_it_ope
         await asyncio.sleep(0.2)
         assert not (await home.pods())["i-2"]["spec"].get("nodeName")
         await home.api.patch(f"/api/v1/nodes/{before['i-0']}", {"spec": {"unschedulable": False, "taints": []}})
-        assert (await home.bound("i-2"))["i-2"] == before["i-0"]
+        await asyncio.sleep(2)
+        assert (await home.pods())["i-2"]["spec"].get("nodeName") == before["i-0"]
 
 
 @pytest.mark.parametrize("later", [False, True], ids=["in-one-turn", "later"])
@@ -378,31 +381,30 @@ async def delete(home: live.Cluster, name: str) -> None:
         await home.api.delete(f"{PODS}/{name}-{i}", grace_s=0)
 
 
-async def test_an_evicted_job_keeps_its_place_while_it_has_no_pods(
-    home: live.Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@clocks.virtual
+async def test_an_evicted_job_keeps_its_place_while_it_has_no_pods(tmp_path: Path) -> None:
     """The Job controller makes the next pods when the last ones are gone; meanwhile people read for whom nodes are empty."""
-    monkeypatch.setattr(patience, "SAY_S", 0.2)
-    await home.start(preempt="execute")
-    pods = await job(home)
-    await home.create(*pods(0))
-    await home.bound(*(f"first-0-{i}" for i in range(4)))
-    high = [live.pod(f"high-{i}", "high", 4) for i in range(4)]
-    for pod in high:
-        pod["spec"]["priority"] = 1000
-    await home.create(*high)
-    await home.bound(*(f"high-{i}" for i in range(4)))
-    await home.create(*(live.pod(f"later-{i}", "later", 4) for i in range(4)))
-    await home.until(lambda: home.placement("gang-later"))
-    await delete(home, "high")
+    async with live.cluster(tmp_path) as home:
+        await home.start(preempt="execute")
+        pods = await job(home)
+        await home.create(*pods(0))
+        await home.bound(*(f"first-0-{i}" for i in range(4)))
+        high = [live.pod(f"high-{i}", "high", 4) for i in range(4)]
+        for pod in high:
+            pod["spec"]["priority"] = 1000
+        await home.create(*high)
+        await home.bound(*(f"high-{i}" for i in range(4)))
+        await home.create(*(live.pod(f"later-{i}", "later", 4) for i in range(4)))
+        await home.until(lambda: home.placement("gang-later"))
+        await delete(home, "high")
 
-    async def says_so() -> bool:
-        placement = await home.placement("job-first")
-        return placement is not None and "its pods have still to be made anew" in placement["status"]["message"]
+        async def says_so() -> bool:
+            placement = await home.placement("job-first")
+            return placement is not None and "its pods have still to be made anew" in placement["status"]["message"]
 
-    await home.until(says_so)
-    await home.create(*pods(1))
-    await home.bound(*(f"first-1-{i}" for i in range(4)))
+        await home.until(says_so)
+        await home.create(*pods(1))
+        await home.bound(*(f"first-1-{i}" for i in range(4)))
 
 
 async def test_a_suspended_job_keeps_no_node_while_one_of_its_pods_still_ends(home: live.Cluster) -> None:
@@ -418,11 +420,9 @@ async def test_a_suspended_job_keeps_no_node_while_one_of_its_pods_still_ends(ho
     await home.bound(*(f"next-{i}" for i in range(3)))
 
 
-async def test_a_pod_that_its_stateful_set_makes_again_comes_back_into_its_place(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@clocks.virtual
+async def test_a_pod_that_its_stateful_set_makes_again_comes_back_into_its_place(tmp_path: Path) -> None:
     """A rollout deletes it first; somebody always waits for its devices."""
-    monkeypatch.setattr(patience, "BEHIND_S", patient(5.0))
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         await home.start()
         pod = await bindable(home, "web-0")

@@ -87,6 +87,12 @@ async def test_a_gpu_that_becomes_sick_costs_its_pod_the_place_and_the_gang_goes
     assert sick[0] not in (await team.devices())["w-0"]
     assert await team.event_note("Pod/w-0", "DeviceTaintManagerEviction")
     assert (await team.event_note("Pod/w-0", "GangPlanned")).startswith("2 pods on ")
+    machine.change(hurt.state, index, recovery=0)  # the next tests of these nodes need all GPUs
+    await team.until(lambda: has_recovered(hurt, device), 60)
+
+
+async def has_recovered(driver: live.Driver, device: str) -> bool:
+    return f"{live.DRIVER}/xid" not in live.taints(driver, device)
 
 
 def running_pod(index: int) -> JsonDict:

@@ -35,7 +35,7 @@ class RunningGangs:
         if self.missing.keeps_lost(gang, now):
             return
         uids, regained = gang.uids, gang.regained()
-        if held.gang == asked and set(uids) <= set(gang.ranked):
+        if held.gang == asked and set(uids) <= set(gang.ranked) and not gang.unwritten:
             if regained or gang.key in self.core.registry.short:
                 self.core.registry.short.discard(gang.key)
                 if not self.missing.below_minimum(gang):
