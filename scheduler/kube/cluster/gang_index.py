@@ -135,7 +135,7 @@ class GangIndex:
             self._forget_empty(old)
         for ref in before.claims if before else ():
             _discard(self._users, (key[0], ref.claim), key)
-        if before is None or after is None or before.gone != after.gone:
+        if before is None or after is None or (before.gone, before.annotations) != (after.gone, after.annotations):
             self._beside(key[0], after or before)
         if after is None or new is None:
             return
@@ -165,7 +165,7 @@ class GangIndex:
         }
 
     def _beside(self, namespace: str, pod: pods.Pod | None) -> None:
-        """Have the gangs looked at again whose pods name a claim that a pod which came or went names too."""
+        """Have the gangs looked at again whose pods name a claim that a pod which came, went or changed names too."""
         common = [ref.claim for ref in pod.claims if pod.group or not ref.template] if pod else []
         for claim in filter(None, common):
             for user in self._users.get((namespace, claim), ()):

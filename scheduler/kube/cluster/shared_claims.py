@@ -119,15 +119,54 @@ def is_counted(pod: pods.Pod, planned: Container[str], known: world.World) -> bo
 
 
 def kept(seen: observed_gangs.ObservedGang, known: world.World) -> observed_gangs.ObservedGang:
-    """Return a gang that nobody evicts or moves while pods of others use its devices, which would stay taken."""
-    gang = known.gangs.gang_of((seen.identity.namespace, seen.members[0].pod.name)) if seen.members else None
-    for member in seen.members if seen.gang else ():
-        for ref in member.pod.claims:
-            claim = _common(member.pod, ref, known)
-            users = _users(claim, known) if claim is not None else []
-            if any(known.gangs.gang_of((user.namespace, user.name)) != gang for user in users):
-                return replace(seen, gang=seen.gang and replace(seen.gang, preemptible=False, movable=False))
-    return seen
+    """Return a gang that nobody moves while pods of others use its devices, and that leaves only if these can too."""
+    others = _of_other_gangs(seen, known) if seen.gang else []
+    if seen.gang is None or not others:
+        return seen
+    leaves = seen.gang.preemptible and all(_leaves_with(seen, other, known) for other in others)
+    return replace(seen, gang=replace(seen.gang, preemptible=leaves, movable=False))
+
+
+def guests(seen: observed_gangs.ObservedGang, known: world.World) -> list[pods.Pod]:
+    """Return the lone pods that use the devices of a gang, and leave with it."""
+    return [other for other in _of_other_gangs(seen, known) if _leaves_with(seen, other, known)]
+
+
+def _of_other_gangs(seen: observed_gangs.ObservedGang, known: world.World) -> list[pods.Pod]:
+    """Return the living pods of other gangs that name a claim of a gang's pods."""
+    named = (_common(member.pod, ref, known) for member in seen.members for ref in member.pod.claims)
+    common = {claim.key: claim for claim in named if claim is not None}
+    if not common:
+        return []
+    gang = known.gangs.gang_of((seen.identity.namespace, seen.members[0].pod.name))
+    ours = (claim for claim in common.values() if ownership.concerns(claim.spec, known) is not False)
+    users = {user.uid: user for claim in ours for user in _users(claim, known)}
+    return [user for user in users.values() if known.gangs.gang_of((user.namespace, user.name)) != gang]
+
+
+def _leaves_with(seen: observed_gangs.ObservedGang, other: pods.Pod, known: world.World) -> bool:
+    """Return whether a pod may be evicted wherever a gang may: it is alone, and no more important."""
+    gang = known.gangs.gang_of((other.namespace, other.name))
+    stays = other.annotations.get(names.PREEMPTIBLE, "true") != "true"
+    least = min(member.pod.priority for member in seen.members)
+    return gang is not None and gang.kind == "Pod" and not stays and other.priority <= least
+
+
+def given_up(pod: pods.Pod, known: world.World) -> str:
+    """Return a claim of a waiting pod whose users are all evicted or gone, "" for none.
+
+    A pod that joined them would keep the devices from the gang for which they leave.
+    """
+
+    def leaves(uid: str) -> bool:
+        user = known.pod_of(uid)
+        return "/" not in uid and uid != pod.uid and (user is None or bool(user.evicted) or uid in known.leaving)
+
+    for claim in (_common(pod, ref, known) for ref in pod.claims if not pod.node):
+        used = claim.reserved if claim is not None and claim.rows else ()
+        if claim is not None and used and all(map(leaves, used)) and ownership.concerns(claim.spec, known) is True:
+            return claim.key
+    return ""
 
 
 def follows(pod: pods.Pod, known: world.World) -> bool:
@@ -140,13 +179,23 @@ def all_served(members: Iterable[pods.Pod], known: world.World) -> bool:
     """Return whether pods share a claim and have devices without a plan: what it holds is another's, counted once."""
     living = [pod for pod in members if not pod.gone]
     shares = any(True for _ in _shared(living, known))
-    return shares and all(_served(pod, known) and not _planned(pod, known) for pod in living)
+    if not (shares and all(_served(pod, known) and not _planned(pod, known) for pod in living)):
+        return False
+    return not any(_inherits(pod, known) for pod in living)
+
+
+def _inherits(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether a lone pod that runs is the first of its claim by now: as a gang it can be evicted with the others."""
+    gang = known.gangs.gang_of((pod.namespace, pod.name))
+    alone = gang is not None and gang.kind == "Pod" and len(ownership.planned_claims(pod, known)) == 1
+    return alone and bool(pod.node) and not pod.deleting and holder(pod, known) is None
 
 
 def _served(pod: pods.Pod, known: world.World) -> bool:
     """Return whether a pod runs, or all its claims have their devices."""
     own = [known.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, known)]
-    return bool(pod.node) or all(claim is not None and claim.rows is not None for claim in own)
+    allocated = all(claim is not None and claim.rows is not None for claim in own)
+    return bool(pod.node) or (allocated and not given_up(pod, known))
 
 
 def _planned(pod: pods.Pod, known: world.World) -> bool:
@@ -183,8 +232,9 @@ def _users(claim: claims.Claim, known: world.World) -> list[pods.Pod]:
 def _first(users: Iterable[pods.Pod], known: world.World) -> pods.Pod | None:
     """Return the pod of some that gets the devices: one that runs or is planned, or else one with other claims, or the oldest."""
 
-    def order(pod: pods.Pod) -> tuple[bool, int, str, str]:
-        waits = not (pod.node or _planned(pod, known))
-        return waits, -len(ownership.planned_claims(pod, known)), pod.created, pod.name
+    def order(pod: pods.Pod) -> tuple[bool, int, bool, str, str]:
+        planned = _planned(pod, known)
+        waits, own = not (pod.node or planned), len(ownership.planned_claims(pod, known))
+        return waits, -own, not (planned or pod.uid in known.planned), pod.created, pod.name
 
     return min(users, key=order, default=None)

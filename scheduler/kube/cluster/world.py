@@ -140,6 +140,8 @@ class World:
         What claims and their templates ask for.
     foreign_claims : dict of key to Claim
         Those that have devices of other drivers on one node.
+    standalone : dict of key to Claim
+        Allocated claims that were not made for one pod.
     foreign_changed : bool
         These two or the fleet changed since the devices of other drivers were last reported.
     matching : dict of (AffinityTerm, bool) to Counter of node
@@ -190,6 +192,7 @@ class World:
     foreign_claims: dict[mirror.Key, claims.Claim] = field(default_factory=dict)
     foreign_changed: bool = True
     mounted: node_volumes.NodeVolumes = field(default_factory=node_volumes.NodeVolumes)
+    standalone: dict[mirror.Key, claims.Claim] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.live = fleet.Fleet(self.options, self.gangs.mark_waiting, allocated=self._devices_in_use)
@@ -338,6 +341,9 @@ class World:
         for row in change.after.rows or () if change.after else ():
             self.on_pool.setdefault(row.pool, {})[change.key] = change.after
             self.moved_pools.add(row.pool)
+        self.standalone.pop(change.key, None)
+        if change.after and change.after.rows and change.after.owner.kind != "Pod":
+            self.standalone[change.key] = change.after
         self.foreign_changed |= self.foreign_claims.pop(change.key, None) is not None
         if (
             change.after

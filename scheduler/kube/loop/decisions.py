@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from scheduler.apiserver import backoffs
 from scheduler.gang import decision_machine, effects, events, holdings
-from scheduler.kube.cluster import fleet, world
+from scheduler.kube.cluster import fleet, shared_claims, world
 from scheduler.kube.gangs import marks, plans
 from scheduler.kube.loop import executors
 from scheduler.kube.objects import pods
@@ -133,6 +133,7 @@ class Decisions:
             identity = self.known.gangs.gang_of((first.namespace, first.name))
             if identity is not None:
                 self.known.leaving |= {member.pod.uid: identity for member in gang.workload.members}
+                self.known.leaving |= {pod.uid: identity for pod in shared_claims.guests(gang.workload, self.known)}
 
     def write(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Turn the placement of a gang into a plan and have it written."""
@@ -212,6 +213,8 @@ class Decisions:
         """Say what else keeps GPUs from a gang that waits: closed nodes, pods that do not end, and who has the few that suit."""
         asked, lacks_gpus = gang.workload.gang, refusal.reason is reasons.Reason.GPUS
         holders = device_holders.text(self.known, self.machine, asked) if asked and lacks_gpus else ""
+        if asked and refusal.reason in device_holders.LACKING:
+            holders += device_holders.claims_text(self.known, self.machine, asked)
         empty = empty_domains.text(self.known, self.machine, asked, refusal) if asked else ""
         overdue = self.overdue.in_the_way(asked, self.compiled.topology) if asked else self.overdue.text()
         closed = "" if refusal.reason is reasons.Reason.QUOTA else messages.closed(self.compiled, asked)
@@ -241,6 +244,7 @@ class Decisions:
             case effects.Evict(_, _, reason, _, lost_gpu_s, spared):
                 self._dropped(gang.evicted(now))
                 self.evicted += (member.pod for member in gang.workload.members)
+                self.evicted += shared_claims.guests(gang.workload, self.known)
                 self.executor.evict(gang, reason, lost_gpu_s, spared)
             case effects.Expire():
                 gang.waits()

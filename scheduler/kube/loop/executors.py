@@ -250,7 +250,7 @@ class Executor(gang_reports.GangReports):
     ) -> None:
         """Have the pods of a gang deleted, drivers and launchers without devices too."""
         members = [member.pod for member in gang.workload.members if not member.pod.gone]
-        members += self._without_devices(gang.workload)
+        members += [*self._without_devices(gang.workload), *shared_claims.guests(gang.workload, self.known)]
         text = messages.evicted(gang, reason, lost_gpu_s, spared)
         self._record(gang, kubernetes_events.Reason.GANG_EVICTED, text)
         moved = reason is effects.Eviction.MOVED
@@ -270,7 +270,8 @@ class Executor(gang_reports.GangReports):
     def go_on_evicting(self, workload: observed_gangs.ObservedGang) -> None:
         """Have what is left of an evicted gang deleted; a pod that was recreated, and has our gate yet, stays."""
         alive = [member.pod for member in workload.members if not (member.pod.finished or member.pod.deleting)]
-        alive += [pod for pod in self._without_devices(workload) if pod.evicted and not pod.deleting]
+        beside = *self._without_devices(workload), *shared_claims.guests(workload, self.known)
+        alive += [pod for pod in beside if pod.evicted and not pod.deleting]
         left = [pod for pod in alive if pod.evicted or names.GATE not in pod.gates]
         if left:
             self._later(f"evict the rest of {workload.identity.key}", self.evictor.evict(left, workload.evicted))

@@ -1,13 +1,17 @@
-"""Who has the few GPUs that suit a gang: a claim may ask for one by its UUID."""
+"""Who has the GPUs that a gang lacks, where no list of gangs shows it: a claim may ask for one GPU, or have no gang."""
 
 import numpy as np
 
 from scheduler.gang import decision_machine
 from scheduler.kube.cluster import world
-from scheduler.model import gangs, requests
+from scheduler.kube.objects import claims
+from scheduler.model import gangs, reasons, requests
 
 FEW = 4
 """So many are named; a gang for which more GPUs suit waits for any of them."""
+
+LACKING = frozenset({reasons.Reason.GPUS, reasons.Reason.SHAPE, reasons.Reason.PARTITION, reasons.Reason.DOMAIN})
+"""Reasons to wait that GPUs would end."""
 
 
 def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang) -> str:
@@ -31,6 +35,36 @@ def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang
         ]
     only = f"only {count} of {fleet.total_gpus} GPUs {'suits' if count == 1 else 'suit'} what it asks for"
     return f"; {only}: {', '.join(said)}" if said else ""
+
+
+def claims_text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang) -> str:
+    """Name the claims with GPUs that suit a gang which no pod uses, or whose pods leave for nobody; "" for none."""
+    if not known.standalone:
+        return ""
+    fleet, said = machine.snapshot.topology, []
+    suiting = np.bitwise_or.reduce([machine.scoring.demand(role.request).eligible for role in gang.roles])
+    for _, claim in sorted(known.standalone.items()):
+        pools = {row.pool for row in claim.rows or () if row.driver in known.options.drivers}
+        if any(pool in fleet.row and suiting[fleet.row[pool]] for pool in pools):
+            said += filter(None, [_why_kept(known, machine, claim, gang)])
+        if len(said) == FEW:
+            break
+    return "".join(f"; GPUs stay with ResourceClaim {why}" for why in said)
+
+
+def _why_kept(known: world.World, machine: decision_machine.Machine, claim: claims.Claim, gang: gangs.Gang) -> str:
+    """Say why a claim keeps its devices from a gang; "" where it is about to be free, or one gang has it as any other."""
+    users = [pod for pod in map(known.pod, known.gangs.users(claim)) if pod is not None and not pod.gone]
+    if not users:
+        stays = not claim.reserved or any("/" in user for user in claim.reserved)
+        return f"{claim.key}, which no pod uses: end what status.reservedFor names, or delete it" if stays else ""
+    shared = len({known.gangs.gang_of((pod.namespace, pod.name)) for pod in users}) > 1
+    holders = (known.holders.get(pod.uid, "") for pod in users)
+    leaves = any(name in machine.held and machine.held[name].gang.preemptible for name in holders)
+    if not shared or leaves or all(pod.priority >= gang.priority for pod in users):
+        return ""
+    some = ", ".join(pod.name for pod in users[:FEW]) + (" and others" if len(users) > FEW else "")
+    return f"{claim.key}, which pods {some} share: not all of them can be evicted, so none is"
 
 
 def _users(known: world.World, node: str) -> dict[str, str]:

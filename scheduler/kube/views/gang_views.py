@@ -237,6 +237,8 @@ class GangView:
                 raise outlines.NotYet(f"ResourceClaimTemplate {pod.namespace}/{awaited[0]}")
             self.wanted(pod, compiled)  # a claim that can't be planned is reported before it is waited for
             raise outlines.NotYet(f"claims of pod {pod.key}")
+        if claim := shared_claims.given_up(pod, self.known):
+            raise outlines.NotYet(f"ResourceClaim {claim}, whose pods have still to end")
         if (holder := shared_claims.holder(pod, self.known)) is not None:
             gang, other = (self.known.gangs.gang_of((each.namespace, each.name)) for each in (pod, holder))
             if gang != other:

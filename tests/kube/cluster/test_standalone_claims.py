@@ -1,0 +1,100 @@
+"""Pods that name a claim leave it together for a more important gang, or that gang hears who has its GPUs."""
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.apiserver import client, paths
+from scheduler.model import names
+from tests.kube import live
+from tests.kube.cluster.test_not_ours import share, sharing
+from tests.kube.cluster.test_pods_beside_others import nodes, notes
+
+CLAIM = paths.of(paths.RESOURCE, "resourceclaims", "default", "common")
+
+
+@pytest.fixture
+async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
+    async with live.cluster(tmp_path, "hgx-h100=1") as cluster:
+        await share(cluster)
+        await cluster.start(preempt="execute")
+        yield cluster
+
+
+async def run(home: live.Cluster, *pods: dict[str, Any]) -> None:
+    """Start pods one by one. The embedded server binds only pods that name their node."""
+    [node] = await nodes(home)
+    terms = [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]
+    for pod in pods:
+        required = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}
+        pod["spec"] |= {"affinity": {"nodeAffinity": required}}
+        await home.create(pod)
+        await home.bound(pod["metadata"]["name"])
+
+
+def with_priority(pod: dict[str, Any], priority: int) -> dict[str, Any]:
+    return pod | {"spec": pod["spec"] | {"priority": priority}}
+
+
+async def delete(home: live.Cluster, name: str) -> None:
+    await home.api.delete(paths.of("v1", "pods", "default", name), grace_s=0)
+
+
+@pytest.mark.parametrize("first_stays", [True, False])
+async def test_replicas_that_share_a_claim_leave_together(home: live.Cluster, first_stays: bool) -> None:
+    await run(home, *map(sharing, "cba"))
+    if not first_stays:
+        await delete(home, "c")
+    await home.create(with_priority(live.pod("vip"), 9))
+    await home.bound("vip")
+    await home.only("vip")
+
+
+async def test_the_successor_of_an_evicted_pod_does_not_keep_its_claim(home: live.Cluster) -> None:
+    slow = sharing("old")
+    slow["spec"]["terminationGracePeriodSeconds"] = live.LONG_S
+    await run(home, slow)
+    await home.create(with_priority(live.pod("vip"), 9))
+
+    async def ends() -> bool:
+        return "deletionTimestamp" in (await home.pods())["old"]["metadata"]
+
+    await home.until(ends)
+    await home.create(sharing("next"), live.pod("later"))
+    await home.until(lambda: notes(home, "later"))
+    assert (await home.pods())["next"]["spec"].get("schedulingGates") == [{"name": names.GATE}]
+    for name in ("later", "old"):
+        await delete(home, name)
+    await home.bound("vip")
+    await delete(home, "vip")
+    await home.bound("next")
+
+
+@pytest.mark.parametrize("other", [with_priority(sharing("b"), 9), sharing("b", preemptible="false")])
+async def test_a_gang_hears_of_the_claim_whose_pods_stay(home: live.Cluster, other: dict[str, Any]) -> None:
+    await run(home, sharing("a"), other)
+    await home.create(with_priority(live.pod("vip"), 9))
+    assert "ResourceClaim default/common, which pods a, b share" in " ".join(
+        await home.until(lambda: notes(home, "vip"))
+    )
+
+
+async def test_a_gang_hears_of_the_claim_that_no_pod_uses(home: live.Cluster) -> None:
+    await run(home, sharing("a"))
+    users = (await home.api.get(CLAIM))["status"]["reservedFor"]
+    users.append({"apiGroup": "example.com", "resource": "leases", "name": "kept", "uid": "1"})
+    await home.api.patch(f"{CLAIM}/status", {"status": {"reservedFor": users}}, client.MERGE)
+    await delete(home, "a")
+
+    async def left() -> bool:
+        return len((await home.api.get(CLAIM))["status"]["reservedFor"]) == 1
+
+    await home.until(left)
+    await home.create(live.pod("job", "g", 1))
+
+    async def said() -> bool:
+        return "ResourceClaim default/common, which no pod uses" in str(await home.placement("gang-g"))
+
+    await home.until(said)
