@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import re
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from typing import Any
@@ -23,6 +24,9 @@ PODS_WITH_EVENTS = 8
 
 AGAIN_S = 5.0
 """Pause before what a busy API server did not take is written again."""
+
+NUMBERS = re.compile(r"\d+( \w+)?")
+"""A number with the word that it counts, which may be a singular or a plural."""
 
 log = structlog.get_logger()
 
@@ -99,9 +103,15 @@ class GangReports:
             self._later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, times))
 
     def say_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, left_out: str = "") -> None:
-        """There never will be room for the gang, unless nodes come back that are left out now."""
+        """There never will be room for the gang, unless nodes come back that are left out now.
+
+        Other numbers are no Event: they change with every node that comes or goes.
+        """
         text = f"{rejection}{messages.remedy(rejection)}{left_out}{messages.older_pods(gang)}"
-        self._say(gang, kubernetes_events.Reason.GANG_REJECTED, rejection.reason.value, text)
+        if NUMBERS.sub("", text) != NUMBERS.sub("", gang.said):
+            self._say(gang, kubernetes_events.Reason.GANG_REJECTED, rejection.reason.value, text)
+        elif gang.says(text):
+            self._write_status(gang, rejection.reason.value, text)
 
     def say_problem(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
         """The gang contradicts itself; what runs of it runs on."""

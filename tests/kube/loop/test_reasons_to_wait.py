@@ -11,6 +11,8 @@ from scheduler.kube.gangs import marks
 from scheduler.kube.loop import patience, room_search
 from scheduler.kube.tracking import overdue_pods
 from tests.kube import live
+from tests.kube.cluster.node_choice import growth
+from tests.kube.cluster.test_pods_beside_others import notes
 
 PODS = "/api/v1/namespaces/default/pods"
 
@@ -111,3 +113,20 @@ async def test_a_corrected_deployment_that_has_not_started_is_told_the_way_out(
     await create("c", "one", "new")
     text = await said("Deployment default/web")
     assert word in text and text.count("delete the older ReplicaSet") == 1
+
+
+async def test_more_nodes_that_do_not_suit_are_no_event(home: live.Cluster) -> None:
+    pod = live.pod("picky", "g", 1)
+    pod["spec"]["nodeSelector"] = {"example.com/pool": "none"}
+    await home.start()
+    await home.create(pod)
+    await home.until(lambda: notes(home, "picky"))
+    await growth.grow(home)
+
+    async def counted() -> bool:
+        return "none of 2 nodes" in str(await home.placement("gang-g"))
+
+    await home.until(counted)
+    await home.create(live.pod("later"))
+    await home.until(lambda: notes(home, "later"))  # Events are written in their order
+    assert len(await notes(home, "picky")) == 1
