@@ -55,6 +55,9 @@ PLANNED_DEVICES = "muster.dev/planned-devices"
 PLANNED_SIZE = "muster.dev/planned-size"
 """Annotations of placed pods: rank in the gang; device names in the order in which the container sees them."""
 
+PLANNED_GPUS = "muster.dev/planned-gpus"
+"""Annotation of claims: ``node/device=UUID`` with commas, as the devices were published when the claim got them."""
+
 TERM = "muster.dev/term"
 """Annotation of claims and pods of an unfinished plan: the term of the last leader that looked at it."""
 

@@ -74,6 +74,7 @@ class Term:
             self.observer,
             self.known.live.binding_conditions,
             latest=self.latest,
+            uuids=lambda claim: self.known.live.uuids(claim.uid, claim.rows),
         )
         if self.number:
             await self._recover(writer)

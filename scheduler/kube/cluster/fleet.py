@@ -311,6 +311,21 @@ class Fleet:
         conditions = (resource_slices.binding_conditions(content).get(row.device) for content in contents)
         return next(filter(None, conditions), {})
 
+    def uuids(self, claim: str, rows: Iterable[claims.Allocation]) -> str:
+        """Return the value of `names.PLANNED_GPUS` for the devices of a claim, which is given by its UID."""
+        entries = []
+        for row in rows:
+            machine, former = self.machine(row.pool), self.renamed.get(row.pool, {}).get((claim, row.device))
+            if uuid := former or (machine and machine.uuid_of(row.device)):
+                entries.append(f"{row.pool}/{row.device}={uuid}")
+        return ",".join(entries)
+
+    def note_gpu(self, claim: str, row: claims.Allocation, uuid: str) -> None:
+        """Take which GPU a device was when a claim got it, unless its node is known to call it so still."""
+        machine = self._whole.get(row.pool)
+        if machine is None or row.pool in self.dirty or machine.uuid_of(row.device) != uuid:
+            self.renamed.setdefault(row.pool, {})[claim, row.device] = uuid
+
     def machines(self) -> Iterator[NodeDevices]:
         """Yield the nodes by name, those without devices too."""
         return (self._machines[name] for name in sorted(self._machines) if name not in self._places.rejected)
@@ -465,9 +480,11 @@ class Fleet:
             return []
         allocated = set(self.allocated(name))
         held = {key: uuid for key, uuid in self.renamed.pop(name).items() if key in allocated}
+        if machine.driver:  # else the names are still to come
+            held = {key: uuid for key, uuid in held.items() if machine.uuid_of(key[1]) != uuid}
         if held:
             self.renamed[name] = held
-        moved = {uuid for (_, device), uuid in held.items() if machine.uuid_of(device) != uuid}
+        moved = set(held.values())
         return [device for device in machine.devices() if machine.uuid_of(device) in moved]
 
     def _pools(self, name: str) -> dict[str, list[resource_slices.ResourceSlice]]:

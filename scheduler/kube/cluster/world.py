@@ -338,9 +338,14 @@ class World:
             self.on_pool.get(row.pool, {}).pop(change.key, None)
             self.moved_pools.add(row.pool)
             self.fleet_changed |= row.pool in self.live.renamed
+            if change.after is None or change.after.rows != change.before.rows:
+                self.live.renamed.get(row.pool, {}).pop((change.before.uid, row.device), None)
         for row in change.after.rows or () if change.after else ():
             self.on_pool.setdefault(row.pool, {})[change.key] = change.after
             self.moved_pools.add(row.pool)
+        for row, uuid in change.after.planned_gpus() if change.after else ():
+            self.live.note_gpu(change.after.uid, row, uuid)
+            self.fleet_changed |= row.pool in self.live.renamed
         self.standalone.pop(change.key, None)
         if change.after and change.after.rows and change.after.owner.kind != "Pod":
             self.standalone[change.key] = change.after

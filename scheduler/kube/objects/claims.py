@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.objects import attachments, node_selection, pods
-from scheduler.model import claims, quantities
+from scheduler.model import claims, names, quantities
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +86,12 @@ class Claim:
     def key(self) -> str:
         """Return ``namespace/name``."""
         return f"{self.namespace}/{self.name}"
+
+    def planned_gpus(self) -> list[tuple[claims.Allocation, str]]:
+        """Return the allocated devices of which it is written down which GPU they were, each with its UUID."""
+        text = (self.annotations or {}).get(names.PLANNED_GPUS, "")
+        uuids = dict(entry.partition("=")[::2] for entry in text.split(","))
+        return [(row, uuid) for row in self.rows or () if (uuid := uuids.get(f"{row.pool}/{row.device}"))]
 
 
 def read(item: JsonObject) -> Claim:

@@ -17,6 +17,14 @@ from scheduler.kube.objects import claims
 from scheduler.kube.writer import allocation_status, fenced_client, pod_patch
 from scheduler.model import names
 
+Uuids = Callable[[plans.PlannedClaim], str]
+"""Returns the value of `names.PLANNED_GPUS` for a claim, "" for none."""
+
+
+def no_uuids(_: plans.PlannedClaim) -> str:
+    """Return that the devices have no UUIDs."""
+    return ""
+
 
 @dataclass(frozen=True, slots=True)
 class ClaimWriter:
@@ -33,6 +41,7 @@ class ClaimWriter:
     api: fenced_client.FencedClient
     device_class: Callable[[str], JsonDict | None]
     conditions: allocation_status.Conditions = allocation_status.unconditional
+    uuids: Uuids = no_uuids
 
     async def allocate_all(self, whole: plans.Plan, planned: Iterable[plans.PlannedPod]) -> None:
         """Give all claims of some pods of a plan their devices; nothing is done to those that have them.
@@ -57,7 +66,8 @@ class ClaimWriter:
         """
         (claim,) = pod.claims
         metadata = {"uid": claim.uid, "resourceVersion": seen.version, "finalizers": [names.CLAIM_FINALIZER]}
-        change = {"metadata": metadata | {"annotations": {fenced_client.TERM: str(self.api.term)}}}
+        notes = {fenced_client.TERM: str(self.api.term), **self._gpus(claim)}
+        change = {"metadata": metadata | {"annotations": notes}}
         path = _path(namespace, claim)
         for _ in range(fenced_client.TRIES):
             try:
@@ -74,7 +84,7 @@ class ClaimWriter:
             await self.api.drop_foreign_stamp(item)
             self.api.same(path, item, claim.uid)
             metadata["resourceVersion"] = item["metadata"]["resourceVersion"]
-            change = {"metadata": metadata | {"annotations": {fenced_client.TERM: str(self.api.term)}}}
+            change = {"metadata": metadata | {"annotations": notes}}
         raise fenced_client.Refused(f"claim {namespace}/{claim.name} changed under every try")
 
     async def _allocate(
@@ -82,7 +92,7 @@ class ClaimWriter:
     ) -> None:
         path = _path(namespace, claim)
         change: JsonDict = {"metadata": {"uid": claim.uid, "finalizers": [names.CLAIM_FINALIZER]}}
-        if notes:
+        if notes := notes | self._gpus(claim):
             change["metadata"]["annotations"] = notes
         for _ in range(fenced_client.TRIES):
             try:
@@ -92,6 +102,11 @@ class ClaimWriter:
                 if not error.conflict:
                     raise
         raise fenced_client.Refused(f"claim {namespace}/{claim.name} changed under every try")
+
+    def _gpus(self, claim: plans.PlannedClaim) -> dict[str, str]:
+        """Return the annotation by which a later leader knows the GPUs of a claim, whatever they are called by then."""
+        uuids = self.uuids(claim)
+        return {names.PLANNED_GPUS: uuids} if uuids else {}
 
     async def _protect(self, path: str, claim: plans.PlannedClaim, change: JsonDict) -> JsonDict:
         """Put the finalizer on a claim, which has to be there before the allocation, and return the claim.

@@ -76,6 +76,7 @@ class PlanWriter:
     observer: observers.Observer = field(default_factory=observers.Observer)
     conditions: allocation_status.Conditions = allocation_status.unconditional
     latest: fenced_client.Latest = field(default=fenced_client.unknown, kw_only=True)
+    uuids: claim_writer.Uuids = field(default=claim_writer.no_uuids, kw_only=True)
     fenced: fenced_client.FencedClient = field(init=False)
     claims: claim_writer.ClaimWriter = field(init=False)
     pods: pod_writer.PodWriter = field(init=False)
@@ -85,7 +86,7 @@ class PlanWriter:
         self.fenced = fenced_client.FencedClient(
             self.api, self.term, self.leads, fenced=self.observer.fenced, latest=self.latest
         )
-        self.claims = claim_writer.ClaimWriter(self.fenced, self.device_class, self.conditions)
+        self.claims = claim_writer.ClaimWriter(self.fenced, self.device_class, self.conditions, self.uuids)
         self.pods = pod_writer.PodWriter(self.fenced, self.seen)
         self.records = placement_writer.PlacementWriter(self.fenced, self.observer.trace)
 

@@ -72,8 +72,11 @@ async def test_a_new_leader_keeps_off_the_gpu_of_a_partition_that_is_published_n
         await home.bound("new-1")
 
 
+@pytest.mark.parametrize("leader", ["the same", "a new one"])
 @pytest.mark.parametrize("after", [(1, 2), (1, 2, 0)], ids=["the first is gone", "another order"])
-async def test_a_gpu_in_use_is_not_given_out_under_a_new_name(tmp_path: Path, after: tuple[int, ...]) -> None:
+async def test_a_gpu_in_use_is_not_given_out_under_a_new_name(
+    tmp_path: Path, after: tuple[int, ...], leader: str
+) -> None:
     """A driver that numbers the GPUs which it finds has other names for them when it starts again."""
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         [node] = await nodes(home)
@@ -91,8 +94,12 @@ async def test_a_gpu_in_use_is_not_given_out_under_a_new_name(tmp_path: Path, af
         await home.start()
         await home.create(live.pod("old", claim="old"))
         await home.bound("old")
+        if leader == "a new one":
+            await home.stop()
         devices = [whole(gpu, uuid=f"GPU-{was}") for gpu, was in enumerate(after)]
         await home.api.patch(f"{SLICES}/{node}", {"spec": {"devices": devices, "pool": {"generation": 2}}})
+        if leader == "a new one":
+            await home.start()
         if len(after) == 3:
             await home.create(live.pod("other", claim="new"))
             await home.bound("other")
