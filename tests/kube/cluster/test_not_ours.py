@@ -175,11 +175,11 @@ async def test_pods_run_on_the_devices_of_their_pod_group(home: live.Cluster, ea
     assert len(pinned) == 1 and await home.bound(*pinned)
 
 
-async def test_a_pod_stays_while_others_use_its_devices(home: live.Cluster) -> None:
+async def test_a_pod_stays_while_one_that_stays_uses_its_devices(home: live.Cluster) -> None:
     """They would not be free without it: nobody gains by its eviction."""
     await home.start(preempt="execute")
     await share(home)
-    await home.create(sharing("a"), sharing("b"))
+    await home.create(sharing("a"), sharing("b", preemptible="false"))
     await home.bound("a")
     high = [live.pod(f"high-{i}", "high", 4) for i in range(4)]
     for pod in high:
