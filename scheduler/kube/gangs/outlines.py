@@ -134,6 +134,8 @@ class GangOutline:
         What the anti-affinity will say that the owner's webhook writes into the pods, and that their templates lack.
     in_all_stages : int
         Pods of this stage and all others of its owner, before any finished; 0 where the owner has no stages.
+    ranked_with : str
+        Name of the stage with whose pods these count their ranks; "" for none.
     """
 
     identity: observed_gangs.Identity
@@ -149,6 +151,7 @@ class GangOutline:
     apart: gangs.Apart | None = None
     roles_apart: tuple[gangs.RolesApart, ...] = ()
     in_all_stages: int = 0
+    ranked_with: str = ""
 
     @property
     def full(self) -> int:

@@ -8,14 +8,17 @@ Of several pods with one rank the newest counts, and one that is being deleted g
 the next pod before the last one is gone. Two living pods on which the user wrote the same rank are refused. An index
 that no longer has to run (a Job scaled down) gives its pod no rank. Gaps are ranks whose pod has still to come, and ranks
 of pods that have succeeded: no other pod gets those.
+
+A pod that runs has read its rank, and keeps it where a role before its own grows or shrinks (`kept`).
 """
 
 import itertools
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 
 from scheduler import bad_input
-from scheduler.kube.gangs import outlines
+from scheduler.kube.gangs import observed_gangs, outlines
 from scheduler.kube.objects import pods
 from scheduler.model import names
 
@@ -67,6 +70,29 @@ def numbers_left(members: Iterable[pods.Pod], count: int) -> tuple[int, ...]:
     """Return the lowest ranks for so many pods of a role without indices, without those of pods that have succeeded."""
     done = {_planned(pod.annotations) for pod in members if outlines.has_succeeded(pod)}
     return tuple(itertools.islice((number for number in itertools.count() if number not in done), max(0, count)))
+
+
+def kept(stages: Sequence[observed_gangs.ObservedGang]) -> list[observed_gangs.ObservedGang]:
+    """Return stages that count their ranks together, with those that their pods were released with.
+
+    A new pod whose rank another one has gets the rank that this one would have, and so on. So it is free, it does not depend
+    on which other new pods exist, and a successor finds the rank of the pod that was lost.
+    """
+    members = [member for stage in stages for member in stage.members]
+    had = {member.pod.uid: _planned(member.pod.annotations) for member in members if member.pod.released}
+    moved = {had[each.pod.uid]: each.written_rank for each in members if had.get(each.pod.uid, -1) >= 0}
+    if all(rank == instead for rank, instead in moved.items()):
+        return list(stages)
+
+    def numbered(member: observed_gangs.Member) -> observed_gangs.Member:
+        rank = had.get(member.pod.uid, -1)
+        if rank < 0:
+            rank = member.written_rank
+            while rank in moved and names.RANK not in member.pod.annotations:
+                rank = moved.pop(rank)
+        return replace(member, number=rank)
+
+    return [replace(stage, members=tuple(map(numbered, stage.members))) for stage in stages]
 
 
 def precedence(pod: pods.Pod) -> Order:

@@ -7,6 +7,7 @@ its pods exist, also where a smaller number may start: then controllers are stil
 ``min-member`` does not change what is waited for: it only lets a gang start with fewer pods where room is short.
 """
 
+import itertools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
@@ -19,6 +20,7 @@ from scheduler.kube.gangs import (
     observed_gangs,
     outlines,
     pod_quorums,
+    ranks,
     roles,
     unlike_followers,
 )
@@ -85,7 +87,7 @@ def recognize(
     if not any(part.slots for stage in stages for part in stage.parts):
         left = _present(ordered)
         return (observed_gangs.ObservedGang(identity, stages[0].owner, None, left, waiting_for=NOTHING_LEFT),)
-    seen = [_workload(stage, objects, request_of, foresee) for stage in stages]
+    seen = _with_kept_ranks(stages, [_workload(stage, objects, request_of, foresee) for stage in stages])
     behind = jobsets.behind_first(stages) if identity.kind == "JobSet" else []
     start = f"the start of the first stage, {identity.name}"
     return tuple(
@@ -120,6 +122,15 @@ def expected(
             gang = gang and replace(gang, roles_apart=apart)
             stages.append(observed_gangs.ObservedGang(outline.identity, outline.owner, gang, within=outline.within))
     return tuple(stages)
+
+
+def _with_kept_ranks(
+    stages: Sequence[outlines.GangOutline], seen: Sequence[observed_gangs.ObservedGang]
+) -> list[observed_gangs.ObservedGang]:
+    """Return the stages with the ranks that their running pods have; those that count together follow each other."""
+    pairs = zip(stages, seen, strict=True)
+    together = itertools.groupby(pairs, key=lambda pair: pair[0].ranked_with or pair[0].identity.name)
+    return [stage for _, run in together for stage in ranks.kept([stage for _, stage in run])]
 
 
 def _present(members: Sequence[pods.Pod]) -> tuple[observed_gangs.Member, ...]:

@@ -86,3 +86,39 @@ def test_leaders_and_followers_of_an_exclusive_topology_are_counted_together() -
     gangs = cluster.gangs(*bodies.jobset_pods("workers", [0, 1], 2, node="n0"))
     ranks = {name: rank for gang in gangs for name, rank in _written(gang).items()}
     assert [ranks[f"train-workers-{job}-{index}-x"] for job in range(2) for index in range(2)] == [0, 1, 2, 3]
+
+
+def _run(cluster: bodies.Cluster, members: list[pods.Pod]) -> list[pods.Pod]:
+    """Return pods as they are when they run with the ranks that they get now."""
+    ranks = {name: rank for stage in cluster.gangs(*members) for name, rank in _written(stage).items()}
+    return [
+        replace(pod, gates=(), node="n", annotations={**pod.annotations, names.PLANNED_RANK: str(ranks[pod.name])})
+        for pod in members
+    ]
+
+
+def _ranks(members: list[pods.Pod]) -> dict[str, int]:
+    return {pod.name: int(pod.annotations[names.PLANNED_RANK]) for pod in members}
+
+
+@pytest.mark.parametrize("notes", [{}, {"alpha.jobset.sigs.k8s.io/exclusive-topology": "rack"}])
+def test_the_new_pods_of_a_jobset_that_grows_get_the_free_ranks(notes: dict[str, str]) -> None:
+    small, large = (bodies.Cluster(bodies.jobset({"w": bodies.role(3, size)}, notes)) for size in (2, 3))
+    old, new = _run(small, bodies.jobset_pods("w", range(3), 2)), bodies.jobset_pods("w", range(3), 3)[2::3]
+    grown = _run(large, [*old, *new])
+    assert _ranks(old).items() <= _ranks(grown).items()
+    assert sorted(_ranks(grown).values()) == list(range(9))
+    for pod in new:  # in whichever order they come
+        assert _ranks(_run(large, [*old, pod])).items() <= _ranks(grown).items()
+    for lost in bodies.jobset_pods("w", range(3), 3):
+        assert _ranks(_run(large, [lost if pod.name == lost.name else pod for pod in grown])) == _ranks(grown)
+
+
+def test_a_new_pod_of_the_first_role_gets_no_rank_of_the_second() -> None:
+    def member(name: str) -> pods.Pod:
+        notes = {names.GANG_NAME: "g", names.GANG_SIZE: "2", names.ROLE: name[0]}
+        return bodies.pod(name, annotations=notes)
+
+    cluster = bodies.Cluster()
+    old = _run(cluster, [member("a-0"), member("b-0")])
+    assert _ranks(_run(cluster, [*old, member("a-1")])) == {"a-0": 0, "b-0": 1, "a-1": 2}

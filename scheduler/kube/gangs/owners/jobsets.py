@@ -308,6 +308,7 @@ def _followers(
         yield replace(
             whole,
             identity=mine,
+            ranked_with=whole.identity.name,
             parts=(replace(followers, slice_size=0, segment=None),),
             within=(near,) if first in part.slots else (),
         )
