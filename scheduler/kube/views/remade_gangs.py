@@ -35,13 +35,17 @@ def is_suspended(view: gang_views.GangView, identity: observed_gangs.Identity) -
 
 
 def _has_work(view: gang_views.GangView, stage: observed_gangs.Identity) -> bool:
-    """Return whether a stage of a JobSet has pods to run: a success policy ends a Job whose pods have not all succeeded."""
+    """Return whether a stage of a JobSet has pods to run now.
+
+    A success policy ends a Job whose pods have not all succeeded. After a restart, the stages before it run again.
+    """
     first = identities.base(stage)
     try:
         stages = jobsets.read(first, view.known.gangs.members(first.key), view.object)
     except ValueError:
         return True
-    return any(part.slots for each in stages if each.identity == stage for part in each.parts)
+    held = jobsets.held_back(stages, view.object)
+    return any(part.slots and part.role not in held for each in stages if each.identity == stage for part in each.parts)
 
 
 def _is_surge(view: gang_views.GangView, identity: observed_gangs.Identity, item: JsonObject, replicas: int) -> bool:

@@ -65,4 +65,26 @@ def test_a_stage_that_has_met_its_criteria_does_not_come_back(condition: str, co
     view: Any = SimpleNamespace(object=cluster.find, known=SimpleNamespace(gangs=SimpleNamespace(members=lambda _: [])))
     first = identities.jobset("ml", "train")
     assert remade_gangs.comes_back(view, first) is comes
-    assert remade_gangs.comes_back(view, identities.staged(first, "workers"))
+    assert remade_gangs.comes_back(view, identities.staged(first, "workers")) is not comes
+
+
+@pytest.mark.parametrize(
+    ("status", "job", "comes"),
+    [
+        ("Complete", None, False),
+        ("Complete", {"deletionTimestamp": "x"}, False),
+        ("Complete", {}, True),
+        ("Ready", None, True),
+    ],
+)
+def test_after_a_restart_no_stage_comes_back_before_the_one_that_has_to_complete(
+    status: str, job: dict[str, str] | None, comes: bool
+) -> None:
+    """The first stage would wait beside the devices of the later ones."""
+    head = bodies.role(1, 1, dependsOn=[{"name": "data", "status": status}])
+    workers = bodies.role(1, 2, dependsOn=[{"name": "head", "status": "Ready"}])
+    made = [] if job is None else [bodies.job(f"train-{name}-0", {}, None, **job) for name in ("head", "workers")]
+    cluster = bodies.Cluster(bodies.jobset({"data": bodies.role(1, 2), "head": head, "workers": workers}), *made)
+    view: Any = SimpleNamespace(object=cluster.find, known=SimpleNamespace(gangs=SimpleNamespace(members=lambda _: [])))
+    for name in ("head", "workers"):
+        assert remade_gangs.comes_back(view, identities.staged(identities.jobset("ml", "train"), name)) is comes

@@ -103,6 +103,21 @@ def behind_first(stages: Sequence[outlines.GangOutline]) -> list[observed_gangs.
     ]
 
 
+def held_back(stages: Sequence[outlines.GangOutline], objects: outlines.Objects) -> set[str]:
+    """Return the replicated jobs that get no Jobs before another one has completed."""
+    first = stages[0]
+    unfinished = {part.role for stage in stages for part in stage.parts if part.slots}
+    held: set[str] = set()
+    for job in first.item["spec"].get("replicatedJobs") or ():  # each depends only on earlier ones
+        awaited = (
+            on["name"] in (unfinished if on.get("status") == "Complete" else held) for on in job.get("dependsOn") or ()
+        )
+        made = objects(marks.JOB, first.identity.namespace, f"{first.identity.owner}-{job['name']}-0")
+        if any(awaited) and (made is None or "deletionTimestamp" in made["metadata"]):
+            held.add(job["name"])
+    return held
+
+
 def _placed(parts: Sequence[outlines.RoleOutline]) -> bool:
     """Return whether a living pod of some parts has its devices."""
     living = [seat.pod for part in parts for seat in part.seated if not seat.pod.gone]
