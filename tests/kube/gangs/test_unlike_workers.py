@@ -10,6 +10,7 @@ from scheduler.kube.gangs import marks
 from scheduler.kube.gangs.owners import leader_worker_sets
 from scheduler.model import names
 from tests.kube import live
+from tests.kube.gangs import bodies
 from tests.kube.gangs.test_kept_devices import created, member
 from tests.kube.gangs.test_subgroups import POOL, pooled
 from tests.kube.loop.test_members_and_bindings import status
@@ -75,3 +76,31 @@ async def test_workers_that_can_not_be_foreseen_or_never_fit_say_so_themselves(
         await home.start(level_labels=POOL)
         await home.create(pod(await with_workers(home, workers, POOL, claim), 0))
         await home.bound("first-0-0")
+
+
+@pytest.mark.parametrize(
+    ("leader", "on_set", "bound"),
+    [
+        ({}, {}, False),
+        ({}, {"muster.dev/required-level": "rack"}, False),
+        ({}, {"leaderworkerset.sigs.k8s.io/exclusive-topology": "rack"}, True),
+        ({"resourceClaims": [{"name": "devices"}]}, {}, True),
+        ({"resourceClaims": [{"name": "devices"}], "nodeSelector": {"pool": "heads"}}, {}, False),
+        (
+            {"resourceClaims": [{"name": "devices"}], "nodeSelector": {"pool": "heads"}},
+            {"muster.dev/required-level": "rack"},
+            True,
+        ),
+    ],
+)
+def test_workers_are_not_bound_to_a_leader_that_their_level_is_not_for(
+    leader: dict[str, object], on_set: dict[str, str], bound: bool
+) -> None:
+    """Such a leader starts wherever it fits, so its workers could wait for good beside a free rack."""
+    notes = {"muster.dev/required-level": "rack"}
+    workers = {"metadata": {"annotations": notes}, "spec": {"resourceClaims": [{"name": "devices"}]}}
+    item = bodies.lws(3, on_set, "LeaderReady", leaderTemplate={"spec": leader}, workerTemplate=workers)
+    members = [*bodies.lws_pods(0, [0], 3, node="n"), *bodies.lws_pods(0, [1, 2], 3, annotations=notes)]
+    _, later = bodies.Cluster(item).gangs(*members)
+    assert later.gang and later.gang.roles[0].constraint.required == "rack"
+    assert bool(later.within) is bound

@@ -178,7 +178,8 @@ def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[
     if beside and (not required or group.template.get("leaderTemplate")):
         followers = gangs.Followers(level, beside)
     parts = tuple(replace(part, numbers=range(1, len(part.slots) + 1)) for part in _workers(group, level))
-    levels = {part.role: level if part.role == BESIDE else required for part in parts}
+    shared = required if whole.required or _shares_level(whole, group) else ""
+    levels = {part.role: level if part.role == BESIDE else shared for part in parts}
     return (
         replace(whole, parts=(_followed(group, followers),), required=""),
         replace(
@@ -188,6 +189,22 @@ def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[
             parts=parts,
             within=tuple(observed_gangs.AssignedDomain(role, at, node=node) for role, at in levels.items() if at),
         ),
+    )
+
+
+def _shares_level(whole: outlines.GangOutline, group: _Group) -> bool:
+    """Return whether the level that the workers require is for their leader too.
+
+    A leader without devices goes wherever kube-scheduler likes, and one for other nodes looks for no room for them.
+    """
+    leader, workers = (
+        _leader(group),
+        _part(group, WORKER, range(1, group.size), group.template.get("workerTemplate") or {}),
+    )
+    if workers.claims and not leader.claims:
+        return False
+    return names.REQUIRED_LEVEL in outlines.annotations(whole.item) or outlines.same_nodes(
+        workers.template, leader.template
     )
 
 
