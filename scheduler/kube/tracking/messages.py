@@ -283,8 +283,13 @@ def short(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float) -> st
         text = f"the gang runs with {len(run)} of {len(run) + workload.missing} pods; more join it when they are made"
     if not lost:
         return text
-    limit = f"for {kept_s:.0f} s" if kept_s else "until the gang ends"
+    limit = f"for up to {kept_s:.0f} s" if kept_s else "until the gang ends"
     return f"{text}; the devices of {_some(lost)} are kept for the next pod {limit}"
+
+
+def vanished(kept_s: float) -> str:
+    """Say for how long a gang keeps its devices of which no pod is left."""
+    return f"no pod of the gang is left; its devices are kept for the next ones for up to {kept_s:.0f} s"
 
 
 def evicted(gang: tracked_gangs.TrackedGang, reason: effects.Eviction, lost_gpu_s: int = 0, spared: str = "") -> str:

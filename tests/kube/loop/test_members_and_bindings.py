@@ -135,7 +135,9 @@ async def test_devices_of_a_deleted_pod_are_kept_for_a_time_and_people_can_read_
     await home.create(*members)
     await home.bound("ring-0", "ring-1")
     await home.api.delete("/api/v1/namespaces/default/pods/ring-0", grace_s=0)
-    said = await home.until(said_once(home, "gang-ring", "the devices of ring-0 are kept for the next pod for 4 s"))
+    said = await home.until(
+        said_once(home, "gang-ring", "the devices of ring-0 are kept for the next pod for up to 4 s")
+    )
     assert said["phase"] == "Running" and said["reason"] == "Incomplete"
     await home.until(lambda: true(free_gpus(home) == 24))
     await home.until(

@@ -57,7 +57,7 @@ def test_a_gang_whose_last_pod_is_being_deleted_does_not_run(deleting: bool, tex
         (
             "a",
             ("w-1",),
-            "the gang runs, and waits for 1 of 3 pods; the devices of w-1 are kept for the next pod for 60 s",
+            "the gang runs, and waits for 1 of 3 pods; the devices of w-1 are kept for the next pod for up to 60 s",
         ),
     ],
 )

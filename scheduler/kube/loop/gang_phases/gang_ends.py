@@ -4,14 +4,15 @@ from dataclasses import dataclass, field
 
 from scheduler.gang import events
 from scheduler.gang.forecasts import due_times
-from scheduler.kube.gangs import identities, marks, outlines
+from scheduler.gang.node_choice import short_gangs
+from scheduler.kube.gangs import identities, marks, model_gangs, outlines
 from scheduler.kube.loop import (
     decisions,
     missing_pods,
     patience,
     usage_updates,
 )
-from scheduler.kube.tracking import tracked_gangs
+from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.views import (
     remade_gangs,
 )
@@ -62,7 +63,7 @@ class GangEnds:
             kept_until = gang.evicted_at + self.missing.patience.respawn_s
             left = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
             comes = self._comes_back(gang, now)
-            if now < kept_until and (left or gang.placement is not None or comes):
+            if now < kept_until and (left or gang.placement is not None or comes) and not self._comes_later(gang):
                 until = kept_until if left or gang.placement is not None else gang.vanishes(now) + patience.REMAKE_S
                 self.core.registry.postpone(gang, min(until, kept_until))
                 if gang.placement is not None and not left:
@@ -71,6 +72,9 @@ class GangEnds:
             self.pause(gang, now)
         elif gang.plan is not None and self._comes_back(gang, now):
             self.core.registry.postpone(gang, now + patience.LOOK_S)  # the owner may go meanwhile
+            if now >= gang.vanishes(now) + patience.SAY_S:
+                gang.runs_short()
+                self.core.executor.say_short(gang, messages.vanished(self._kept_s(gang)))
             return
         self.end(gang, now)
 
@@ -92,14 +96,47 @@ class GangEnds:
         there = [known.store["pods"][known.by_uid[uid]] for uid in gang.ranked if uid in known.by_uid]
         if there and all(map(outlines.has_succeeded, there)):
             return False
+        return now < since + self._kept_s(gang)
+
+    def _kept_s(self, gang: tracked_gangs.TrackedGang) -> float:
+        """Return for how long the next pods of a gang are waited for when none is left; 0 where none will come."""
         identity, owned = gang.workload.identity, gang.placement is not None and gang.placement.gang.movable
         if identity.kind == "Pod":  # a StatefulSet makes the next pod under the same name
-            return owned and not gang.renamed and now < since + patience.BEHIND_S
+            return patience.BEHIND_S if owned and not gang.renamed else 0.0
         if owned and self.missing.has_group(identity):
-            return now < since + patience.REMAKE_S
-        if identity.kind == "Annotated" and any(kind == "StatefulSet" for kind, _ in gang.owners):
-            return now < since + patience.BEHIND_S
-        return now < since + patience.REMAKE_S and remade_gangs.comes_back(self.core.view, identity)
+            return patience.REMAKE_S
+        if identity.kind == "Annotated":
+            if any(kind in marks.REPLACING for kind, _ in gang.owners):  # whether they are still there is not watched
+                return patience.BEHIND_S
+            jobs = (identities.job(identity.namespace, name) for kind, name in gang.owners if kind == marks.JOB)
+            return patience.REMAKE_S if any(remade_gangs.comes_back(self.core.view, job) for job in jobs) else 0.0
+        if not remade_gangs.comes_back(self.core.view, identity):
+            return 0.0
+        return self._kept_for_followers_s(gang)
+
+    def _kept_for_followers_s(self, gang: tracked_gangs.TrackedGang) -> float:
+        """Return for how long a stage keeps its devices: new leaders count on them, and the next pods come when those run."""
+        machine, tree = self.core.machine, self.core.compiled.topology.tree
+        leaders = next((machine.held[key] for key in _before(gang) if key in machine.held), None)
+        if leaders is None or gang.placement is None:
+            return patience.REMAKE_S
+        for (_, role, _), leader in zip(leaders.gang.ranks(), leaders.placement.grants, strict=False):
+            if role.followers is None:
+                continue
+            level = tree.level_index(role.followers.level)
+            if level is None:
+                elsewhere = machine.followed.get(leaders.gang.name)
+                return 0.0 if elsewhere is not None and elsewhere.nodes else short_gangs.LEADER_S
+            if tree.ancestor[level][leader.node] == tree.ancestor[level][gang.placement.grants[0].node]:
+                return short_gangs.LEADER_S
+        return patience.REMAKE_S
+
+    def _comes_later(self, gang: tracked_gangs.TrackedGang) -> bool:
+        """Return whether an evicted gang would wait in vain: its owner has no use for it, or its leaders wait themselves."""
+        identity, waiting = gang.workload.identity, self.core.machine.queue.waiting
+        if identity.kind in model_gangs.REMADE and not remade_gangs.comes_back(self.core.view, identity):
+            return True
+        return any(role.followers for key in _before(gang) if key in waiting for role in waiting[key].gang.roles)
 
     def _failed_early(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
         """Return whether a gang failed by itself before it had run as long as others like it do.
@@ -115,3 +152,9 @@ class GangEnds:
         holding = self.core.machine.held[gang.key]
         expected_s = self.core.machine.runs.expected_s(holding.gang)
         return holding.ran_s(now) < (due_times.UNKNOWN_S if expected_s is None else expected_s)
+
+
+def _before(gang: tracked_gangs.TrackedGang) -> list[str]:
+    """Return the keys of the stages that may have the leaders of a later one, the nearest first: its own begins with theirs."""
+    first = identities.base(gang.workload.identity).key
+    return [] if first == gang.key else [gang.key.rpartition(".")[0], first]

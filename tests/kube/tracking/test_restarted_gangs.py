@@ -1,0 +1,133 @@
+"""All pods of a gang, or of a stage of it, are made anew while another gang waits for their devices."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.kube.gangs import marks
+from scheduler.kube.gangs.owners import jobsets
+from tests.demo import jobset
+from tests.kube import live
+from tests.kube.days import test_later_runs, towns
+from tests.kube.days.towns import Gang
+from tests.kube.loop import test_owners_that_go
+
+Live = Callable[[Callable[[towns.Town], Awaitable[None]]], None]
+
+JOBSETS = "jobsets.jobset.x-k8s.io"
+
+
+@pytest.fixture
+def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Live:
+    return lambda play: test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+async def apply_jobset(town: towns.Town, exclusive: bool) -> list[dict[str, Any]]:
+    """Run a JobSet of a leader and a pod that comes after it, and return their manifests."""
+    await jobset.define(town.home.api)
+    await town.restart()
+    seats = [("a", 0), ("a", 1)] if exclusive else [("a", 0), ("b", 0)]
+    roles = [test_owners_that_go.replicated(name, 2 if exclusive else 1) for name in dict(seats)]
+    for role in roles:
+        role["template"]["spec"]["template"]["spec"] = live.pod("")["spec"]
+    order = {} if exclusive else {"startupPolicy": {"startupPolicyOrder": "InOrder"}}
+    metadata = {"name": "train", "annotations": {marks.JOBSET_EXCLUSIVE: "cluster"} if exclusive else {}}
+    spec = {"replicatedJobs": roles, **order}
+    kind = {"apiVersion": jobsets.API, "kind": "JobSet"}
+    uid = town.create(JOBSETS, kind | {"metadata": metadata, "spec": spec})["metadata"]["uid"]
+    members = [test_owners_that_go.member(*seat) for seat in seats]
+    for member in members:
+        member["metadata"]["labels"]["gang"] = "train"
+        member["metadata"]["ownerReferences"] = [kind | {"name": "train", "uid": uid, "controller": True}]
+        await make(town, member)
+    return members
+
+
+async def make(town: towns.Town, member: dict[str, Any], wait_s: float = 5) -> None:
+    town.create("pods", member | {"metadata": dict(member["metadata"])})
+    await asyncio.sleep(wait_s)
+
+
+async def lose_all(town: towns.Town) -> None:
+    for pod in town.pods("train"):
+        town.delete("pods", pod["metadata"]["name"])
+    await asyncio.sleep(towns.END_S + 1)
+
+
+def bound(town: towns.Town, gang: str) -> int:
+    return sum(bool(pod["spec"].get("nodeName")) for pod in town.pods(gang))
+
+
+def statuses(town: towns.Town) -> dict[str, dict[str, Any]]:
+    return {record["metadata"]["name"]: record["status"] for record in town.of(towns.RECORDS)}
+
+
+@pytest.mark.parametrize("exclusive", [False, True])
+@pytest.mark.parametrize("then", ["follower", "nothing", "leader lost"])
+def test_a_leader_that_is_made_anew_keeps_the_room_of_its_followers(lived: Live, exclusive: bool, then: str) -> None:
+    async def play(town: towns.Town) -> None:
+        leader, follower = await apply_jobset(town, exclusive)
+        town.submit(Gang("next", "job", 1, 8))
+        await lose_all(town)
+        await make(town, leader, wait_s=60)
+        assert (bound(town, "train"), bound(town, "next")) == (1, 0)
+        [later] = (status for name, status in statuses(town).items() if "." in name)
+        assert later["phase"] == "Waiting" and "kept for the next ones for up to 600 s" in later["message"]
+        if then == "follower":
+            await make(town, follower)
+            assert bound(town, "train") == 2
+            assert [status["phase"] for name, status in statuses(town).items() if "train" in name] == ["Running"] * 2
+            return
+        if then == "leader lost":
+            await lose_all(town)
+        await asyncio.sleep(550 if then == "nothing" else 30)
+        assert bound(town, "next")
+
+    lived(play)
+
+
+def test_evicted_followers_without_pods_do_not_wait_beside_their_leader(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        leader, _ = await apply_jobset(town, exclusive=True)
+        town.submit(Gang("urgent", "job", 2, 8, priority=10))
+        await asyncio.sleep(5)
+        await make(town, leader, wait_s=10)
+        assert bound(town, "urgent") == 2 and set(statuses(town)) == {"job-urgent", "jobset-train"}
+        town.end("urgent")
+        await asyncio.sleep(10)
+        assert bound(town, "train") == 1
+
+    lived(play)
+
+
+@pytest.mark.parametrize("kind", ["ReplicaSet", "Job"])
+@pytest.mark.parametrize("comes", [True, False])
+def test_an_annotated_gang_keeps_its_devices_while_its_controller_makes_all_pods_anew(
+    lived: Live, kind: str, comes: bool
+) -> None:
+    """So does a Deployment with the strategy Recreate, by another ReplicaSet."""
+
+    async def run(town: towns.Town, attempt: int) -> None:
+        name = "train" if kind == "Job" else f"train-{attempt}"
+        version = "batch/v1" if kind == "Job" else "apps/v1"
+        owner = {"apiVersion": version, "kind": kind, "name": name, "controller": True}
+        owner["uid"] = town.of("jobs.batch")[0]["metadata"]["uid"]  # else the garbage collector deletes the pods
+        for number in range(2):
+            pod = live.pod(f"train-{attempt}-{number}", "train", 2)
+            pod["metadata"] |= {"labels": {"gang": "train"}, "ownerReferences": [owner]}
+            await make(town, pod, wait_s=1)
+
+    async def play(town: towns.Town) -> None:
+        town.create("jobs.batch", {"metadata": {"name": "train"}, "spec": {"parallelism": 2}})
+        await run(town, 0)
+        town.submit(Gang("next", "job", 1, 8))
+        await lose_all(town)
+        if comes:
+            await run(town, 1)
+        await asyncio.sleep(25)
+        assert (bound(town, "train"), bound(town, "next")) == ((2, 0) if comes else (0, 1))
+
+    lived(play)
