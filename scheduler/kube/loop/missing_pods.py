@@ -138,7 +138,8 @@ class MissingPods:
         left = [member.pod for member in workload.members if not member.pod.gone]
         if workload.evicted or not any(pod.node for pod in left) or not all(pod.deleting for pod in left):
             return False
-        if workload.identity.kind in GROUPS and not self.has_group(workload.identity):
+        bare = workload.identity.kind == "Annotated" and not any(pod.owner.uid for pod in left)
+        if bare or (workload.identity.kind in GROUPS and not self.has_group(workload.identity)):
             return True
         return self._ends(workload.identity) or self._has_lost_quota(workload)
 

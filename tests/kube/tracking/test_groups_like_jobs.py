@@ -48,6 +48,36 @@ def test_devices_are_kept_while_all_pods_are_made_anew(
     groups.run(tmp_path, monkeypatch, play, 2)
 
 
+def test_a_pod_above_the_minimum_leaves_its_devices_to_its_successor(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        group = Group(town, "sigs", (1,))
+        _, lost = group.make(0, 0)
+        await job(town, "next")
+        group.delete(lost)
+        await asyncio.sleep(1)
+        group.make(0)
+        await asyncio.sleep(15)
+        assert running(town) == 2
+
+    groups.run(tmp_path, monkeypatch, play, 2)
+
+
+def test_deleted_pods_without_a_controller_are_not_evicted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        monkeypatch.setattr(towns, "END_S", 25.0)
+        town.submit(towns.Gang("g", "bare", 2, 8))
+        await asyncio.sleep(5)
+        town.end("g")
+        await job(town, "urgent", 2, priority=9)
+        await asyncio.sleep(25)
+        assert running(town, "urgent") == 2
+        assert "GangEvicted" not in {event["reason"] for event in town.of("events")}
+
+    groups.run(tmp_path, monkeypatch, play, 2)
+
+
 @pytest.mark.parametrize("kind", groups.KINDS)
 def test_a_deleted_group_is_not_evicted_while_it_ends(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str

@@ -19,7 +19,10 @@ def running(members: Iterable[pods.Pod]) -> int:
 def places(members: Sequence[pods.Pod], least: int) -> int:
     """Return for how many of its pods a PodGroup has a place.
 
-    A pod that is being deleted has one only within the minimum, so that its successor does not wait until it is gone.
+    A pod that is being deleted leaves its place to one that was made after its start, which so does not wait until it is gone.
     """
     living = [pod for pod in members if not pod.gone]
-    return max(sum(not pod.deleting for pod in living), min(len(living), least))
+    leaving = [pod.started or pod.created for pod in living if pod.deleting]
+    first = min(leaving, default="")
+    successors = sum(not pod.deleting and pod.created > first for pod in living)
+    return max(len(living) - min(len(leaving), successors), min(len(living), least))
