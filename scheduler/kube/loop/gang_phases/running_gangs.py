@@ -42,6 +42,8 @@ class RunningGangs:
                     self.core.executor.say_bound(gang)
         else:
             self.core.registry.short.add(gang.key)
+        if self._regains_minimum(gang, asked, now):
+            return
         retry = gang.unwritten and not self.core.registry.postponed(gang, now)
         busy = gang.busy(uids, self.core.running(gang), retry)
         self.core.decide(events.GangChanged(asked, gang.stays(uids, retry), busy, overdue=bool(busy) and retry), now)
@@ -75,6 +77,25 @@ class RunningGangs:
             return
         if now - age_s > holding.saved_at + last_checkpoints.NEWER_S:
             self.core.decide(events.CheckpointWritten(gang.key, age_s), now)
+
+    def _regains_minimum(self, gang: tracked_gangs.TrackedGang, asked: gangs.Gang, now: float) -> bool:
+        """Let a gang that had no room for all its pods fill the gaps first; return whether that settles it for now.
+
+        Asked for all pods, the machine would evict a gang below its minimum that has room only to start anew with a part.
+        """
+        seen, had = gang.workload, len(gang.ranked)
+        staying = set(gang.ranked).intersection(gang.uids)
+        if gang.unwritten or not 0 < len(staying) < asked.minimum <= had < asked.size:
+            return False
+        part = partial_growths.find(self.core.machine, gang, seen)
+        if any(role.segment for role in asked.roles) and staying <= set(gang.uids[:had]):
+            part = running_parts.some(seen, seen.members[:had])
+        if part is None or len(part.members) == asked.size:
+            return False
+        if not self.missing.hold_only(gang, part, now) and gang.plan is not None:
+            return False
+        self.core.registry.look_again(gang)
+        return True
 
     def _grow_partly(self, gang: tracked_gangs.TrackedGang, seen: observed_gangs.ObservedGang, now: float) -> None:
         """Let those new pods join for which there is room, or others make some; the next come when these are written."""
