@@ -163,7 +163,10 @@ def _workload(
         size = sum(role.count for role in gang_roles)
         waits = "; ".join(_waiting(outline, gang_roles, size, len(members)))
         gated = (member.pod for member in members if names.GATE in member.pod.gates)
-        lacks = "" if waits else pod_quorums.lacking(gated, seated, objects)
+        lacks = pod_quorums.lacking(gated, seated, objects)
+        if waits and lacks and outline.identity.kind != marks.JOB and any(map(outlines.has_succeeded, seated)):
+            waits = lacks  # nobody makes those again that are missing
+        lacks = "" if waits else lacks
         return replace(
             bare,
             gang=model_gangs.of(outline, gang_roles, objects),

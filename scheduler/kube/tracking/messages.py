@@ -275,11 +275,15 @@ def short(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float) -> st
     planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
     run = [member.pod.uid in planned and not (member.pod.gone or member.pod.deleting) for member in workload.members]
     text = f"the gang {'runs, and ' if any(run) else ''}waits for {workload.waiting_for or f'{workload.missing} more pods'}"
+    beside = [
+        runs or (bool(member.pod.node) and not (member.pod.claims or member.pod.deleting))
+        for runs, member in zip(run, workload.members, strict=True)
+    ]
     if gang.growth:
         text = gang.growth
     elif workload.members and all(member.pod.deleting for member in workload.members):
         text = "all pods that are left of the gang are being deleted"
-    elif workload.missing and all(run) and not lost:  # maybe for good: it was made smaller
+    elif workload.missing and any(run) and all(beside) and not lost:  # maybe for good: it was made smaller
         text = f"the gang runs with {len(run)} of {len(run) + workload.missing} pods; more join it when they are made"
     if not lost:
         return text

@@ -158,3 +158,32 @@ def test_a_group_that_never_preempts_evicts_nobody(tmp_path: Path, monkeypatch: 
         assert (running(town), running(town, "low")) == (0, 1)
 
     groups.run(tmp_path, monkeypatch, play, 1)
+
+
+@pytest.mark.parametrize("kind", ["native", "composite"])
+def test_a_successor_of_a_group_that_is_half_done_says_what_helps(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        group = Group(town, kind, (3,))
+        done, lost, _ = group.make(0, 0, 0)
+        await asyncio.sleep(5)
+        town.patch("pods", done, {"status": {"phase": "Succeeded"}}, "status")
+        group.delete(lost)
+        group.make(0)
+        await asyncio.sleep(30)
+        assert "lower the minCount" in group.status()["message"]
+
+    groups.run(tmp_path, monkeypatch, play, 3)
+
+
+def test_a_driver_counts_among_the_pods_that_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        group = Group(town, "annotated", (3,))
+        lost, *_ = *group.make(0, 0), group.make(0, devices=False)
+        await asyncio.sleep(5)
+        group.delete(lost)
+        await asyncio.sleep(150)
+        assert group.status()["message"].startswith("the gang runs with 2 of 3 pods")
+
+    groups.run(tmp_path, monkeypatch, play, 2)
