@@ -31,6 +31,12 @@ GIVES_ROOM = events.Vacated | events.NodeUncordoned | events.TopologyChanged
 LEAVES_ROOM = effects.Evict | effects.Expire | effects.Refill
 """Effects after which they may too."""
 
+TAKES_ROOM = events.Occupied | events.NodeCordoned
+"""Events after which they may lack more, or something else."""
+
+RENEW_S = 30.0
+"""Their status says so after this: each renewal costs a search."""
+
 
 @dataclass(slots=True, eq=False)
 class Decisions:
@@ -102,6 +108,10 @@ class Decisions:
             other.nodes and other.nodes != kept.get(name) for name, other in self.machine.short.items()
         )
         self.room_appeared |= any(isinstance(effect, LEAVES_ROOM) for effect in follows)
+        if isinstance(event, TAKES_ROOM) or any(
+            isinstance(effect, effects.Start | effects.Refill) for effect in follows
+        ):
+            self.registry.room_changed(now + RENEW_S)
         still = self.machine.drain.nodes if self.machine.drain is not None else frozenset()
         self.room_appeared |= bool(
             (drain is not None and drain.nodes - still) or quotas - self.machine.kept_quotas.keys()

@@ -28,6 +28,8 @@ AGAIN_S = 5.0
 NUMBERS = re.compile(r"\d+( \w+)?")
 """A number with the word that it counts, which may be a singular or a plural."""
 
+INCOMPLETE = "Incomplete"
+
 log = structlog.get_logger()
 
 
@@ -53,7 +55,7 @@ class GangReports:
 
     def say_lacks(self, gang: tracked_gangs.TrackedGang, why: str = "") -> None:
         """The gang has waited for pods or claims for long, or has lost some."""
-        self._say(gang, kubernetes_events.Reason.GANG_INCOMPLETE, "Incomplete", messages.incomplete(gang, why))
+        self._say(gang, kubernetes_events.Reason.GANG_INCOMPLETE, INCOMPLETE, messages.incomplete(gang, why))
 
     def say_unread(self, gang: tracked_gangs.TrackedGang) -> None:
         """Annotations of the gang do nothing, or rules of its pods."""
@@ -71,19 +73,25 @@ class GangReports:
         """There is no room for the gang now, or for the rest of it."""
         if gang.lone and gang.has_old_pods:  # its only pod is being deleted; the successor gets the Event
             return
+        same = gang.reason == rejection.reason.value and gang.said.startswith(messages.running(gang))
+        if _lacks_a_part(gang) or (same and gang.plan is not None):
+            self.renew_waiting(gang, rejection, closed)
+            return
         text = f"{messages.running(gang)}{rejection}{gang.avoided}{closed}{messages.older_pods(gang)}"
         self._say(gang, kubernetes_events.Reason.GANG_WAITING, rejection.reason.value, text)
 
     def renew_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> None:
         """The gang lacks something else than before: that is in its status, and no Event."""
         text = f"{messages.running(gang)}{rejection}{gang.avoided}{closed}{messages.older_pods(gang)}"
-        if gang.says(text):
+        if not _lacks_a_part(gang) and gang.says(text):
             self._write_status(gang, rejection.reason.value, text)
 
     def say_offered(
         self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, offer: room_search.Offer
     ) -> None:
         """There is no room for the gang now, but others could make some; who, is in the status, which is renewed."""
+        if _lacks_a_part(gang):
+            return
         text = f"{rejection}; {messages.offered(offer)}{messages.older_pods(gang)}"
         reason, word, proposal = (
             kubernetes_events.Reason.ROOM_OFFERED,
@@ -141,7 +149,7 @@ class GangReports:
 
     def say_short(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
         """The gang runs without some of its pods."""
-        self._say(gang, kubernetes_events.Reason.GANG_INCOMPLETE, "Incomplete", text)
+        self._say(gang, kubernetes_events.Reason.GANG_INCOMPLETE, INCOMPLETE, text)
 
     def say_growth(self, gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None) -> None:
         """Kueue asked whether a gang that runs has room for more pods."""
@@ -308,3 +316,9 @@ class GangReports:
         if not task.cancelled() and task.exception() is not None:
             log.error("a write ended in a defect", task=task.get_name(), exc_info=task.exception())
             raise task.exception()  # type: ignore[misc]
+
+
+def _lacks_a_part(gang: tracked_gangs.TrackedGang) -> bool:
+    """Return whether the status names pods or claims that a waiting gang still lacks: room would not start it."""
+    lacks = gang.left or not gang.workload.complete
+    return lacks and gang.plan is None and not gang.reserver and gang.reason == INCOMPLETE and bool(gang.said)

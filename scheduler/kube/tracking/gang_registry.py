@@ -104,6 +104,11 @@ class GangRegistry:
         """Have the gangs that run without all their pods ask again."""
         self._due.update(dict.fromkeys(self.short, now))
 
+    def room_changed(self, due: float) -> None:
+        """Have the gangs that run without all their pods learn by a time what they lack now."""
+        for key in self.short & self.gangs.keys():
+            self.look_at(self.gangs[key], due)
+
     def fleet_changed(self) -> None:
         """Reconsider what could never run, and what was hidden."""
         hidden, self.hidden = self.hidden, set()
