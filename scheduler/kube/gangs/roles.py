@@ -6,13 +6,16 @@ from dataclasses import dataclass, replace
 
 from scheduler import bad_input
 from scheduler.kube.gangs import observed_gangs, outlines, ranks, topology_requests
-from scheduler.kube.objects import pods
+from scheduler.kube.objects import pod_spreading, pods
 from scheduler.model import gangs, names, node_admission, requests
 
 PARTED = "-from-"
 """Stands between the name of a role and the first index of its later part."""
 
 RequestOf = Callable[[pods.Pod], requests.PodRequest]
+
+MOST_RUNS = 64
+"""Roles into which the pods of a template are parted for their rules: each is compared with all others."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,11 +65,38 @@ def of(outline: outlines.GangOutline, request_of: RequestOf) -> tuple[Role, ...]
             first += part.span if part.claims else 0
             continue
         before = len(placed)
-        for role in _uniform(part, request_of, first) if part.role else _mixed(part, request_of, first):
+        several = _uniform(part, request_of, first) if part.role else _mixed(part, request_of, first)
+        for role in (each for whole in several for each in _by_rules(whole, outlines.annotations(outline.item))):
             (placed if role.request is None or has_devices(role.request) else others).append(role)
         if len(placed) > before:
             first += part.span or len(part.slots)
     return _spare_last(placed or others, outlines.annotations(outline.item))
+
+
+def _by_rules(role: Role, owner: topology_requests.Notes) -> Iterator[Role]:
+    """Yield a role for each run of a template's pods whose affinity and spread select the same pods.
+
+    They differ by ``matchLabelKeys``, as where the pods of each Job of a JobSet keep together. A role with a topology stays
+    whole, and so does one whose rules its owner has written.
+    """
+    written = role.part.role and pod_spreading.has_label_keys(role.part.template.get("spec") or {})
+    if not written or role.part.segment or len(role.seats) < role.count:
+        yield role
+        return
+    rules = ((role.seats[position].affinity, role.seats[position].spread) for position in range(role.count))
+    sizes = [len(tuple(run)) for _, run in itertools.groupby(rules)]
+    if not 1 < len(sizes) <= MOST_RUNS or _has_topology(role, owner):
+        yield role
+        return
+    for start, count in zip(itertools.accumulate(sizes, initial=0), sizes, strict=False):
+        yield replace(
+            role,
+            name=f"{role.name}-from-{start}" if start else role.name,
+            count=count,
+            seats={position: role.seats[start + position] for position in range(count)},
+            numbers=role.numbers[start : start + count],
+            spare=max(0, min(count, start + count - role.count + role.spare)),
+        )
 
 
 def _spare_last(several: Sequence[Role], owner: topology_requests.Notes) -> tuple[Role, ...]:

@@ -213,15 +213,13 @@ def _bound(
         workload.gang, roles=tuple(flavored), decision_id=workload.gang.decision_id or _decision(workload, asked)
     )
     spelled = gang_views.spelled(gang, compiled.spellings)
-    kept = assigned_domains.confined(
-        replace(workload, gang=spelled, within=tuple(bound)), compiled.topology, compiled.spellings
-    )
-    if kept.problem:
-        raise Outdated(kept.problem)
     pods = {name: replace(podset.template, namespace=asked.namespace) for name, podset in sets.items()}
     by_role = {role: pods[podset.name] for role, podset in named.items() if podset is not None}
+    kept = label_rules.added(replace(workload, gang=spelled, within=tuple(bound)), view.known, compiled, by_role)
+    kept = assigned_domains.confined(kept, compiled.topology, compiled.spellings)
+    if kept.problem:
+        raise Outdated(kept.problem)
     kept = member_affinity.gathered(kept, view.known, compiled, by_role)
-    kept = label_rules.added(kept, view.known, compiled, by_role)
     return served_pools.served(kept, view.known, pods.values())
 
 

@@ -69,20 +69,29 @@ def shared_rules(metadata: JsonObject, spec: JsonObject) -> tuple[gangs.Balance,
     for rule, selector in _spreads(metadata, spec, "ScheduleAnyway"):
         rules.add(gangs.Balance(rule["topologyKey"], group(selector), skew=int(rule.get("maxSkew") or 1), soft=True))
     for rule, selector in _spreads(metadata, spec):
-        skew = int(rule.get("maxSkew") or 1)
-        balance = gangs.Balance(
-            rule["topologyKey"],
-            group(selector),
-            skew=skew,
-            tainted=rule.get("nodeTaintsPolicy") != "Honor",
-            counted=(node_admission.EVERYWHERE,) if rule.get("nodeAffinityPolicy") == "Ignore" else (),
-            wanted=int(rule.get("minDomains") or 0),
-        )
+        balance = _balance(rule, selector)
         if _counts_one_node(rule):
-            rules.add(replace(balance, level=levels.HOSTNAME, most=skew, wanted=0))
+            rules.add(replace(balance, level=levels.HOSTNAME, most=balance.skew, wanted=0))
         if not (_counts_one_node(rule) and balance.level == levels.HOSTNAME):
             rules.add(balance)
     return tuple(sorted(rules))
+
+
+def spreads_of_others(metadata: JsonObject, spec: JsonObject) -> tuple[tuple[gangs.Balance, AffinityTerm], ...]:
+    """Return the binding topology spreads that count only other pods: the pod keeps off domains that have too many."""
+    several = _spreads(metadata, spec, itself=False)
+    return tuple((_balance(rule, selector), AffinityTerm(rule["topologyKey"], selector)) for rule, selector in several)
+
+
+def _balance(rule: JsonObject, selector: PodSelector) -> gangs.Balance:
+    return gangs.Balance(
+        rule["topologyKey"],
+        group(selector),
+        skew=int(rule.get("maxSkew") or 1),
+        tainted=rule.get("nodeTaintsPolicy") != "Honor",
+        counted=(node_admission.EVERYWHERE,) if rule.get("nodeAffinityPolicy") == "Ignore" else (),
+        wanted=int(rule.get("minDomains") or 0),
+    )
 
 
 def _counts_one_node(rule: JsonObject) -> bool:
@@ -98,6 +107,14 @@ def _counts_one_node(rule: JsonObject) -> bool:
 def spread_terms(metadata: JsonObject, spec: JsonObject) -> tuple[AffinityTerm, ...]:
     """Return which pods each binding topology spread of a pod counts, in the order of its rules."""
     return tuple(AffinityTerm(rule["topologyKey"], selector) for rule, selector in _spreads(metadata, spec))
+
+
+def has_label_keys(spec: JsonObject) -> bool:
+    """Return whether a rule of a template selects by labels of the pod itself, so that its pods may select different ones."""
+    fields = ((spec.get("affinity") or {}).get(field) or {} for field in ("podAffinity", "podAntiAffinity"))
+    rules = [term for field in fields for term in field.get("requiredDuringSchedulingIgnoredDuringExecution") or ()]
+    rules += spec.get("topologySpreadConstraints") or ()
+    return any(rule.get("matchLabelKeys") or rule.get("mismatchLabelKeys") for rule in rules)
 
 
 def group(selector: PodSelector) -> str:
@@ -118,13 +135,16 @@ def _wished_apart(metadata: JsonObject, spec: JsonObject) -> Iterator[AffinityTe
 
 
 def _spreads(
-    metadata: JsonObject, spec: JsonObject, otherwise: str = "DoNotSchedule"
+    metadata: JsonObject, spec: JsonObject, otherwise: str = "DoNotSchedule", itself: bool = True
 ) -> Iterator[tuple[JsonObject, PodSelector]]:
-    """Yield the constraints of one kind by which the pod itself is to be spread, with the pods that they count."""
+    """Yield the constraints of one kind that count the pod itself, or those that don't, with the pods that they count.
+
+    kube-scheduler counts no pod for an empty selector.
+    """
     for rule in spec.get("topologySpreadConstraints") or ():
         selector = _selector(metadata, rule)
         alike = (rule.get("whenUnsatisfiable") or "DoNotSchedule") == otherwise
-        if alike and selector is not None and _holds(selector.labels, metadata.get("labels") or {}):
+        if alike and selector and selector.labels and _holds(selector.labels, metadata.get("labels") or {}) is itself:
             yield rule, selector
 
 

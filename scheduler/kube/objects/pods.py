@@ -98,6 +98,8 @@ class Pod:
         Whether the kubelet did not admit it: it has failed, and none of its containers was ever there.
     unbound : str
         Why kube-scheduler could not bind it when it last tried, "" for a pod that it has not refused.
+    spreads_of_others : tuple of (Balance, AffinityTerm)
+        Its topology spreads whose selectors do not match the pod itself.
     """
 
     namespace: str
@@ -140,6 +142,7 @@ class Pod:
     rejected: bool = False
     features: tuple[str, ...] = ()
     disks: tuple[tuple[str, str], ...] = ()
+    spreads_of_others: tuple[tuple[gangs.Balance, pod_spreading.AffinityTerm], ...] = ()
 
     @property
     def key(self) -> str:
@@ -214,6 +217,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         shared_rules=pod_spreading.shared_rules(metadata, spec),
         spread=pod_spreading.spread_terms(metadata, spec),
         affinity=pod_spreading.terms(metadata, spec),
+        spreads_of_others=pod_spreading.spreads_of_others(metadata, spec),
         volumes=pod_resources.volumes(metadata["name"], spec),
         disks=volumes.inline_disks(spec),
         features=tuple(_features(spec)),

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from scheduler.kube.gangs import identities, marks, observed_gangs, recognition
-from scheduler.kube.objects import node_selection
+from scheduler.kube.objects import node_selection, pod_spreading
 from scheduler.model import gangs, names, node_admission, requests
 from tests.kube.gangs import bodies
 
@@ -463,3 +463,20 @@ def test_the_minimum_on_a_template_is_that_of_its_role(
     assert gang is not None and [(role.name, role.count) for role in gang.roles] == order and gang.minimum == minimum
     [before] = recognition.expected(identities.jobset("ml", "train"), cluster.find, cluster.request_of)
     assert before.gang == gang
+
+
+@pytest.mark.parametrize(
+    ("notes", "counts"),
+    [({}, {"w": 2, "w-from-2": 2}), ({names.REQUIRED_LEVEL: RACK}, {"w": 4})],
+    ids=["free", "bound"],
+)
+def test_jobs_whose_pods_select_their_own_are_roles(notes: dict[str, str], counts: dict[str, int]) -> None:
+    term = {"topologyKey": RACK, "labelSelector": {}, "matchLabelKeys": [marks.JOBSET_JOB]}
+    spec = {"affinity": {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}}
+    role = bodies.role(2, 2, notes)
+    role["template"]["spec"]["template"]["spec"] |= spec
+    made = bodies.jobset_pods("w", range(2), 2, annotations=notes)
+    pods = [replace(pod, affinity=pod_spreading.terms({"labels": pod.labels}, spec)) for pod in made]
+    gang = bodies.Cluster(bodies.jobset({"w": role})).gang(*pods)
+    assert bodies.counts(gang) == counts
+    assert [member.written_rank for member in gang.members] == [0, 1, 2, 3]

@@ -8,7 +8,7 @@ from scheduler.kube.cluster import fleet, world
 from scheduler.kube.cluster.node_choice import member_affinity, pod_affinity, spread_counts
 from scheduler.kube.gangs import assigned_domains, observed_gangs
 from scheduler.kube.objects import pod_spreading, pods
-from scheduler.model import gangs
+from scheduler.model import gangs, levels, requests
 
 ByRole = Mapping[str, Sequence[pods.Pod]]
 
@@ -19,7 +19,10 @@ def added(
     compiled: fleet.Compiled,
     templates: Mapping[str, pods.Pod] | None = None,
 ) -> observed_gangs.ObservedGang:
-    """Return a gang with its rules over labels; `templates` as in `member_affinity.gathered`."""
+    """Return a gang with its rules over labels; `templates` as in `member_affinity.gathered`.
+
+    The caps and balances of the gang have to name labels still, not levels.
+    """
     gang = seen.gang
     if gang is None or seen.identity.kind == "Pod":
         return seen
@@ -27,8 +30,11 @@ def added(
     own = (members[0] for members in by_role.values())
     asked = {term.topology for pod in own for term in (*pod.affinity, *pod.spread)}
     labels = {label for label in asked if not assigned_domains.is_level(label, compiled.topology, compiled.spellings)}
+    partial = _spread_by_some(gang, by_role)
+    labels |= partial
     if not labels:
         return seen
+    gang = replace(gang, roles=tuple(replace(role, request=_uncapped(role.request, partial)) for role in gang.roles))
     rules = {*_apart(by_role, known), *_even(by_role, labels, known, compiled)}
     for label, roles in member_affinity.companions(by_role, known, bool(templates)):
         rules.add(gangs.LabelRule(label, "together", tuple(sorted(roles))))
@@ -42,6 +48,21 @@ def is_outdated(seen: observed_gangs.ObservedGang, known: world.World, compiled:
     labels = {rule.label for rule in before}
     counted = _even(member_affinity.pods_by_role(seen), labels, known, compiled) if before else ()
     return not {rule.there for rule in counted} <= {rule.there for rule in before}
+
+
+def _spread_by_some(gang: gangs.Gang, by_role: ByRole) -> set[str]:
+    """Return the labels of spreads that only some roles have: a balance holds for all pods of a gang."""
+    shared = {(rule.level, rule.group) for rule in gang.balances}
+    terms = (term for members in by_role.values() for term in members[0].spread)
+    own = {term.topology for term in terms if (term.topology, pod_spreading.group(term.pods)) not in shared}
+    return own - {levels.HOSTNAME}
+
+
+def _uncapped(request: requests.PodRequest, labels: set[str]) -> requests.PodRequest:
+    """Return a request without the equal parts that stand for spreads where the pods of others are not counted."""
+    names = {f"{pod_spreading.BALANCED}{label}" for label in labels}
+    others = tuple(_uncapped(other, labels) for other in request.alternatives)
+    return replace(request, caps=tuple(cap for cap in request.caps if cap[0] not in names), alternatives=others)
 
 
 def _apart(by_role: ByRole, known: world.World) -> Iterator[gangs.LabelRule]:

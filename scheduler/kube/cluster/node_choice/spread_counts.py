@@ -15,7 +15,7 @@ from scheduler.gang.node_choice import closed_domains
 from scheduler.kube.cluster import fleet, ownership, world
 from scheduler.kube.gangs import assigned_domains, observed_gangs
 from scheduler.kube.objects import pod_spreading, pods
-from scheduler.model import gangs, node_admission, requests
+from scheduler.model import gangs, levels, node_admission, requests
 
 
 def evened(
@@ -80,23 +80,30 @@ def counted(
 
 
 def narrowed(pod: pods.Pod, known: world.World, compiled: fleet.Compiled) -> pods.Pod:
-    """Return a lone pod that waits without the nodes where it would be uneven over a label that is no level.
+    """Return a pod that waits without the nodes that those of its spreads close which the machine does not follow.
 
-    The machine knows only levels, and kube-scheduler compares only the node to which a pod is pinned.
+    These are the spreads of a lone pod over a label that is no level, and all that count only other pods. kube-scheduler
+    compares only the node to which a pod is pinned.
     """
-    gang = known.gangs.gang_of((pod.namespace, pod.name)) if pod.spread else None
-    if gang is None or gang.kind != "Pod" or pod.node or pod.released:
+    gang = known.gangs.gang_of((pod.namespace, pod.name)) if pod.spread or pod.spreads_of_others else None
+    if gang is None or pod.node or pod.released:
         return pod
-    terms, closed = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}, []
-    for rule in pod.shared_rules:
-        if rule.soft or not rule.skew or assigned_domains.is_level(rule.level, compiled.topology, compiled.spellings):
-            continue
+    terms = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}
+    rules, closed = [(rule, term, 0) for rule, term in pod.spreads_of_others], []
+    for rule in pod.shared_rules if gang.kind == "Pod" else ():
+        if rule.skew and not (
+            rule.soft or assigned_domains.is_level(rule.level, compiled.topology, compiled.spellings)
+        ):
+            rules.append((rule, terms[rule.level, rule.group], 1))
+    plain = known.pod_of(pod.uid) or pod  # where its volumes are does not change which domains are compared
+    for rule, term, itself in rules:
         known.gangs.sensitive.add(gang.key)
-        counts = by_value(rule, terms[rule.level, rule.group], pod, known, compiled, {pod.uid})
+        counts = by_value(rule, term, plain, known, compiled, {pod.uid})
         least = min(counts.values(), default=0) if len(counts) >= rule.wanted else 0
-        if full := tuple(sorted(value for value, count in counts.items() if count - least >= rule.skew)):
-            why = f"it has to be spread over {rule.level}"
-            closed.append(node_admission.Requirement(rule.level, "NotIn", full, passing=why))
+        if full := tuple(sorted(value for value, count in counts.items() if count + itself - least > rule.skew)):
+            why, by_name = f"it has to be spread over {rule.level}", rule.level == levels.HOSTNAME
+            key = node_admission.NAME if by_name else rule.level
+            closed.append(node_admission.Requirement(key, "NotIn", full, field=by_name, passing=why))
     return replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted({*pod.nodes.selector, *closed}))))
 
 
@@ -111,7 +118,10 @@ def by_value(
     """Count pods by the value of a rule's label on their nodes: those that are only planned too, but not the `own` UIDs."""
     able = closed_domains.counted_nodes(compiled.topology, rule, _nodes(pod, rule, known))
     machines = (compiled.topology.nodes[row] for row in np.flatnonzero(able))
-    values = {node.name: value for node in machines for key, value in node.labels if key == rule.level}
+    if rule.level == levels.HOSTNAME:
+        values = {node.name: node.name for node in machines}
+    else:
+        values = {node.name: value for node in machines for key, value in node.labels if key == rule.level}
     counts = dict.fromkeys(values.values(), 0)
     labels = known.store["namespaces"].get(("", pod.namespace)) or {}
     for other in known.store["pods"].values():
@@ -160,7 +170,14 @@ def _by_domain(
 
 def _nodes(pod: pods.Pod, rule: gangs.Balance, known: world.World) -> node_admission.Admission:
     """Return the nodes whose domains a rule compares: those that the pod itself selects, wherever its volumes are."""
-    nodes = replace(pod.nodes, selector=(), terms=()) if rule.counted else replace(pod.nodes, preferred=())
+    nodes = replace(pod.nodes, preferred=())
+    if rule.counted:  # a node still needs the labels of all spreads
+        keys = {term.topology for term in (*pod.spread, *(term for _, term in pod.spreads_of_others))} - {
+            levels.HOSTNAME
+        }
+        nodes = replace(
+            nodes, selector=tuple(node_admission.Requirement(key, "Exists") for key in sorted(keys)), terms=()
+        )
     if absent := known.live.absent():  # Kubernetes knows them no more
         present = node_admission.Requirement(node_admission.NAME, "NotIn", absent, field=True)
         nodes = replace(nodes, selector=tuple(sorted({*nodes.selector, present})))

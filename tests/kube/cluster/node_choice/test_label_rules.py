@@ -9,7 +9,7 @@ import pytest
 from scheduler.apiserver import paths
 from tests.kube import live
 from tests.kube.cluster.node_choice import test_other_drivers
-from tests.kube.cluster.test_pods_beside_others import nodes, notes
+from tests.kube.cluster.test_pods_beside_others import ZONE, nodes, notes
 
 LABEL = "example.com/pool"
 LIKE = {"labelSelector": {"matchLabels": {"app": "web"}}}
@@ -131,3 +131,54 @@ async def test_pods_that_share_a_device_get_one_value_of_the_label_that_it_reach
         pod["spec"]["resourceClaims"].append({"name": "port", "resourceClaimName": "p"})
     await home.create(*pods)
     assert [pools[await test_other_drivers.pinned(home, name)] for name in "ab"] == ["x", "x"]
+
+
+async def test_a_spread_of_one_role_counts_the_pods_of_others(home: live.Cluster) -> None:
+    zones = await label(home, "xxyy", ZONE)
+    before = members("ab", "spread", key=ZONE)
+    for pod in before:
+        pod["spec"] |= {"topologySpreadConstraints": [], "nodeSelector": {ZONE: "x"}}
+    await home.start()
+    await home.create(*before)
+    await home.bound(*"ab")
+    await home.create(live.pod("head", "g", 3, "two"), *members("cd", "spread", key=ZONE, size=3))
+    assert await values_of(home, "cd", zones) == "yy"
+
+
+async def test_a_spread_with_an_empty_selector_counts_no_pod(home: live.Cluster) -> None:
+    await label(home, "xxxy")
+    await home.api.patch(paths.of("v1", "nodes", "", (await nodes(home))[-1]), {"spec": {"unschedulable": True}})
+    pods = members("abc", "spread")
+    for pod in pods:
+        pod["spec"]["topologySpreadConstraints"][0]["labelSelector"] = {}
+    await home.start()
+    await home.create(*pods)
+    await home.bound(*"abc")
+
+
+@pytest.mark.parametrize("key", [LABEL, "kubernetes.io/hostname"])
+async def test_a_pod_keeps_off_the_crowd_that_its_spread_counts_without_it(home: live.Cluster, key: str) -> None:
+    await label(home, "wxyz")
+    crowd, [other] = members("ab", "spread"), members("c", "spread", key=key)
+    other["metadata"]["labels"] = {}
+    for pod in crowd:
+        del pod["spec"]["topologySpreadConstraints"]
+    await home.start()
+    await home.create(*crowd)
+    [crowded] = set((await home.bound(*"ab")).values())
+    await home.create(other)
+    assert (await home.bound("c"))["c"] != crowded
+
+
+async def test_nodes_that_lack_the_label_of_one_spread_count_for_none(home: live.Cluster) -> None:
+    await label(home, "xxyz", ZONE)
+    await label(home, "pppp")
+    await home.api.patch(paths.of("v1", "nodes", "", (await nodes(home))[-1]), {"metadata": {"labels": {LABEL: None}}})
+    pods = members("abcd", "spread", key=ZONE)
+    for pod in pods:
+        [rule] = pod["spec"]["topologySpreadConstraints"]
+        rules = [rule | {"topologyKey": key, "nodeAffinityPolicy": "Ignore"} for key in (ZONE, LABEL)]
+        pod["spec"]["topologySpreadConstraints"] = rules
+    await home.start()
+    await home.create(*pods)
+    await home.bound(*"abcd")
