@@ -59,8 +59,10 @@ def _why_kept(known: world.World, machine: decision_machine.Machine, claim: clai
         stays = not claim.reserved or any("/" in user for user in claim.reserved)
         return f"{claim.key}, which no pod uses: end what status.reservedFor names, or delete it" if stays else ""
     shared = len({known.gangs.gang_of((pod.namespace, pod.name)) for pod in users}) > 1
-    holders = (known.holders.get(pod.uid, "") for pod in users)
-    leaves = any(name in machine.held and machine.held[name].gang.preemptible for name in holders)
+    holders = filter(None, (known.holders.get(pod.uid) for pod in users))
+    # A holder that the machine has no more was evicted by the decision that is being reported.
+    leaves = any(name not in machine.held or machine.held[name].gang.preemptible for name in holders)
+    leaves |= any(pod.evicted or pod.uid in known.leaving for pod in users)
     if not shared or leaves or all(pod.priority >= gang.priority for pod in users):
         return ""
     some = ", ".join(pod.name for pod in users[:FEW]) + (" and others" if len(users) > FEW else "")

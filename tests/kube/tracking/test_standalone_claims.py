@@ -50,6 +50,7 @@ async def test_replicas_that_share_a_claim_leave_together(home: live.Cluster, fi
     await home.create(with_priority(live.pod("vip"), 9))
     await home.bound("vip")
     await home.only("vip")
+    assert "ResourceClaim" not in " ".join(await home.until(lambda: notes(home, "vip")))
 
 
 async def test_the_successor_of_an_evicted_pod_does_not_keep_its_claim(home: live.Cluster) -> None:
