@@ -152,7 +152,12 @@ class LabelRule:
 
     def __str__(self) -> str:
         if self.kind == "even":
-            return f"its pods have to be even over {self.label}, with those that run: maxSkew {self.skew}"
+            few = (
+                f", and minDomains {self.wanted} where nodes have {len(self.there)}"
+                if len(self.there) < self.wanted
+                else ""
+            )
+            return f"its pods have to be even over {self.label}, with those that run: maxSkew {self.skew}{few}"
         if self.kind == "together":
             return (
                 f"its pods need room on nodes with one value of {self.label}, for their podAffinity or what they share"

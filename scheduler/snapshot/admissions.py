@@ -8,7 +8,7 @@ from typing import Generic, TypeVar
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.model import node_admission
+from scheduler.model import levels, node_admission
 from scheduler.snapshot import topologies, trees
 
 Mask = NDArray[np.bool_]
@@ -92,6 +92,11 @@ def _holds(fleet: topologies.Topology, requirement: node_admission.Requirement) 
 def labelled(fleet: topologies.Topology, key: str) -> Column[str | None]:
     """Return the values of a label, None for nodes without it."""
     return _column(dict(node.labels).get(key) for node in fleet.nodes)
+
+
+def compared(fleet: topologies.Topology, key: str) -> Column[str | None]:
+    """Return the values of a label by which rules between pods compare nodes; the name stands for the host name."""
+    return _names(fleet) if key == levels.HOSTNAME else labelled(fleet, key)
 
 
 @lru_cache(maxsize=4)

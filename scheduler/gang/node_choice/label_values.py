@@ -155,7 +155,7 @@ class _Rules:
 
     def _counts(self, rule: gangs.LabelRule, pods: Pods, roles: Collection[str] = ()) -> Counter[str]:
         """Count the pods of a rule, or of some of its roles, by value; nodes without the label are in nobody's way."""
-        column = admissions.labelled(self.fleet, rule.label)
+        column = admissions.compared(self.fleet, rule.label)
         values = (column.values[column.code[node]] for role, node in pods if role in (roles or rule.roles))
         return Counter(value for value in values if value is not None)
 
@@ -190,7 +190,7 @@ class _Rules:
         """Return the values that all pods may share: those that the engine liked, then those with the most free GPUs."""
         if before := self._counts(rule, self.running):
             return list(before)
-        column, liked = admissions.labelled(self.fleet, rule.label), self._counts(rule, new)
+        column, liked = admissions.compared(self.fleet, rule.label), self._counts(rule, new)
         milli = np.bincount(column.code, free.gpu_free.sum(axis=1))
         order = ((-liked[value], -milli[code], value) for code, value in enumerate(column.values) if value is not None)
         return [value for *_, value in sorted(order)]
@@ -233,7 +233,7 @@ class _Rules:
         return above or {fullest: added[fullest] - 1}
 
     def _having(self, rule: gangs.LabelRule, values: Collection[str | None]) -> admissions.Mask:
-        column = admissions.labelled(self.fleet, rule.label)
+        column = admissions.compared(self.fleet, rule.label)
         return np.array([value in values for value in column.values], dtype=np.bool_)[column.code]
 
     def _closed(self, way: _Way, nodes: admissions.Mask, roles: Collection[str]) -> _Way:

@@ -34,7 +34,8 @@ def added(
     labels |= partial
     if not labels:
         return seen
-    gang = replace(gang, roles=tuple(replace(role, request=_uncapped(role.request, partial)) for role in gang.roles))
+    free = partial - {levels.HOSTNAME}  # nodes are many: with their cap the first answer is mostly even
+    gang = replace(gang, roles=tuple(replace(role, request=_uncapped(role.request, free)) for role in gang.roles))
     rules = {*_apart(by_role, known), *_even(by_role, labels, known, compiled)}
     for label, roles in member_affinity.companions(by_role, known, bool(templates)):
         rules.add(gangs.LabelRule(label, "together", tuple(sorted(roles))))
@@ -54,8 +55,7 @@ def _spread_by_some(gang: gangs.Gang, by_role: ByRole) -> set[str]:
     """Return the labels of spreads that only some roles have: a balance holds for all pods of a gang."""
     shared = {(rule.level, rule.group) for rule in gang.balances}
     terms = (term for members in by_role.values() for term in members[0].spread)
-    own = {term.topology for term in terms if (term.topology, pod_spreading.group(term.pods)) not in shared}
-    return own - {levels.HOSTNAME}
+    return {term.topology for term in terms if (term.topology, pod_spreading.group(term.pods)) not in shared}
 
 
 def _uncapped(request: requests.PodRequest, labels: set[str]) -> requests.PodRequest:
@@ -82,7 +82,8 @@ def _even(by_role: ByRole, labels: set[str], known: world.World, compiled: fleet
     uids, waits = {pod.uid for pod in members}, not all(pod.node or pod.released for pod in members)
     for pod, *_ in by_role.values():
         terms = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}
-        for rule in (rule for rule in pod.shared_rules if rule.skew and not rule.soft and rule.level in labels):
+        written = (rule for rule in pod.shared_rules if (rule.level, rule.group) in terms)
+        for rule in (rule for rule in written if rule.skew and not rule.soft and rule.level in labels):
             if waits and (identity := known.gangs.gang_of((pod.namespace, pod.name))) is not None:
                 known.gangs.sensitive.add(identity.key)
             term = terms[rule.level, rule.group]

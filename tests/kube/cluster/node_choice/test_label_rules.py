@@ -12,6 +12,7 @@ from tests.kube.cluster.node_choice import test_other_drivers
 from tests.kube.cluster.test_pods_beside_others import ZONE, nodes, notes
 
 LABEL = "example.com/pool"
+HOST = "kubernetes.io/hostname"
 LIKE = {"labelSelector": {"matchLabels": {"app": "web"}}}
 
 
@@ -156,7 +157,7 @@ async def test_a_spread_with_an_empty_selector_counts_no_pod(home: live.Cluster)
     await home.bound(*"abc")
 
 
-@pytest.mark.parametrize("key", [LABEL, "kubernetes.io/hostname"])
+@pytest.mark.parametrize("key", [LABEL, HOST])
 async def test_a_pod_keeps_off_the_crowd_that_its_spread_counts_without_it(home: live.Cluster, key: str) -> None:
     await label(home, "wxyz")
     crowd, [other] = members("ab", "spread"), members("c", "spread", key=key)
@@ -182,3 +183,9 @@ async def test_nodes_that_lack_the_label_of_one_spread_count_for_none(home: live
     await home.start()
     await home.create(*pods)
     await home.bound(*"abcd")
+
+
+async def test_one_role_is_even_over_the_nodes(home: live.Cluster) -> None:
+    await home.start()
+    await home.create(live.pod("head", "g", 7, "two"), *members("abcdef", "spread", key=HOST, size=7))
+    assert len(set((await home.bound(*"abcdef")).values())) == 4
