@@ -41,7 +41,7 @@ def claims_text(known: world.World, machine: decision_machine.Machine, gang: gan
     """Name the claims with GPUs that suit a gang which no pod uses, or whose pods leave for nobody; "" for none."""
     if not known.standalone:
         return ""
-    fleet, said = machine.snapshot.topology, []
+    fleet, said = machine.snapshot.topology, list[str]()
     suiting = np.bitwise_or.reduce([machine.scoring.demand(role.request).eligible for role in gang.roles])
     for _, claim in sorted(known.standalone.items()):
         pools = {row.pool for row in claim.rows or () if row.driver in known.options.drivers}
