@@ -25,6 +25,7 @@ from scheduler.kube.gangs import (
     identities,
     kueue_domains,
     marks,
+    model_gangs,
     observed_gangs,
     outlines,
     plans,
@@ -346,19 +347,29 @@ class GangView:
         self, workload: observed_gangs.ObservedGang, holds: running_parts.Holds, compiled: fleet.Compiled
     ) -> observed_gangs.ObservedGang | None:
         try:
-            return running_parts.of(
+            part = running_parts.of(
                 workload, holds, lambda member: self.wanted(member.pod, compiled), self._tenant(workload)
             )
+            if part is None or part.gang is None or workload.gang is not None:
+                return part
+            members = self.known.gangs.members(identities.base(workload.identity).key)
+            return replace(part, gang=model_gangs.with_standing(part.gang, self._owner(workload.identity), members))
         except (outlines.NotYet, ValueError):
             return None
 
     def _tenant(self, workload: observed_gangs.ObservedGang) -> str:
         """Return whose a gang is that can't be read now."""
         identity = workload.identity
-        owner = self.object(identity.kind, identity.namespace, identity.owner) if identity.kind in PLURALS else None
         named = next(filter(None, (member.pod.labels.get(names.TENANT) for member in workload.members)), "")
         above = self.known.store["namespaces"].get(("", identity.namespace)) or {}
-        return tenants.of(identity.namespace, above, named, outlines.labels(owner or {}).get(names.TENANT, ""))
+        return tenants.of(
+            identity.namespace, above, named, outlines.labels(self._owner(identity)).get(names.TENANT, "")
+        )
+
+    def _owner(self, identity: observed_gangs.Identity) -> Mapping[str, Any]:
+        """Return the object that describes a gang; empty where there is none."""
+        described = identity.kind in PLURALS
+        return (self.object(identity.kind, identity.namespace, identity.owner) if described else None) or {}
 
     def standing(self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> plans.Plan:
         """Return the plan that a gang's allocated claims amount to."""
