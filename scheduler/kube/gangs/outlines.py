@@ -78,6 +78,8 @@ class RoleOutline:
     least : int
         So many of these pods have to start with the gang, and the others where there is room; 0 where the owner says it for
         the whole gang only.
+    optional : bool
+        The gang may start without any of these pods, if it is one of the `GangOutline.spare_parts`.
     """
 
     role: str
@@ -97,6 +99,7 @@ class RoleOutline:
     least: int = 0
     together: str = ""
     followed_by: "RoleOutline | None" = None
+    optional: bool = False
 
     @property
     def annotations(self) -> Mapping[str, str]:
@@ -134,6 +137,8 @@ class GangOutline:
         What the anti-affinity will say that the owner's webhook writes into the pods, and that their templates lack.
     in_all_stages : int
         Pods of this stage and all others of its owner, before any finished; 0 where the owner has no stages.
+    spare_parts : int
+        So many optional parts may be left out where room is short.
     ranked_with : str
         Name of the stage with whose pods these count their ranks; "" for none.
     """
@@ -151,6 +156,7 @@ class GangOutline:
     apart: gangs.Apart | None = None
     roles_apart: tuple[gangs.RolesApart, ...] = ()
     in_all_stages: int = 0
+    spare_parts: int = 0
     ranked_with: str = ""
 
     @property

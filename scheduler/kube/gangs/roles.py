@@ -1,7 +1,8 @@
 """The roles of an outline: which pods are of one kind, in which order, and what each asks for."""
 
 import itertools
-from collections.abc import Callable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler import bad_input
@@ -16,6 +17,9 @@ RequestOf = Callable[[pods.Pod], requests.PodRequest]
 
 MOST_RUNS = 64
 """Roles into which the pods of a template are parted for their rules: each is compared with all others."""
+
+ANYWHERE = "cluster"
+"""The level of a segment that only keeps its pods from starting one by one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +74,44 @@ def of(outline: outlines.GangOutline, request_of: RequestOf) -> tuple[Role, ...]
             (placed if role.request is None or has_devices(role.request) else others).append(role)
         if len(placed) > before:
             first += part.span or len(part.slots)
-    return _spare_last(placed or others, outlines.annotations(outline.item))
+    owner = outlines.annotations(outline.item)
+    extra = _left_out(placed, outline.spare_parts, owner)
+    needed = [role for role in placed if role.name not in extra] or others
+    return (*_spare_last(needed, owner), *_whole_or_not(extra.values(), owner))
+
+
+def _left_out(several: Sequence[Role], most: int, owner: topology_requests.Notes) -> dict[str, Role]:
+    """Return by name the roles without which a gang may start: the largest of the optional parts, the smallest of them first.
+
+    A part stays needed whose pods ask for different things, or have segments of their own.
+    """
+    if not most:
+        return {}
+    parts = Counter(role.part.role for role in several)
+    able = [role for role in several if role.part.optional and parts[role.part.role] == 1]
+    able = sorted((role for role in able if _asked(role, owner).segment is None), key=_least_gpus)
+    return {role.name: role for role in able[max(0, len(able) - min(most, len(several) - 1)) :]}
+
+
+def _least_gpus(role: Role) -> int:
+    """Return about how much a role needs to start, in thousandths of a GPU."""
+    request = role.request or requests.PodRequest()
+    return (role.count - role.spare) * request.total_gpu_milli
+
+
+def _whole_or_not(extra: Iterable[Role], owner: topology_requests.Notes) -> Iterator[Role]:
+    """Yield roles that start with their minimum or not at all, and then the pods above these minimums.
+
+    A gang that starts with fewer pods has whole segments. So each minimum is one segment, which may lie anywhere.
+    """
+    above = []
+    for role in extra:
+        if role.spare and not _has_topology(role, owner):
+            role, spare = _parted(role, role.count - role.spare)
+            above.append(spare)
+        segment = gangs.Segment(role.count, ANYWHERE)
+        yield replace(role, spare=role.count, part=replace(role.part, segment=segment))
+    yield from above
 
 
 def _by_rules(role: Role, owner: topology_requests.Notes) -> Iterator[Role]:
@@ -126,10 +167,14 @@ def _spare_last(several: Sequence[Role], owner: topology_requests.Notes) -> tupl
 
 def _has_topology(role: Role, owner: topology_requests.Notes) -> bool:
     """Return whether a rule says where the pods of a role are to each other."""
-    members = [role.seats[position] for position in sorted(role.seats)]
-    asked = topology_requests.of_role(topology_requests.notes(role.part, members), owner, role.part, role.count)
+    asked = _asked(role, owner)
     rules = asked.segment, asked.spread, asked.together, role.part.followers
     return asked.constraint != gangs.TopologyConstraint() or any(rules)
+
+
+def _asked(role: Role, owner: topology_requests.Notes) -> topology_requests.TopologyRequest:
+    members = [role.seats[position] for position in sorted(role.seats)]
+    return topology_requests.of_role(topology_requests.notes(role.part, members), owner, role.part, role.count)
 
 
 def _parted(role: Role, count: int) -> tuple[Role, Role]:

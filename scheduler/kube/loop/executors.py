@@ -12,7 +12,7 @@ import aiohttp
 from scheduler.apiserver import errors
 from scheduler.gang import effects
 from scheduler.kube.cluster import mirror, ownership, shared_claims
-from scheduler.kube.gangs import observed_gangs, plans
+from scheduler.kube.gangs import marks, observed_gangs, plans
 from scheduler.kube.loop import patience
 from scheduler.kube.objects import claims, pods
 from scheduler.kube.reports import gang_reports, job_advice, reservation_answer
@@ -222,6 +222,10 @@ class Executor(gang_reports.GangReports):
 
     def say_unranked(self, pod: pods.Pod, identity: observed_gangs.Identity) -> None:
         """The pod is in no plan, whatever room there is. Its gang is not affected, so only the pod gets an Event."""
+        if identity.kind == marks.COMPOSITE_POD_GROUP:
+            text = f"PodGroup {pod.namespace}/{pod.group} has fewer pods than its minCount; the other groups go on without it"
+            self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INCOMPLETE, text)
+            return
         why = f"{identity.where} has no such index to run now, or a newer pod has it"
         text = f"pod {pod.name} has no rank and keeps its gate: {why}; delete the pod, or scale the {identity.kind}"
         self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INVALID, text)

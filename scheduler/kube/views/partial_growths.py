@@ -8,9 +8,10 @@ from collections.abc import Iterator
 
 from scheduler.gang import decision_machine, replacements
 from scheduler.gang.node_choice import growing_gangs
-from scheduler.kube.gangs import marks, observed_gangs
+from scheduler.kube.gangs import marks, observed_gangs, roles
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.kube.views import running_parts
+from scheduler.model import gangs
 from scheduler.placement import placements
 from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import bulk
@@ -33,7 +34,7 @@ def find(
     """
     if gang.plan is None or not gang.settled or seen.gang is None or gang.key not in machine.held:
         return None
-    if any(role.segment or role.places or role.followers for role in seen.gang.roles):
+    if any(_has_segments(role) or role.places or role.followers for role in seen.gang.roles):
         return None  # their pods come in groups
     least = seen.gang.min_member or min(seen.gang.size, len(gang.ranked))
     for sizes in _choices(seen, frozenset(gang.ranked), least):
@@ -53,7 +54,7 @@ def contested(
     if gang.key not in machine.held or had.isdisjoint(member.pod.uid for member in seen.members):
         return None
     least = seen.gang.min_member or min(seen.gang.size, len(gang.ranked))
-    grouped = any(role.segment or role.places for role in seen.gang.roles)
+    grouped = any(_has_segments(role) or role.places for role in seen.gang.roles)
     choices = [] if grouped else list(_choices(seen, had, least))
 
     def growth(part: observed_gangs.ObservedGang) -> growing_gangs.Growth:
@@ -65,6 +66,11 @@ def contested(
         if not growth(smallest).is_possible_soon() and growth(smallest).leaving(now):
             return next((part for part in larger if growth(part).leaving(now)), smallest)
     return None
+
+
+def _has_segments(role: gangs.Role) -> bool:
+    """Return whether a role has segments, other than the one by which a PodGroup starts with its minimum or not at all."""
+    return role.segment not in (None, gangs.Segment(role.count, roles.ANYWHERE))
 
 
 def _fits(
@@ -110,4 +116,5 @@ def _needed(seen: observed_gangs.ObservedGang, several: list[observed_gangs.Memb
         return len(several)
     names = {member.role for member in several}
     counts = zip(seen.gang.roles, refusals.smallest(seen.gang), strict=True)
-    return max(1, sum(count for role, count in counts if role.name in names))
+    whole = {role.name: role.count for role in seen.gang.roles if role.segment and not _has_segments(role)}
+    return max(1, sum(whole.get(role.name, count) for role, count in counts if role.name in names))

@@ -473,6 +473,20 @@ def test_pod_groups_below_a_group_without_gang_rule_start_by_themselves() -> Non
     assert bodies.Cluster(*rings("train")).gang(*MEMBERS[:2]).waiting_for == "CompositePodGroup ml/train"
 
 
+def test_a_group_between_others_has_its_own_minimum() -> None:
+    middle = group_of("middle", "train", minGroupCount=2)
+    cluster = bodies.Cluster(group_of("train", minGroupCount=1), middle, *rings("middle"))
+    assert cluster.gang(*MEMBERS[:2]).waiting_for == "1 of 2 groups of CompositePodGroup ml/middle"
+
+
+@pytest.mark.parametrize(("mode", "least"), [("single", 1), ("all", 3)])
+def test_a_job_that_is_only_disrupted_whole_needs_all_pods_that_run(mode: str, least: int) -> None:
+    scheduling = {"schedulingPolicy": {"gang": {"minCount": 1}}, "disruptionMode": {mode: {}}}
+    cluster = bodies.Cluster(bodies.job("j", bodies.job_spec(3, scheduling=scheduling)))
+    gang = cluster.gang(*bodies.job_pods("j", range(3), node="n", gates=())).gang
+    assert gang and gang.minimum == least
+
+
 def test_a_pod_group_of_the_other_api_has_its_own_minimum() -> None:
     item = {"apiVersion": "scheduling.x-k8s.io/v1alpha1", "kind": "PodGroup", "spec": {"minMember": 2}}
     cluster = bodies.Cluster({**item, "metadata": {"namespace": "ml", "name": "g"}})

@@ -187,3 +187,51 @@ def test_a_driver_counts_among_the_pods_that_run(tmp_path: Path, monkeypatch: py
         assert group.status()["message"].startswith("the gang runs with 2 of 3 pods")
 
     groups.run(tmp_path, monkeypatch, play, 2)
+
+
+@pytest.mark.parametrize("protection", ["annotation", "priority", "driver"])
+def test_a_gang_that_lacks_pods_stays_protected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, protection: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        annotations = {"muster.dev/preemptible": "false"} if protection == "annotation" else {}
+        group = Group(town, "composite", (1, 1, 1), {"priority": 50} if protection == "priority" else {}, annotations)
+        lost, _ = group.make(0, 1)
+        group.make(2, priority=50 if protection == "driver" else 0, devices=False)
+        await job(town, "urgent", 2, priority=9)
+        group.delete(lost)
+        for _ in range(2):
+            await asyncio.sleep(150)
+            assert running(town) == 1
+            await town.restart()
+
+    groups.run(tmp_path, monkeypatch, play, 2)
+
+
+def test_groups_above_the_minimum_start_whole_when_there_is_room(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await job(town, "first", 2)
+        await job(town, "second", 1)
+        Group(town, "composite", (9, 2, 2, 2), groups=1).make(*[0] * 9, 1, 1, 2, 2, 3, 3)
+        for ends, count in (("", 2), ("first", 4), ("second", 6)):
+            town.end(ends)
+            await asyncio.sleep(15)
+            assert running(town) == count
+
+    groups.run(tmp_path, monkeypatch, play, 6)
+
+
+def test_a_group_that_lacks_pods_holds_up_no_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        group = Group(town, "composite", (2, 1), groups=1)
+        group.make(0, 1)
+        await asyncio.sleep(15)
+        assert running(town) == 1
+        assert any("default/g0 has fewer pods than its minCount" in str(event) for event in town.of("events"))
+        group.make(0)
+        await asyncio.sleep(5)
+        assert sorted(pod["metadata"]["annotations"]["muster.dev/planned-rank"] for pod in town.pods()) == list("012")
+
+    groups.run(tmp_path, monkeypatch, play, 3)

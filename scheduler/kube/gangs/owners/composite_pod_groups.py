@@ -4,7 +4,9 @@ Pods name their PodGroup only. `joined` climbs from there while each group above
 are one gang, with a role for each PodGroup.
 """
 
-from collections.abc import Sequence
+import itertools
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
 from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
@@ -30,29 +32,28 @@ def read(
 ) -> tuple[outlines.GangOutline, ...]:
     """Outline the gang of all PodGroups below a group.
 
-    It is whole when there are so many of them as the group asks for, each with its least number of pods. Groups above that
-    number start with the others too, pods above it where there is room.
+    It is whole when so many of them as the group asks for have their least number of pods. Groups above that number start
+    with the others where there is room, and so do pods above a minimum. A group that lacks pods holds up no others.
     """
     item = outlines.required(objects, marks.COMPOSITE_POD_GROUP, identity.namespace, identity.owner)
     where, spec = f"{KIND} {identity.namespace}/{identity.owner}", item.get("spec") or {}
     seated: dict[str, list[pods.Pod]] = {}
     for member in members:
         seated.setdefault(member.group, []).append(member)
-    below = {_below(identity, name, objects) for name in seated}
-    least = outlines.amount(
-        outlines.gang_rule(item).get("minGroupCount"), 1, where, "spec.schedulingPolicy.gang.minGroupCount"
-    )
-    if len(below) < least:
-        raise outlines.NotYet(f"{least - len(below)} of {least} groups of {where}")
-    held_up = (
-        any(map(_waits, members))
-        and sum(_is_ready(identity.namespace, *each, objects) for each in seated.items()) < least
-    )
-    parts = tuple(_part(identity, name, several, objects, held_up) for name, several in sorted(seated.items()))
+    child = {name: _below(identity, name, objects) for name in seated}
+    _check_counts(identity.namespace, seated, objects)
+    ready = {name for name, several in seated.items() if _is_ready(identity.namespace, name, several, objects)}
+    unready = {child[name] for name in seated if name not in ready}
+    spare = len(set(child.values()) - unready) - _least_groups(identity.namespace, identity.owner, objects)
+    held_up = spare < 0 and any(map(_waits, members))
+    parts = []
+    for name, several in sorted(seated.items()):
+        optional = spare >= 0 and child[name] == name and not any(pod.released for pod in several if not pod.gone)
+        part = replace(_part(identity, name, several, objects, held_up), optional=optional)
+        parts.append(part if name in ready or not optional else replace(part, slots=(), least=0))
     owner = outlines.owner_of(item, "scheduling.k8s.io/v1beta1", KIND)
-    required = outlines.topology(spec, where)
-    priority = spec.get("priority")
-    return (outlines.GangOutline(identity, owner, where, parts, item, required=required, priority=priority),)
+    whole = outlines.GangOutline(identity, owner, where, tuple(parts), item, required=outlines.topology(spec, where))
+    return (replace(whole, priority=spec.get("priority"), spare_parts=max(0, spare)),)
 
 
 def check_alone(identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> None:
@@ -117,6 +118,30 @@ def _below(identity: observed_gangs.Identity, group: str, objects: outlines.Obje
                 remedy="write it on the PodGroups, or on the topmost group",
             )
     return between[-1] if between else group
+
+
+def _check_counts(namespace: str, groups: Iterable[str], objects: outlines.Objects) -> None:
+    """Check that each group above some PodGroups has as many children among them as it asks for.
+
+    Raises
+    ------
+    NotYet
+    """
+    children: dict[str, set[tuple[bool, str]]] = {}
+    for group in groups:
+        line = [group, *_above(namespace, group, objects)]
+        for depth, (name, parent) in enumerate(itertools.pairwise(line)):
+            children.setdefault(parent, set()).add((depth > 0, name))
+    for parent, below in sorted(children.items()):
+        least = _least_groups(namespace, parent, objects)
+        if len(below) < least:
+            raise outlines.NotYet(f"{least - len(below)} of {least} groups of {KIND} {namespace}/{parent}")
+
+
+def _least_groups(namespace: str, name: str, objects: outlines.Objects) -> int:
+    """Return the minimum of a group of groups."""
+    rule, where = outlines.gang_rule(objects(KIND, namespace, name) or {}), f"{KIND} {namespace}/{name}"
+    return outlines.amount(rule.get("minGroupCount"), 1, where, "spec.schedulingPolicy.gang.minGroupCount")
 
 
 def _least(namespace: str, name: str, objects: outlines.Objects) -> int:
