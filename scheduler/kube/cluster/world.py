@@ -234,6 +234,8 @@ class World:
         elif change.kind == kueue.WORKLOADS and change.after is not None:
             for podset in change.after.podsets:
                 self.look_for(podset.template.nodes)
+            for _, added in change.after.additions:
+                self.look_for(added)
         elif change.kind == kueue.FLAVORS and change.after is not None:
             self.look_for(change.after.nodes)
         self.gangs.change(change)

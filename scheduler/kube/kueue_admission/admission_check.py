@@ -187,13 +187,15 @@ class CheckedWorkloads:
             return self._open(workload, now) if states & {"Pending", "Ready"} else []
         before, case.workload = case.workload, workload
         scaled = _counts(before) != _counts(workload)
-        if _is_kept(case) and (scaled or before.priority != workload.priority):
+        if _is_kept(case) and (
+            scaled or (before.priority, before.additions) != (workload.priority, workload.additions)
+        ):
             # No Cancel: other gangs could take all the devices between it and the new question.
             return self._open(workload, now)
-        if scaled and isinstance(case.answer, reservation_answer.Start):
+        if scaled and isinstance(case.answer, reservation_answer.Start) and (case.answer.gang or case.runs):
             case.answer = replace(case.answer, message=SCALED)
         if case.again_at is not None:
-            return self._other_checks_changed(case, now)
+            return self._ask_again(case, now) if scaled else self._other_checks_changed(case, now)
         if case.answer is None:
             return []
         if states != {"Pending"}:
@@ -369,8 +371,8 @@ def _is_stale(check: kueue.Check, answer: reservation_answer.Answer) -> bool:
     """Return whether a check has another state than the answer, or names other devices."""
     if check.state != reservation_answer.STATES[type(answer)]:
         return True
-    names_devices = isinstance(answer, reservation_answer.Start) and bool(answer.gang)
-    return names_devices and check.message not in ("", answer.message[: reservation_answer.MESSAGE_LENGTH])
+    follows = isinstance(answer, reservation_answer.Start) and (bool(answer.gang) or answer.message == SCALED)
+    return follows and check.message not in ("", answer.message[: reservation_answer.MESSAGE_LENGTH])
 
 
 def _entry(check: kueue.Check, said: Mapping[str, Any]) -> dict[str, Any]:

@@ -197,7 +197,7 @@ def _bound(
     for role in workload.gang.roles:
         podset = named[role.name]
         if podset is not None:
-            flavored.append(replace(role, request=_flavored(role.request, podset, view)))
+            flavored.append(replace(role, request=_flavored(role.request, podset, asked, view)))
             together = podset.count > 1 and roles.shares_devices(podset.template)
             shared.setdefault(podset.name, []).append(kueue_domains.RoleRanks(role.name, role.count, together=together))
         else:
@@ -230,8 +230,10 @@ def _decision(workload: observed_gangs.ObservedGang, asked: kueue.Workload) -> s
     return webhook_lookup.shared_id(asked.owner.uid, asked.namespace, name) if owned else ""
 
 
-def _flavored(asked: requests.PodRequest, podset: kueue.PodSet, view: gang_views.GangView) -> requests.PodRequest:
-    """Return a request with the node labels and tolerations that Kueue will write into the pods.
+def _flavored(
+    asked: requests.PodRequest, podset: kueue.PodSet, workload: kueue.Workload, view: gang_views.GangView
+) -> requests.PodRequest:
+    """Return a request with the node labels and tolerations that Kueue will write into the pods, for flavours and checks.
 
     Raises
     ------
@@ -244,6 +246,9 @@ def _flavored(asked: requests.PodRequest, podset: kueue.PodSet, view: gang_views
         if flavor is None:
             raise outlines.NotYet(f"ResourceFlavor {name}")
         nodes = node_selection.both(nodes, flavor.nodes)
+    for name, added in workload.additions:
+        if name == podset.name:
+            nodes = node_selection.both(nodes, added)
     return replace(asked, nodes=nodes)
 
 

@@ -16,7 +16,7 @@ from scheduler.kube.objects import pods
 from scheduler.kube.reports import device_holders, empty_domains, reservation_answer, true_reasons
 from scheduler.kube.tracking import gang_registry, messages, overdue_pods, tracked_gangs
 from scheduler.kube.views import gang_views, node_demand, plan_builder
-from scheduler.model import reasons
+from scheduler.model import names, reasons
 from scheduler.record import journals
 
 RETRY_S = 2.0
@@ -91,9 +91,9 @@ class Decisions:
         return held[gang.key]
 
     def is_answered(self, gang: tracked_gangs.TrackedGang) -> bool:
-        """Return whether Kueue holds pods of a gang back and has got an answer about it, which says more than its gate."""
-        asked = bool(gang.reserver) or gang.key in self.declined
-        return asked and any(marks.KUEUE_ADMISSION_GATE in member.pod.gates for member in gang.workload.members)
+        """Return whether pods of a gang are held back, and the answer that Kueue has got says more than their gate."""
+        gates = {gate for member in gang.workload.members for gate in member.pod.gates} - {names.GATE}
+        return bool(gates) if gang.reserver else gang.key in self.declined and marks.KUEUE_ADMISSION_GATE in gates
 
     def decide(self, event: events.Event, now: float) -> None:
         """Let the machine decide, and have its effects carried out."""
@@ -256,6 +256,7 @@ class Decisions:
                 self.evicted += (member.pod for member in gang.workload.members)
                 self.evicted += shared_claims.guests(gang.workload, self.known)
                 self.executor.evict(gang, reason, lost_gpu_s, spared)
+                self.executor.reword(gang.promised, reservation_answer.EVICTED)
             case effects.Expire():
                 gang.waits()
                 self._answer(gang, reservation_answer.Wait("the pods did not come in time; the devices went back"))

@@ -149,6 +149,16 @@ class Workload:
         return "QuotaReserved" in self.true and self.active and not self.deleting and not ending
 
     @property
+    def additions(self) -> tuple[tuple[str, node_admission.Admission], ...]:
+        """Return the node selectors and tolerations that checks have Kueue write into the pods, with their pod sets."""
+        updates = (update for check in self.checks if check.state == "Ready" for update in check.updates)
+        return tuple(
+            (update["name"], _nodes(update.get("nodeSelector") or {}, update.get("tolerations") or ()))
+            for update in updates
+            if update.get("nodeSelector") or update.get("tolerations")
+        )
+
+    @property
     def admitted(self) -> bool:
         """Return whether its job may start."""
         return "Admitted" in self.true
@@ -233,10 +243,12 @@ def read_flavor(item: JsonObject) -> Flavor:
     """Project a ResourceFlavor."""
     spec = item.get("spec") or {}
     labels = spec.get("nodeLabels") or {}
-    nodes = node_admission.Admission(
-        node_selection.selector(labels), (), node_selection.tolerations(spec.get("tolerations") or ())
-    )
+    nodes = _nodes(labels, spec.get("tolerations") or ())
     return Flavor(item["metadata"]["name"], labels, spec.get("topologyName") or "", nodes)
+
+
+def _nodes(labels: Mapping[str, str], tolerations: Iterable[JsonObject]) -> node_admission.Admission:
+    return node_admission.Admission(node_selection.selector(labels), (), node_selection.tolerations(tolerations))
 
 
 def read_topology(item: JsonObject) -> tuple[str, ...]:

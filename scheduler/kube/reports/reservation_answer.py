@@ -14,6 +14,7 @@ RETRY_S = (5, 600)
 
 MESSAGE_LENGTH = 1024
 
+EVICTED = "Muster has evicted the gang; its GangPlacement says what it waits for"
 NOTHING_KEPT = "no devices are kept for it any more; its pods wait for room as without Kueue"
 """What a check says that stays Ready, since the job has been admitted."""
 

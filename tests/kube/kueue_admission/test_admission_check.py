@@ -494,3 +494,22 @@ def test_a_job_that_was_scaled_down_needs_no_more_pods_than_it_has() -> None:
     item = copy.deepcopy(WORKLOAD)
     item["spec"]["podSets"][0]["count"] = 2
     assert kueue.read_workload(item).podsets[0].count == 2
+
+
+def test_a_new_leader_says_too_that_a_job_was_scaled(desk: admission_check.CheckedWorkloads) -> None:
+    running = workload(true=QUOTA | {"Admitted"}, checks=(kueue.Check("place", READY, "3 pods"),))
+    desk.changed(running, 0)
+    desk.pods_run("u", True)
+    assert desk.answered("u", reservation_answer.Start("", "", "its pods run"), 1) == []
+    smaller = dataclasses.replace(running, podsets=(dataclasses.replace(running.podsets[0], count=2),))
+    assert entries(desk.changed(smaller, 2))[0]["message"] == admission_check.SCALED
+
+
+def test_a_job_that_is_scaled_while_its_check_is_pending_is_asked_about_at_once(
+    desk: admission_check.CheckedWorkloads,
+) -> None:
+    pending = both(PENDING, PENDING)
+    desk.changed(pending, 0)
+    desk.answered("u", WAIT, 1)
+    smaller = dataclasses.replace(pending, podsets=(dataclasses.replace(pending.podsets[0], count=2),))
+    assert desk.changed(smaller, 2) == [admission_check.Reserve(smaller)]

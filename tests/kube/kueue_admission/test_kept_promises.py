@@ -1,8 +1,10 @@
 """What is kept for a Workload, what its check says and what its pods get stay the same thing while any of them changes."""
 
+import contextlib
+
 import pytest
 
-from scheduler.apiserver import client, paths
+from scheduler.apiserver import client, errors, paths
 from scheduler.kube.gangs import marks
 from scheduler.kube.loop import patience, reservation_requests
 from scheduler.kube.objects import kueue
@@ -26,7 +28,7 @@ from tests.kube.kueue_admission.test_kueue_whole import (
     workload_path,
 )
 from tests.kube.loop.test_members_and_bindings import status
-from tests.kube.objects.test_node_selection import nodes
+from tests.kube.objects.test_node_selection import change, nodes
 from tests.patience import until
 
 __all__ = ["home"]
@@ -137,9 +139,16 @@ async def test_ready_does_not_outlast_the_quota(home: live.Cluster) -> None:
     assert await says(home, "ring", "has lost its quota") == "Pending"
 
 
-@pytest.mark.parametrize(("pods", "words"), [(1, "devices are kept for it"), (5, "the last answer was")])
-async def test_the_gate_of_kueue_does_not_hide_the_answer(
-    home: live.Cluster, monkeypatch: pytest.MonkeyPatch, pods: int, words: str
+@pytest.mark.parametrize(
+    ("pods", "gate", "words"),
+    [
+        (1, marks.KUEUE_ADMISSION_GATE, "devices are kept for it"),
+        (1, "data", "devices are kept for it"),
+        (5, marks.KUEUE_ADMISSION_GATE, "the last answer was"),
+    ],
+)
+async def test_a_gate_does_not_hide_the_answer(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch, pods: int, gate: str, words: str
 ) -> None:
     """The pods of a LeaderWorkerSet or pod group exist while their Workload waits."""
     monkeypatch.setattr(patience, "SAY_S", 0.0)
@@ -148,14 +157,64 @@ async def test_the_gate_of_kueue_does_not_hide_the_answer(
     await home.api.patch(JOB, {"spec": {"suspend": False}}, client.MERGE)
     for index in range(pods):
         pod = indexed(f"ring-{index}", owner, index)
-        pod["spec"]["schedulingGates"].append({"name": marks.KUEUE_ADMISSION_GATE})
+        pod["spec"]["schedulingGates"].append({"name": gate})
         await home.create(pod)
     await home.start()
     await admit(home, "ring", pods)
     await home.until(status(home, "job-ring", words))
-    gates = [{"name": names.GATE}, {"name": marks.KUEUE_ADMISSION_GATE}]
-    changed = {"metadata": {"labels": {"seen": "again"}}, "spec": {"schedulingGates": gates}}
+    changed = {"metadata": {"labels": {"seen": "again"}}}
     await home.api.patch(paths.of("v1", "pods", "default", "ring-0"), changed, client.MERGE)
     tracked = shell(home).tracked
     await until(lambda: any("seen" in each.pod.labels for gang in tracked.values() for each in gang.workload.members))
     assert "not planned yet" not in tracked["default/job-ring"].said
+
+
+@pytest.mark.parametrize("late", [False, True])
+async def test_what_another_check_writes_into_the_pods_counts(home: live.Cluster, late: bool) -> None:
+    """A ProvisioningRequest ties the pods to the nodes that it has made, and lets them tolerate their taints."""
+    host = (await nodes(home))[-1]
+    await change(home, host, spec={"taints": [{"key": "made", "effect": "NoSchedule"}]})
+    await job(home, "ring", 1)
+    await admit(home, "ring", 1)
+    if late:
+        await home.start()
+        await state(home, "ring", "Ready")
+    update = {"name": "main", "nodeSelector": {HOST: host}, "tolerations": [{"key": "made", "operator": "Exists"}]}
+    checks = (await home.api.get(workload_path("ring")))["status"]["admissionChecks"]
+    checks.append({"name": "other", "state": "Ready", "message": "", "podSetUpdates": [update]})
+    await home.api.patch(workload_path("ring", "status"), {"status": {"admissionChecks": checks}}, client.MERGE)
+    if not late:
+        await home.start()
+    await until(lambda: "default/job-ring" in shell(home).machine.held and placed(home, "ring") == [host])
+
+
+async def test_an_eviction_is_said_although_a_pod_has_succeeded(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The Job pauses before it makes the next pods, and the one that has succeeded stays."""
+    monkeypatch.setattr(patience, "SAY_S", 0.0)
+    claims = live.pod("x", claim="one")["spec"]["resourceClaims"]
+    owner = await job(home, "ring", 3, resourceClaims=claims)
+    await home.api.patch(JOB, {"metadata": {"annotations": {names.REQUIRED_LEVEL: "node"}}}, client.MERGE)
+    await home.start()
+    await admit(home, "ring", 3)
+    await state(home, "ring", "Ready")
+    await admitted(home)
+    await come(home, owner, 3, resourceClaims=claims)
+    host = (await home.bound("ring-0", "ring-1", "ring-2"))["ring-0"]
+    pods = paths.of("v1", "pods", "default")
+    await home.api.patch(f"{pods}/ring-0/status", {"status": {"phase": "Succeeded"}}, client.MERGE)
+    await home.api.patch(f"{JOB}/status", {"status": {"completedIndexes": "0"}}, client.MERGE)
+    gang = shell(home).tracked["default/job-ring"]
+    await until(lambda: len(gang.ranked) == 2)
+    await change(home, host, spec={"unschedulable": True})
+    await home.api.delete(f"{pods}/ring-2", grace_s=0)
+    successor = indexed("again", owner, 2)
+    successor["spec"]["resourceClaims"] = claims
+    await home.create(successor)
+    await until(lambda: gang.evicted_at)
+    for name in ("ring-1", "again"):
+        with contextlib.suppress(errors.ApiError):
+            await home.api.delete(f"{pods}/{name}", grace_s=0)
+    await home.until(status(home, "job-ring", "its pods have still to be made anew"))
+    assert await says(home, "ring", "has evicted") == "Ready"

@@ -66,7 +66,7 @@ class GangEnds:
             if now < kept_until and (left or gang.placement is not None or comes) and not self._comes_later(gang):
                 until = kept_until if left or gang.placement is not None else gang.vanishes(now) + patience.REMAKE_S
                 self.core.registry.postpone(gang, min(until, kept_until))
-                if gang.placement is not None and not left:
+                if gang.placement is not None and all(pod.finished for pod in left):
                     self.missing.say_reserved(gang, "its pods have still to be made anew", now)
                 return
             self.pause(gang, now)
