@@ -54,7 +54,7 @@ class Gang:
     node: str = ""
 
 
-@dataclass
+@dataclass(repr=False)  # pytest would print the whole cluster for an assertion that fails, which takes many minutes
 class Town:
     """The players write straight into the store: what fails on the way to the API server fails for the scheduler only."""
 
