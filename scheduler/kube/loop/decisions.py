@@ -102,7 +102,7 @@ class Decisions:
         began = time.perf_counter()
         follows = self.journal.handle(event, now)
         took_s = time.perf_counter() - began
-        follows = [true_reasons.of_effect(self.machine, effect) for effect in follows]
+        follows = [true_reasons.of_effect(self.machine, effect, event) for effect in follows]
         self.executor.observer.decided(event, follows, took_s)
         self.room_appeared |= isinstance(event, GIVES_ROOM) or any(
             other.nodes and other.nodes != kept.get(name) for name, other in self.machine.short.items()

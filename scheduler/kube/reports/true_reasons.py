@@ -8,8 +8,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler.gang import decision_machine, effects, queues
-from scheduler.gang.node_choice import closed_domains
+from scheduler.gang import decision_machine, effects, events, queues, replacements
+from scheduler.gang.node_choice import closed_domains, followed_gangs, short_gangs
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import engine
 from scheduler.placement.feasibility import blocks, node_capacity, refusals
@@ -27,11 +27,15 @@ def why(machine: decision_machine.Machine, name: str) -> reasons.Rejection | Non
     return None if refusal is None else restated(machine, refusal)
 
 
-def of_effect(machine: decision_machine.Machine, effect: effects.Effect) -> effects.Effect:
-    """Return an effect as it is reported."""
-    return (
-        replace(effect, rejection=restated(machine, effect.rejection)) if isinstance(effect, effects.Wait) else effect
-    )
+def of_effect(
+    machine: decision_machine.Machine, effect: effects.Effect, event: events.Event | None = None
+) -> effects.Effect:
+    """Return an effect as it is reported; the `event` that it follows says which pods of a gang run."""
+    if not isinstance(effect, effects.Wait):
+        return effect
+    if isinstance(event, events.GangChanged) and event.gang == effect.gang and event.gang.name in machine.held:
+        return replace(effect, rejection=_of_growth(machine, event, effect.rejection))
+    return replace(effect, rejection=restated(machine, effect.rejection))
 
 
 def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> reasons.Rejection:
@@ -43,16 +47,18 @@ def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> r
         return refusal
     if refusal.reason is Reason.SEARCH_LIMIT and any(role.followers for role in entry.gang.roles):
         refusal = _with_later_stages(machine, entry, refusal)
-    refusal = _with_usable_domain(machine, entry, refusal)
+    refusal = _with_usable_domain(machine, entry.gang, refusal)
     return _by_rule(machine, entry, refusal) if refusal.reason in SHORTAGES else refusal
 
 
 def kept_nodes(machine: decision_machine.Machine, refusal: reasons.Rejection) -> str:
     """Say for whom the nodes are kept that a refusal calls closed; "" for none."""
     drain, entry = machine.drain, machine.queue.waiting.get(refusal.gang)
-    if drain is None or not drain.nodes or entry is None or refusal.reason in (Reason.QUOTA, Reason.QUEUED):
+    if drain is None or not drain.nodes or refusal.reason in (Reason.QUOTA, Reason.QUEUED):
         return ""
-    if not machine.is_kept_out(entry.gang, entry.key, entry.shape.lasts_s):
+    if not (
+        machine.is_kept_out(entry.gang, entry.key, entry.shape.lasts_s) if entry else refusal.reason is Reason.CLOSED
+    ):
         return ""
     return f"; nodes are kept for gang {drain.gang}, which has waited too long: {drain}"
 
@@ -72,30 +78,60 @@ def _with_later_stages(
 
 
 def _with_usable_domain(
-    machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection
+    machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection
 ) -> reasons.Rejection:
     """Return a refusal whose nearest domain has a node for the gang: where none has room, the engine names the first."""
     fleet = machine.scoring.topology
     named = trees.vertices(fleet.tree).get(refusal.nearest, 0) if refusal.level else 0
     if not named:
         return refusal
-    asked, empty = machine.asked_whole(entry), node_capacity.empty_fleet(fleet)
+    entry, empty = machine.queue.waiting.get(gang.name), node_capacity.empty_fleet(fleet)
+    asked = machine.asked_whole(entry) if entry else followed_gangs.with_followers(machine.asked(gang), fleet)
     wanted = [machine.scoring.demand(role.request) for role in asked.roles]
     room = sum(fleet.tree.sums(node_capacity.pods_that_fit(empty, pod).astype(np.int64)) for pod in wanted)
     room = room * (fleet.tree.level == fleet.tree.level[named])
     if room[named] or not room.any():
         return refusal
-    there = refusals.refuse(machine.open_to(entry.gang), asked, wanted, int(room.argmax()))
+    own = () if entry else machine.held[gang.name].placement.grants  # for pods that are all made anew
+    there = refusals.refuse(machine.open_to(gang, own), asked, wanted, int(room.argmax()))
     return replace(refusal, nearest=there.nearest, missing=there.missing, resource=there.resource)
 
 
 def _by_rule(machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection) -> reasons.Rejection:
     """Return the rule that keeps a gang off nodes with room, if it would start there; else the shortage."""
     asked = machine.asked_whole(entry)
-    own = {name for role in entry.gang.roles for name in _closed(role.request)}
-    opened = replace(asked, roles=tuple(replace(role, request=_opened(role.request, own)) for role in asked.roles))
+    opened = _without_rules(asked, entry.gang)
     if opened == asked or not engine.fits(machine.open_to(entry.gang), opened, machine.scoring, machine.tiers):
         return refusal
+    return _kept_off(machine, asked, refusal)
+
+
+def _of_growth(
+    machine: decision_machine.Machine, event: events.GangChanged, refusal: reasons.Rejection
+) -> reasons.Rejection:
+    """Return the same for the new pods of a gang that runs, which have to fit beside the others."""
+    grants = machine.held[event.gang.name].placement.grants
+    kept = short_gangs.ShortGang(event.gang, event.stays).running(grants)
+    refusal = refusal if kept else _with_usable_domain(machine, event.gang, refusal)
+    if refusal.reason not in SHORTAGES:
+        return restated(machine, refusal)
+    asked = machine.asked(event.gang)
+    opened = _without_rules(asked, event.gang)
+    if opened == asked:
+        return refusal
+    room = machine.open_to(event.gang, [grant for old, grant in enumerate(grants) if old not in event.stays])
+    answer = replacements.fill(room, opened, kept, machine.scoring, machine.tiers)
+    return refusal if isinstance(answer, reasons.Rejection) else _kept_off(machine, asked, refusal)
+
+
+def _without_rules(asked: gangs.Gang, gang: gangs.Gang) -> gangs.Gang:
+    """Return what the engine was asked for a gang, with only those nodes closed that the gang has closed by itself."""
+    own = {name for role in gang.roles for name in _closed(role.request)}
+    return replace(asked, roles=tuple(replace(role, request=_opened(role.request, own)) for role in asked.roles))
+
+
+def _kept_off(machine: decision_machine.Machine, asked: gangs.Gang, refusal: reasons.Rejection) -> reasons.Rejection:
+    """Return a shortage as the refusal of a gang that would fit on nodes which it may not use."""
     lacks = f"{'room for ' if refusal.resource == 'pods' else ''}{reasons.amount(refusal.missing, refusal.resource)}"
     detail = blocks.join(f"nodes that it may not use have room, the others lack {lacks}", refusal.detail)
     return replace(refusal, reason=_closing(machine, asked), nearest="", detail=detail)

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.gang import events
+from scheduler.gang import effects, events
 from scheduler.kube.objects import volumes
 from scheduler.kube.reports import true_reasons
 from scheduler.model import gangs, levels, node_admission
@@ -95,6 +95,29 @@ def test_a_rule_that_keeps_a_pod_off_free_gpus_is_its_reason(lived: Live, rule: 
         await asyncio.sleep(20)
         assert said(town, "web-2").startswith(reason) and "the others lack 1 GPU" in said(town, "web-2")
         assert said(town, "large").startswith("InsufficientGPUs")
+
+    lived(play)
+
+
+@pytest.mark.parametrize(("level", "reason"), [("", "NodesClosed"), ("node", "InsufficientGPUs")])
+def test_the_next_pod_of_a_gang_that_runs_gets_the_true_reason_too(lived: Live, level: str, reason: str) -> None:
+    """Nodes with room that are outside the domain of the gang are no reason."""
+    avoids = ALIKE | {"labelSelector": {"matchLabels": {"gang": "other"}}}
+
+    def member(town: towns.Town, number: int) -> None:
+        item = live.pod(f"w-{number}", "train", 2, "gpus-4", **({"required_level": level} if level else {}))
+        item["metadata"]["labels"] = {"gang": "train"}
+        item["spec"]["affinity"] = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [avoids]}}
+        town.create("pods", item)
+
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("full", "job", 1, 8, node=nodes(town)[0]))
+        town.submit(Gang("other", "job", 1, 1, node=nodes(town)[1]))
+        for number in range(3):
+            await asyncio.sleep(5)
+            member(town, number)
+        await asyncio.sleep(20)
+        assert said(town, "w-2").startswith(f"2 pods run, 1 more waits: {reason}")
 
     lived(play)
 
@@ -207,3 +230,17 @@ def test_the_nearest_domain_is_one_that_the_gang_may_use() -> None:
     machine.handle(events.GangSubmitted(replace(wide, name="other", roles=(role,))), 0)
     machine.handle(events.GangSubmitted(replace(wide, roles=(role,))), 1)
     assert "r1, which lacks 8 GPUs" in str(true_reasons.why(machine, "wide"))
+
+
+def test_so_it_is_for_a_gang_whose_pods_are_all_made_anew() -> None:
+    machine, wide = core(), gang("wide", 2, 4, required="rack")
+    chosen = node_admission.Requirement(node_admission.NAME, "In", tuple(NAMES[3:5]), field=True)
+    role = replace(wide.roles[0], request=replace(wide.roles[0].request, nodes=node_admission.Admission((chosen,))))
+    machine.handle(events.GangSubmitted(replace(wide, name="other", roles=(role,))), 0)
+    machine.handle(events.GangSubmitted(gang("wide", 1)), 0)
+    machine.handle(events.Bound("wide"), 0)
+    event = events.GangChanged(replace(wide, roles=(role,)), (-1, -1))
+    [effect] = machine.handle(event, 1)
+    reported = true_reasons.of_effect(machine, effect, event)
+    assert reported != effect and isinstance(reported, effects.Wait)
+    assert "r1, which lacks 8 GPUs" in str(reported.rejection)
