@@ -218,3 +218,14 @@ async def test_an_eviction_is_said_although_a_pod_has_succeeded(
             await home.api.delete(f"{pods}/{name}", grace_s=0)
     await home.until(status(home, "job-ring", "its pods have still to be made anew"))
     assert await says(home, "ring", "has evicted") == "Ready"
+
+
+async def test_a_gang_that_lacks_pods_says_that_devices_are_kept(home: live.Cluster) -> None:
+    owner = await kept(home, 2)
+    await come(home, owner, 1)
+    gang = shell(home).tracked["default/job-ring"]
+    await until(lambda: gang.incomplete_since)
+    gang.incomplete_since -= live.LONG_S
+    await home.api.patch(paths.of("v1", "pods", "default", "ring-0"), {"metadata": {"labels": {"seen": "again"}}})
+    said = await home.until(status(home, "job-ring", "waiting for 1 of 2 pods"))
+    assert "devices are kept" in said["message"]

@@ -60,7 +60,9 @@ class IncompleteGangs:
         overdue_at = since + (patience.BEHIND_S if soon else self.missing.patience.incomplete_s)
         overdue_at = min(overdue_at, max(since, _all_gated_since(gang.workload, now)) + patience.SAY_S)
         if now >= overdue_at:
-            self.core.executor.say_lacks(gang, self._lacks_quota(gang) or overdue.removeprefix("; "))
+            why = self._lacks_quota(gang) or overdue.removeprefix("; ")
+            kept = "devices are kept for it meanwhile" if gang.reserver and gang.placement is not None else ""
+            self.core.executor.say_lacks(gang, "; ".join(filter(None, (why, kept))))
             return
         if not soon:
             self.core.executor.say_incomplete(gang)
