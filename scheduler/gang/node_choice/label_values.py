@@ -192,8 +192,11 @@ class _Rules:
             return list(before)
         column, liked = admissions.compared(self.fleet, rule.label), self._counts(rule, new)
         milli = np.bincount(column.code, free.gpu_free.sum(axis=1))
-        order = ((-liked[value], -milli[code], value) for code, value in enumerate(column.values) if value is not None)
-        return [value for *_, value in sorted(order)]
+        least = gangs.first(self.gang, self.gang.minimum).roles
+        fixed = (role for role in least if role.name in rule.roles and not role.request.alternatives)
+        need = sum(role.count * role.request.total_gpu_milli for role in fixed)
+        roomy = ((code, value) for code, value in enumerate(column.values) if value is not None and milli[code] >= need)
+        return [value for *_, value in sorted((-liked[value], -milli[code], value) for code, value in roomy)]
 
     def _parted(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> Iterator[_Way]:
         """Yield ways to part two roles: one stays where it is, or one leaves a value that they share."""
