@@ -133,6 +133,7 @@ class MachineState:
         self.snapshot = snapshots.empty(self.scoring.topology)
         self.ledger = quotas.Ledger({quota.tenant: quota for quota in self.config.quotas}, edition=self.config.edition)
         self.queue.by_tenant = bool(self.config.quotas)
+        self.queue.by_roles_apart = self.config.edition > 8
 
     def copy(self, now: float = 0.0) -> Self:
         """Return an independent machine in the same state, which may decide in another thread: its caches are its own.

@@ -14,7 +14,7 @@ are expected to end soon, and keeps nodes for the first gang that is due.
 Way = Literal["preempt", "defragment"]
 """How room is made for a gang: others go, or others move."""
 
-EDITION = 8
+EDITION = 9
 """Of the rules that this program follows by default."""
 
 
@@ -97,6 +97,7 @@ class QueueConfig:
           The least important gangs leave first also where they break a disruption budget together.
         - up to 7: a gang whose devices were kept before its pods came is placed anew if only its decision id is new. Nodes
           are kept for followers no longer once their leaders change in place.
+        - up to 8: a gang that can't keep its roles apart holds up equal gangs without that rule.
     """
 
     mode: Mode = "skip"

@@ -22,6 +22,7 @@ ShapeKey = tuple[
     tuple[gangs.Balance, ...],
     tuple[str, ...],
     tuple[gangs.LabelRule, ...],
+    tuple[gangs.RolesApart, ...],
     int,
 ]
 """Roles, constraint, minimum and domain; the tenant if quotas tell tenants apart; what it has to respect of other gangs;
@@ -130,6 +131,8 @@ class Queue:
         Gangs of two tenants are never of one shape.
     added : int
         Entries ever made.
+    by_roles_apart : bool
+        Nor are gangs that keep other roles apart; false for the editions that took them as one shape.
     """
 
     by_tenant: bool = False
@@ -137,10 +140,11 @@ class Queue:
     shapes: dict[ShapeKey, Shape] = field(default_factory=dict)
     added: int = 0
     _order: list[tuple[Key, int, Waiting]] = field(default_factory=list)
+    by_roles_apart: bool = field(default=True, kw_only=True)
 
     def copy(self) -> "Queue":
         """Return a queue of its own, with the same refusals."""
-        other = Queue(self.by_tenant, added=self.added)
+        other = Queue(self.by_tenant, added=self.added, by_roles_apart=self.by_roles_apart)
         other.shapes = {key: replace(shape, heap=[], count=0) for key, shape in self.shapes.items()}
         for key, turn, entry in self._order:
             own = replace(entry, shape=other.shapes[entry.shape.key])
@@ -247,6 +251,7 @@ class Queue:
             gang.balances,
             gang.alike,
             gang.label_rules,
+            gang.roles_apart if self.by_roles_apart else (),
             lasts_s,
         )
 

@@ -84,3 +84,13 @@ def of(name: str, roles: dict[str, tuple[int, int]], *apart: tuple[str, str, str
     return gangs.Gang(
         name, parts, roles_apart=tuple(gangs.RolesApart(level, (first, second)) for level, first, second in apart)
     )
+
+
+def test_a_gang_that_cannot_keep_its_roles_apart_holds_up_none_that_need_not() -> None:
+    machine = core()
+    for name in NAMES[3:]:
+        machine.handle(events.NodeCordoned(name), 0)
+    roles = {"server": (1, 2), "worker": (1, 3)}
+    machine.handle(events.GangSubmitted(of("apart", roles, ("rack", "server", "worker"))), 1)
+    machine.handle(events.GangSubmitted(of("anywhere", roles)), 2)
+    assert "anywhere" in machine.held and "apart" in machine.queue.waiting
