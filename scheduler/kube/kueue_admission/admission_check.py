@@ -13,6 +13,9 @@ Ready holds for one reservation of quota. Kueue begins the checks anew when it e
 Workload that is not admitted yet, as for a stopped queue. With its next quota that would be admitted unasked, so the check
 is set back here.
 
+Beside a ProvisioningRequest, Kueue assigns domains only when all checks are Ready. So that assignment is not waited for:
+the planner is asked without it, and again when it has come.
+
 Kueue 0.19 keeps the quota of a Workload in Retry until the delay is over, then evicts it and sets the check back to
 Pending: a long delay starves others of quota, a missing one spins. So the delay is always set and kept within bounds.
 """
@@ -120,6 +123,8 @@ class _Case:
         Whether that is written, or under way.
     runs : bool
         Whether pods of the job ran when it was last asked about.
+    reworded : bool
+        Whether the message of the answer was replaced by what has become of the devices.
     """
 
     workload: kueue.Workload
@@ -131,6 +136,7 @@ class _Case:
     pending: str = ""
     noted: bool = False
     runs: bool = False
+    reworded: bool = False
 
 
 class CheckedWorkloads:
@@ -187,13 +193,12 @@ class CheckedWorkloads:
             return self._open(workload, now) if states & {"Pending", "Ready"} else []
         before, case.workload = case.workload, workload
         scaled = _counts(before) != _counts(workload)
-        if _is_kept(case) and (
-            scaled or (before.priority, before.additions) != (workload.priority, workload.additions)
-        ):
+        changed = scaled or (before.priority, before.additions) != (workload.priority, workload.additions)
+        if (_is_kept(case) and changed) or (_is_awaited(case) and _assignments(before) != _assignments(workload)):
             # No Cancel: other gangs could take all the devices between it and the new question.
             return self._open(workload, now)
         if scaled and isinstance(case.answer, reservation_answer.Start) and (case.answer.gang or case.runs):
-            case.answer = replace(case.answer, message=SCALED)
+            case.answer, case.reworded = replace(case.answer, message=SCALED), True
         if case.again_at is not None:
             return self._ask_again(case, now) if scaled else self._other_checks_changed(case, now)
         if case.answer is None:
@@ -235,6 +240,10 @@ class CheckedWorkloads:
             return self.reworded(uid, answer.message, now)
         if case.workload.admitted and not starts:
             # Its job may run already, so nothing is taken from it; its pods wait in the planner's own queue.
+            if case.answer is None and self._states(case.workload) == {"Ready"}:
+                case.answer = reservation_answer.Start("", "", "")
+                cancel = Cancel(uid, case.workload.key, answer.message)  # what was kept for the question before
+                return [cancel, *self.reworded(uid, reservation_answer.NOTHING_KEPT, now)]
             return self.reworded(uid, reservation_answer.NOTHING_KEPT, now)
         return self._take(case, answer, now)
 
@@ -243,7 +252,7 @@ class CheckedWorkloads:
         case = self._cases.get(uid)
         if case is None or not isinstance(case.answer, reservation_answer.Start) or case.answer.message == message:
             return []
-        case.answer = replace(case.answer, message=message)
+        case.answer, case.reworded = replace(case.answer, message=message), True
         return self._report(case, now)
 
     def pods_came(self, uid: str) -> list[Effect]:
@@ -276,8 +285,6 @@ class CheckedWorkloads:
         return {check.state for check in workload.checks if check.name in self.checks}
 
     def _open(self, workload: kueue.Workload, now: float) -> list[Effect]:
-        if workload.assigning:  # the topology assignment that we are to respect is still to come
-            return []
         self._cases[workload.uid] = _Case(workload, now)
         return [Reserve(workload)]
 
@@ -356,22 +363,27 @@ class CheckedWorkloads:
         """Return what of the answer the Workload does not say yet."""
         assert case.answer is not None
         own = [check for check in case.workload.checks if check.name in self.checks]
-        if not any(_is_stale(check, case.answer) for check in own):
+        if not any(_is_stale(check, case.answer, case.reworded) for check in own):
             return []
         said = reservation_answer.entry(case.answer, case.workload, now)
         return [Report(case.workload, tuple(_entry(check, said) for check in own))]
 
 
+def _is_awaited(case: _Case) -> bool:
+    """Return whether a Workload is Ready, and its pods have not come."""
+    return isinstance(case.answer, reservation_answer.Start) and not case.here
+
+
 def _is_kept(case: _Case) -> bool:
     """Return whether a Workload is Ready, and its job has not been started."""
-    return isinstance(case.answer, reservation_answer.Start) and not (case.here or case.workload.admitted)
+    return _is_awaited(case) and not case.workload.admitted
 
 
-def _is_stale(check: kueue.Check, answer: reservation_answer.Answer) -> bool:
+def _is_stale(check: kueue.Check, answer: reservation_answer.Answer, reworded: bool) -> bool:
     """Return whether a check has another state than the answer, or names other devices."""
     if check.state != reservation_answer.STATES[type(answer)]:
         return True
-    follows = isinstance(answer, reservation_answer.Start) and (bool(answer.gang) or answer.message == SCALED)
+    follows = isinstance(answer, reservation_answer.Start) and (bool(answer.gang) or reworded)
     return follows and check.message not in ("", answer.message[: reservation_answer.MESSAGE_LENGTH])
 
 
@@ -395,6 +407,10 @@ def _activation(check: kueue.AdmissionCheck) -> Iterator[Activate]:
 
 def _counts(workload: kueue.Workload) -> list[int]:
     return [podset.count for podset in workload.podsets]
+
+
+def _assignments(workload: kueue.Workload) -> list[kueue.Assignment | None]:
+    return [podset.assignment for podset in workload.podsets]
 
 
 def _ended(workload: kueue.Workload) -> str:

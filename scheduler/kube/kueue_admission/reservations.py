@@ -58,6 +58,7 @@ class Reservations:
         self._check.workloads.pods_run(workload.uid, runs)
         if runs and workload.admitted:  # its counts are those of the start, and pods may have succeeded since
             self._check.answer(workload.uid, reservation_answer.Start("", "", "its pods run"))
+            self.loop.runs_for(workload_gang.key(workload, self.loop.view), workload.uid)
             return
         try:
             gang = workload_gang.of(workload, self.loop.view, self.loop.compiled)

@@ -66,11 +66,17 @@ def of(asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compile
         raise Outdated(f"Kueue has admitted {admitted} of {wanted} pods, which is no gang: {problem}") from problem
 
 
-def runs(asked: kueue.Workload, view: gang_views.GangView) -> bool:
-    """Return whether a pod of a Workload's job has got devices and is not asked to leave them."""
+def key(asked: kueue.Workload, view: gang_views.GangView) -> str:
+    """Return the key of a Workload's gang, or of its first stage; "" for none."""
     raw = view.known.store["workloads.raw"].get((asked.namespace, asked.name))
     identity = identities.of_workload(raw) if raw is not None else None
-    members = view.known.gangs.members(identity.key) if identity is not None else ()
+    return identity.key if identity is not None else ""
+
+
+def runs(asked: kueue.Workload, view: gang_views.GangView) -> bool:
+    """Return whether a pod of a Workload's job has got devices and is not asked to leave them."""
+    name = key(asked, view)
+    members = view.known.gangs.members(name) if name else ()
     return any(pod.node and names.PLANNED_RANK in pod.annotations and not (pod.gone or pod.deleting) for pod in members)
 
 
@@ -205,6 +211,7 @@ def _bound(
     for name, sharing in shared.items():
         assignment = sets[name].assignment
         if assignment is not None:
+            _check_slices(sets[name], assignment, asked)
             try:
                 bound += kueue_domains.places(assignment, sharing, f"Workload {asked.key}, pod set {name}")
             except ValueError as problem:
@@ -221,6 +228,16 @@ def _bound(
         raise Outdated(kept.problem)
     kept = member_affinity.gathered(kept, view.known, compiled, by_role)
     return served_pools.served(kept, view.known, pods.values())
+
+
+def _check_slices(podset: kueue.PodSet, assignment: kueue.Assignment, asked: kueue.Workload) -> None:
+    """Raise Outdated where Kueue has left out the pods beyond the last whole slice: it keeps them gated."""
+    places = sum(domain.count for domain in assignment.domains)
+    if places < podset.count and (podset.request.slice_size or podset.request.layers):
+        raise Outdated(
+            f"Workload {asked.key}, pod set {podset.name}: Kueue assigns places only to whole slices, for {places} of "
+            f"{podset.count} pods, and the gang needs all; create the job anew with a count that the slices divide"
+        )
 
 
 def _decision(workload: observed_gangs.ObservedGang, asked: kueue.Workload) -> str:

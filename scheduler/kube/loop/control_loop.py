@@ -205,6 +205,11 @@ class ControlLoop:
         self._asked.append((workload, reserver))
         self.known.wake.set()
 
+    def runs_for(self, key: str, reserver: str) -> None:
+        """Have the check of a Workload follow a gang to which an earlier leader has given its devices."""
+        if key in self.tracked:
+            self.tracked[key].runs_for(reserver)
+
     def cancel(self, reserver: str) -> None:
         """Give a reservation back, unless its pods have come."""
         self._asked.append((None, reserver))

@@ -301,6 +301,10 @@ class TrackedGang:
         """Keep devices for a Workload of Kueue whose pods do not exist yet."""
         self.reserver = self.promised = workload_uid
 
+    def runs_for(self, workload_uid: str) -> None:
+        """Be the gang of a Workload of Kueue that was admitted earlier."""
+        self.promised = workload_uid
+
     def end_reservation(self) -> str:
         """Be a gang like any other; return the UID of the Workload for which devices were kept, "" for none."""
         reserver, self.reserver = self.reserver, ""

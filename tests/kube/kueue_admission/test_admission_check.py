@@ -205,7 +205,6 @@ def test_a_workload_that_was_read_before_its_check_is_asked_about() -> None:
         {"true": QUOTA | {"DeactivationTarget"}},
         {"active": False},
         {"deleting": True},
-        {"assigning": True},
         {"state": ""},
     ],
 )
@@ -339,8 +338,8 @@ def test_a_reservation_may_be_withdrawn_before_the_job_is_admitted(desk: admissi
 def test_from_an_admitted_job_nothing_is_taken(desk: admission_check.CheckedWorkloads) -> None:
     running = workload(READY, QUOTA | {"Admitted"})
     assert desk.changed(running, 0) == [admission_check.Reserve(running)]  # after a restart
-    assert desk.answered("u", WAIT, 1) == [] == desk.answered("u", REJECT, 2)
-    assert [type(effect) for effect in desk.tick(100)] == [admission_check.Cancel]
+    assert [type(effect) for effect in desk.answered("u", WAIT, 1)] == [admission_check.Cancel]
+    assert desk.answered("u", REJECT, 2) == []
     assert desk.tick(10_000) == []
 
 
@@ -513,3 +512,12 @@ def test_a_job_that_is_scaled_while_its_check_is_pending_is_asked_about_at_once(
     desk.answered("u", WAIT, 1)
     smaller = dataclasses.replace(pending, podsets=(dataclasses.replace(pending.podsets[0], count=2),))
     assert desk.changed(smaller, 2) == [admission_check.Reserve(smaller)]
+
+
+def test_an_admitted_job_that_is_asked_about_anew_names_no_devices_that_it_has_not(
+    desk: admission_check.CheckedWorkloads,
+) -> None:
+    """So it is after a change of leader, and when Kueue has assigned hosts whose devices are taken."""
+    desk.changed(workload(true=QUOTA | {"Admitted"}, checks=(kueue.Check("place", READY, "3 pods"),)), 0)
+    [entry] = entries(desk.answered("u", reservation_answer.Wait("full"), 1)[1:])
+    assert (entry["state"], entry["message"]) == (READY, reservation_answer.NOTHING_KEPT)

@@ -140,3 +140,15 @@ async def test_two_roles_of_a_jobset_need_room_only_for_their_minimums(home: liv
     await home.start()
     await admit(home, "ring", 3)
     assert "4 pods on 4 nodes" in (await state(home, "ring", "Ready"))["message"]
+
+
+@pytest.mark.parametrize("hosts", [1, 2])
+async def test_pods_that_are_left_beyond_the_last_slice_are_named(home: live.Cluster, hosts: int) -> None:
+    """Kueue assigns places only to whole slices, at each admission, and never lets the other pods start beside them."""
+    await job(home, "ring", 3)
+    request = {"podSetSliceRequiredTopology": HOST, "podSetSliceSize": 2}
+    podset = {"name": "main", "count": 3, "template": template(), "topologyRequest": request}
+    await home.api.patch(workload_path("ring"), {"spec": {"podSets": [podset]}}, client.MERGE)
+    await home.start()
+    await admit(home, "ring", 3, dict.fromkeys(sorted(await nodes(home))[:hosts], 2 // hosts))
+    assert "only to whole slices, for 2 of 3 pods" in (await state(home, "ring", "Retry"))["message"]

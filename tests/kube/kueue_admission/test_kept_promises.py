@@ -229,3 +229,23 @@ async def test_a_gang_that_lacks_pods_says_that_devices_are_kept(home: live.Clus
     await home.api.patch(paths.of("v1", "pods", "default", "ring-0"), {"metadata": {"labels": {"seen": "again"}}})
     said = await home.until(status(home, "job-ring", "waiting for 1 of 2 pods"))
     assert "devices are kept" in said["message"]
+
+
+async def test_an_assignment_that_waits_for_the_check_is_followed_when_it_comes(home: live.Cluster) -> None:
+    """Beside a ProvisioningRequest, Kueue assigns domains only when all checks are Ready, and admits in the same write."""
+
+    async def assign(**more: object) -> None:
+        admission = {"podSetAssignments": [{"name": "main", "count": 1, "flavors": {"cpu": "plain"}, **more}]}
+        await home.api.patch(workload_path("ring", "status"), {"status": {"admission": admission}}, client.MERGE)
+
+    await job(home, "ring", 1)
+    await admit(home, "ring", 1)
+    await assign(delayedTopologyRequest="Pending")
+    await home.start()
+    await state(home, "ring", "Ready")
+    host = await other(home, *placed(home, "ring"))
+    await admitted(home)
+    domains = {"levels": [HOST], "domains": [{"values": [host], "count": 1}]}
+    await assign(delayedTopologyRequest="Ready", topologyAssignment=domains)
+    assert await says(home, "ring", host) == "Ready"
+    assert placed(home, "ring") == [host]

@@ -270,7 +270,7 @@ async def test_a_reservation_lapses_while_another_check_is_pending(queue: Queue)
         assert len(planner.cancelled) == 1
 
 
-async def test_after_a_restart_the_planner_is_asked_again_and_nothing_is_written(queue: Queue) -> None:
+async def test_after_a_restart_the_planner_is_asked_again_and_only_the_message_changes(queue: Queue) -> None:
     async with checking(queue, Planner([START])):
         await queue.job()
         await queue.condition("Admitted")
@@ -278,8 +278,12 @@ async def test_after_a_restart_the_planner_is_asked_again_and_nothing_is_written
     planner = Planner([reservation_answer.Wait("not now")])
     async with checking(queue, planner, answer_s=0.5):
         await queue.until(lambda: asyncio.sleep(0, planner.asked))
-        await asyncio.sleep(2)
-        assert (await queue.workload())["status"]["admissionChecks"] == before
+
+        async def reworded() -> bool:
+            expected = [before[0] | {"message": reservation_answer.NOTHING_KEPT}]
+            return bool((await queue.workload())["status"]["admissionChecks"] == expected)
+
+        await queue.until(reworded)
         assert before[0]["state"] == "Ready"
 
 

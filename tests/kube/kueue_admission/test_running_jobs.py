@@ -101,3 +101,13 @@ async def test_a_run_that_was_suspended_says_nothing_of_later_ones(home: live.Cl
     await home.api.delete(paths.of("v1", "pods", "default", "ring-0"), grace_s=0)
     await test_kueue_whole.forgotten(home, "ring")
     assert machine.runs.expected_s(gang) is None
+
+
+async def test_the_next_leader_says_in_the_check_that_an_evicted_gang_has_no_devices(home: live.Cluster) -> None:
+    await home.start()
+    await runs(home, "ring", 1)
+    await home.stop()
+    await home.start(preempt="execute")
+    await test_kueue_whole.job(home, "urgent", 4, 1000)
+    await test_kueue_whole.admit(home, "urgent", 4)
+    assert await test_kueue_whole.says(home, "ring", "no devices are kept") == "Ready"
