@@ -521,6 +521,8 @@ class Machine(machine_state.MachineState):
             saved_at=holding.saved_at,
         )
         self.keep(changed, confirmed=True)  # it runs: nothing of it expires
+        if new and self.config.edition > 8:
+            self.recount_followers(placement.gang)
         if new and self.config.edition > 5:
             self.keep_for_followers(placement.gang, placement.grants, now)
         elif (

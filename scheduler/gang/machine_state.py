@@ -568,6 +568,20 @@ class MachineState:
             if left > 0:
                 self.followed[name] = replace(kept, stays=(-1,) * left, until=now + short_gangs.LEADER_S)
 
+    def recount_followers(self, gang: gangs.Gang) -> None:
+        """Keep no nodes for followers that have got other devices, and are beside their leaders by now."""
+        fleet = self.scoring.topology
+        for name in [name for name in self.followed if gang.name.startswith(f"{name}.")]:
+            kept, leaders = self.followed[name], self.held[name]
+            whole, own = followed_gangs.with_followers(leaders.gang, fleet), self.held_by_followers(leaders.gang)
+            left = whole.size - len(
+                followed_gangs.seated(leaders.gang, whole, leaders.placement.grants, own, fleet.tree)
+            )
+            if left > 0:
+                self.followed[name] = replace(kept, stays=kept.stays[:left])
+            else:
+                del self.followed[name]
+
     def keep(self, holding: holdings.Holding, confirmed: bool) -> None:
         """Note that a gang holds its grants, which have been taken; unconfirmed ones expire."""
         if not confirmed and self.config.reservation_s:

@@ -97,7 +97,8 @@ class QueueConfig:
           The least important gangs leave first also where they break a disruption budget together.
         - up to 7: a gang whose devices were kept before its pods came is placed anew if only its decision id is new. Nodes
           are kept for followers no longer once their leaders change in place.
-        - up to 8: a gang that can't keep its roles apart holds up equal gangs without that rule.
+        - up to 8: a gang that can't keep its roles apart holds up equal gangs without that rule. Nodes stay kept for
+          followers that have moved to their new leader.
     """
 
     mode: Mode = "skip"

@@ -142,3 +142,17 @@ def test_room_stays_kept_for_followers_when_their_leader_changes_in_place(editio
     machine.handle(events.GangSubmitted(gang("later", 4, 4)), 2)
     assert ("later" not in machine.held) is kept
     machine.check_invariants()
+
+
+@pytest.mark.parametrize(("edition", "kept"), [(8, True), (9, False)])
+def test_no_nodes_stay_kept_for_followers_that_have_moved_to_their_new_leader(edition: int, kept: bool) -> None:
+    machine = core(edition=edition)
+    leader = replace(led("first", 1), within="b0/r0")
+    machine.handle(events.GangSubmitted(leader), 0)
+    machine.handle(events.GangSubmitted(gang("first.0", 2, 4, within="b0/r0")), 1)
+    machine.handle(events.GangChanged(replace(leader, within="b0/r1"), (-1,)), 2)
+    assert "first" in machine.followed
+    machine.handle(events.GangChanged(gang("first.0", 2, 4, within="b0/r1"), (-1, -1)), 3)
+    assert where(machine, "first.0", "rack") == {"r1": 2}
+    assert ("first" in machine.followed) is kept
+    machine.check_invariants()
