@@ -56,7 +56,13 @@ PLANNED_SIZE = "muster.dev/planned-size"
 """Annotations of placed pods: rank in the gang; device names in the order in which the container sees them."""
 
 PLANNED_GPUS = "muster.dev/planned-gpus"
-"""Annotation of claims: ``node/device=UUID`` with commas, as the devices were published when the claim got them."""
+"""Annotation of claims: ``node/device=UUID`` with commas, as the devices were published when the claim got them.
+
+Muster reads only its copy in the allocation, the parameter of this name in a config for `NO_DRIVER`.
+"""
+
+NO_DRIVER = "scheduler.muster.dev"
+"""Stands for the driver in a config that only the scheduler reads: drivers pass over those of others."""
 
 TERM = "muster.dev/term"
 """Annotation of claims and pods of an unfinished plan: the term of the last leader that looked at it."""

@@ -64,6 +64,8 @@ class Claim:
         UIDs of the pods in ``status.reservedFor``; whatever else is there as ``resource/UID``.
     unattached : tuple of Attachment
         Allocated devices that their drivers have still to attach to the node.
+    uuids : str
+        The value of `names.PLANNED_GPUS` in the allocation, "" for none.
     """
 
     namespace: str
@@ -81,6 +83,7 @@ class Claim:
     annotations: Mapping[str, str] | None = None
     unattached: tuple[attachments.Attachment, ...] = ()
     reach: node_selection.Terms = ()
+    uuids: str = ""
 
     @property
     def key(self) -> str:
@@ -89,8 +92,7 @@ class Claim:
 
     def planned_gpus(self) -> list[tuple[claims.Allocation, str]]:
         """Return the allocated devices of which it is written down which GPU they were, each with its UUID."""
-        text = (self.annotations or {}).get(names.PLANNED_GPUS, "")
-        uuids = dict(entry.partition("=")[::2] for entry in text.split(","))
+        uuids = dict(entry.partition("=")[::2] for entry in self.uuids.split(","))
         return [(row, uuid) for row in self.rows or () if (uuid := uuids.get(f"{row.pool}/{row.device}"))]
 
 
@@ -115,7 +117,17 @@ def read(item: JsonObject) -> Claim:
         allocated_at="" if allocation is None else allocation.get("allocationTimestamp") or "",
         annotations=metadata.get("annotations"),
         unattached=attachments.pending(status),
+        uuids="" if allocation is None else _uuids(allocation),
     )
+
+
+def _uuids(allocation: JsonObject) -> str:
+    """Return which GPUs an allocation says that it has; a config from the claim itself is its user's word."""
+    for entry in (allocation.get("devices") or {}).get("config") or ():
+        opaque = entry.get("opaque") or {}
+        if entry.get("source") == "FromClass" and opaque.get("driver") == names.NO_DRIVER:
+            return str((opaque.get("parameters") or {}).get(names.PLANNED_GPUS, ""))
+    return ""
 
 
 def _consumer(item: JsonObject) -> str:

@@ -6,6 +6,7 @@ from typing import Any
 from scheduler.apiserver.json_objects import JsonDict
 from scheduler.kube.gangs import plans
 from scheduler.kube.objects import claims
+from scheduler.model import names
 from scheduler.model.claims import Allocation
 
 DeviceClass = Callable[[str], Mapping[str, Any] | None]
@@ -13,6 +14,10 @@ DeviceClass = Callable[[str], Mapping[str, Any] | None]
 
 Conditions = Callable[[Allocation], Mapping[str, Any]]
 """Finds the binding conditions that a device was published with, as fields of its result."""
+
+
+MOST_CONFIGS = 64
+"""Entries of ``devices.config`` that the API server takes."""
 
 
 def unconditional(_: Allocation) -> Mapping[str, Any]:
@@ -53,6 +58,17 @@ def body(
         "nodeSelector": {"nodeSelectorTerms": [selector]},
         "allocationTimestamp": now,
     }
+
+
+def note_gpus(allocation: JsonDict, uuids: str) -> None:
+    """Write into a new allocation which GPUs it has, as a config that is for no driver; nothing for no UUIDs.
+
+    Users can change the annotations of their claims, but neither an allocation nor what a class configures.
+    """
+    config = allocation["devices"].get("config", [])
+    if uuids and len(config) < MOST_CONFIGS:
+        opaque = {"driver": names.NO_DRIVER, "parameters": {names.PLANNED_GPUS: uuids}}
+        allocation["devices"]["config"] = [{"source": "FromClass", "opaque": opaque}, *config]
 
 
 def given(item: Mapping[str, Any]) -> tuple[Allocation, ...]:

@@ -104,7 +104,7 @@ class ClaimWriter:
         raise fenced_client.Refused(f"claim {namespace}/{claim.name} changed under every try")
 
     def _gpus(self, claim: plans.PlannedClaim) -> dict[str, str]:
-        """Return the annotation by which a later leader knows the GPUs of a claim, whatever they are called by then."""
+        """Return the annotation that shows users the GPUs of a claim, whatever they are called by then."""
         uuids = self.uuids(claim)
         return {names.PLANNED_GPUS: uuids} if uuids else {}
 
@@ -135,6 +135,7 @@ class ClaimWriter:
         status["allocation"] = allocation_status.body(
             item, pod.node, claim, self.device_class, timestamps.timestamp(), self.conditions
         )
+        allocation_status.note_gpus(status["allocation"], self.uuids(claim))
         users = status.setdefault("reservedFor", [])
         if all(user["uid"] != pod.uid for user in users):
             users.append({"resource": "pods", "name": pod.name, "uid": pod.uid})

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from scheduler.apiserver import paths
+from scheduler.model import names
 from tests.kube import live
 from tests.kube.cluster.test_pods_beside_others import SLICES, nodes, notes
 
@@ -109,3 +110,21 @@ async def test_a_gpu_in_use_is_not_given_out_under_a_new_name(
         await home.api.delete(paths.of("v1", "pods", "default", "old"), grace_s=0)
         await home.create(live.pod("next", claim="new"))
         await home.bound("new", "next")
+
+
+async def test_what_a_user_writes_on_a_claim_closes_no_gpu(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await home.start()
+        await home.create(live.pod("a", claim="four"))
+        await home.bound("a")
+        [claim], _ = await home.api.list(paths.of(paths.RESOURCE, "resourceclaims"))
+        own = dict(entry.split("=") for entry in claim["metadata"]["annotations"][names.PLANNED_GPUS].split(","))
+        devices = (device for item in (await home.api.list(SLICES))[0] for device in item["spec"].get("devices", ()))
+        uuids = {device["attributes"].get("uuid", {}).get("string", "") for device in devices}
+        other = min(uuid for uuid in uuids - set(own.values()) if uuid.startswith("GPU-"))
+        change = {"metadata": {"annotations": {names.PLANNED_GPUS: f"{min(own)}={other}"}}}
+        await home.api.patch(paths.of(paths.RESOURCE, "resourceclaims", "default", claim["metadata"]["name"]), change)
+        await home.stop()
+        await home.start()
+        await home.create(live.pod("b", claim="four"))
+        await home.bound("b")

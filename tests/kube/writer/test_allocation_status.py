@@ -5,8 +5,9 @@ from typing import Any
 import pytest
 
 from scheduler.kube.gangs import plans
+from scheduler.kube.objects.claims import read
 from scheduler.kube.writer import allocation_status
-from scheduler.model import claims
+from scheduler.model import claims, names
 
 NOW = "2026-01-01T00:00:00Z"
 KEPT = {"opaque": {"driver": "gpu.muster.dev", "parameters": {"of": "class"}}}
@@ -34,6 +35,15 @@ def test_configs_of_classes_come_first() -> None:
         {"source": "FromClaim", **OWN},
     ]
     assert allocation["allocationTimestamp"] == NOW
+
+
+def test_the_uuids_of_an_allocation_are_not_those_that_its_claim_configures() -> None:
+    forged = {"opaque": {"driver": names.NO_DRIVER, "parameters": {names.PLANNED_GPUS: "n0/gpu-0=other"}}}
+    allocation = body([{"name": "a", "exactly": {"deviceClassName": "gpu"}}], [forged], device("a", "gpu-0"))
+    item = {"metadata": {"name": "c"}, "status": {"allocation": allocation}}
+    assert not read(item).planned_gpus()
+    allocation_status.note_gpus(allocation, "n0/gpu-0=own")
+    assert read(item).planned_gpus() == [(device("a", "gpu-0"), "own")]
 
 
 def test_tolerations_and_shares_are_in_the_results() -> None:
