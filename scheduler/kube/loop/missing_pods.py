@@ -138,10 +138,18 @@ class MissingPods:
         left = [member.pod for member in workload.members if not member.pod.gone]
         if workload.evicted or not any(pod.node for pod in left) or not all(pod.deleting for pod in left):
             return False
-        bare = workload.identity.kind == "Annotated" and not any(pod.owner.uid for pod in left)
-        if bare or (workload.identity.kind in GROUPS and not self.has_group(workload.identity)):
-            return True
-        return self._ends(workload.identity) or self._has_lost_quota(workload)
+        return self._has_no_successors(workload) or self._ends(workload.identity) or self._has_lost_quota(workload)
+
+    def _has_no_successors(self, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether nothing would be kept for the next pods of a gang that no Job or set of pods describes."""
+        identity, owners = workload.identity, {member.pod.owner for member in workload.members}
+        if identity.kind == "Pod":
+            return workload.renamed or not any(owner.uid for owner in owners)
+        if identity.kind == "Annotated":
+            jobs = (identities.job(identity.namespace, owner.name) for owner in owners if owner.kind == marks.JOB)
+            replaced = any(owner.kind in marks.REPLACING for owner in owners)
+            return not (replaced or any(remade_gangs.comes_back(self.core.view, job) for job in jobs))
+        return identity.kind in GROUPS and not self.has_group(identity)
 
     def has_group(self, identity: observed_gangs.Identity) -> bool:
         """Return whether a gang is a PodGroup, or a group of these, that nobody has deleted, nor the group above it."""

@@ -199,7 +199,8 @@ def _by_node(term: pod_spreading.AffinityTerm, pod: pods.Pod, known: world.World
         counted = term in other.spread and not ownership.foreign(other, known)
         if other.deleting:
             gang = known.gangs.gang_of((other.namespace, other.name))
-            counts[node] -= counted and not every and gang is not None and gang.kind == "Pod"
+            held = gang is not None and gang.kind == "Pod" and other.uid in known.holders
+            counts[node] -= counted and not every and held
         else:
             counts[node] += every or not counted
     return counts
