@@ -55,6 +55,7 @@ def recognize(
     objects: outlines.Objects,
     request_of: RequestOf,
     foresee: unlike_followers.Foresee | None = None,
+    hopeless: roles.Hopeless | None = None,
 ) -> tuple[observed_gangs.ObservedGang, ...]:
     """Recognise what the pods of one identity are.
 
@@ -66,6 +67,8 @@ def recognize(
         All pods of that identity, finished and deleted ones too, in any order.
     foresee : callable, optional
         Without it no room is kept for followers of another template than their leader's.
+    hopeless : callable, optional
+        Without it a gang that needs only some of its groups counts on the smallest, also where they can never fit.
 
     Returns
     -------
@@ -87,7 +90,7 @@ def recognize(
     if not any(part.slots for stage in stages for part in stage.parts):
         left = _present(ordered)
         return (observed_gangs.ObservedGang(identity, stages[0].owner, None, left, waiting_for=NOTHING_LEFT),)
-    seen = _with_kept_ranks(stages, [_workload(stage, objects, request_of, foresee) for stage in stages])
+    seen = _with_kept_ranks(stages, [_workload(stage, objects, request_of, foresee, hopeless) for stage in stages])
     behind = jobsets.behind_first(stages) if identity.kind == "JobSet" else []
     start = f"the start of the first stage, {identity.name}"
     return tuple(
@@ -144,6 +147,7 @@ def _workload(
     objects: outlines.Objects,
     request_of: RequestOf,
     foresee: unlike_followers.Foresee | None,
+    hopeless: roles.Hopeless | None,
 ) -> observed_gangs.ObservedGang:
     """Recognise one stage; a fault in it is reported with it and does not affect the others."""
     seated = [seat.pod for part in outline.parts for seat in part.seated]
@@ -152,7 +156,8 @@ def _workload(
     )
     try:
         foreseen = [
-            unlike_followers.foreseen(role, outline.identity, foresee) for role in roles.of(outline, request_of)
+            unlike_followers.foreseen(role, outline.identity, foresee)
+            for role in roles.of(outline, request_of, hopeless)
         ]
         gang_roles = kueue_domains.without_followers(foreseen, objects)
         members = tuple(_members(gang_roles))

@@ -15,6 +15,9 @@ PARTED = "-from-"
 
 RequestOf = Callable[[pods.Pod], requests.PodRequest]
 
+Hopeless = Callable[[gangs.Gang], bool]
+"""Says whether even the empty fleet can't hold a gang."""
+
 MOST_RUNS = 64
 """Roles into which the pods of a template are parted for their rules: each is compared with all others."""
 
@@ -50,7 +53,7 @@ class Role:
     spare: int = 0
 
 
-def of(outline: outlines.GangOutline, request_of: RequestOf) -> tuple[Role, ...]:
+def of(outline: outlines.GangOutline, request_of: RequestOf, hopeless: Hopeless | None = None) -> tuple[Role, ...]:
     """Return the roles in rank order; those with nothing left to run are left out.
 
     So are pods that need no devices (drivers, launchers, routers): kube-scheduler places them, before the others or after.
@@ -75,21 +78,32 @@ def of(outline: outlines.GangOutline, request_of: RequestOf) -> tuple[Role, ...]
         if len(placed) > before:
             first += part.span or len(part.slots)
     owner = outlines.annotations(outline.item)
-    extra = _left_out(placed, outline.spare_parts, owner)
+    extra = _left_out(placed, outline, hopeless)
     needed = [role for role in placed if role.name not in extra] or others
     return (*_spare_last(needed, owner), *_whole_or_not(extra.values(), owner))
 
 
-def _left_out(several: Sequence[Role], most: int, owner: topology_requests.Notes) -> dict[str, Role]:
+def _left_out(several: Sequence[Role], outline: outlines.GangOutline, hopeless: Hopeless | None) -> dict[str, Role]:
     """Return by name the roles without which a gang may start: the largest of the optional parts, the smallest of them first.
 
-    A part stays needed whose pods ask for different things, or have segments of their own.
+    Those that can never fit count as the largest. A part stays needed whose pods ask for different things, or have segments
+    of their own.
     """
+    most, owner = outline.spare_parts, outlines.annotations(outline.item)
     if not most:
         return {}
+
+    def size(role: Role) -> tuple[bool, int]:
+        if hopeless is None or role.request is None:
+            return False, _least_gpus(role)
+        own = gangs.TopologyConstraint(_asked(role, owner).constraint.required)
+        least = gangs.Role(role.name, role.count - role.spare, replace(role.request, caps=()), own)
+        alone = gangs.Gang(role.name, (least,), constraint=gangs.TopologyConstraint(outline.required))
+        return hopeless(alone), _least_gpus(role)
+
     parts = Counter(role.part.role for role in several)
     able = [role for role in several if role.part.optional and parts[role.part.role] == 1]
-    able = sorted((role for role in able if _asked(role, owner).segment is None), key=_least_gpus)
+    able = sorted((role for role in able if _asked(role, owner).segment is None), key=size)
     return {role.name: role for role in able[max(0, len(able) - min(most, len(several) - 1)) :]}
 
 

@@ -36,6 +36,7 @@ from scheduler.kube.objects import claims, device_classes, node_selection, pods,
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.kube.views import running_parts
 from scheduler.model import annotations, gangs, names, node_admission, requests
+from scheduler.placement import engine
 from scheduler.snapshot import admissions, snapshots
 
 PLURALS = {
@@ -67,7 +68,8 @@ class GangView:
         if shared_claims.all_served(members, self.known):
             return
         asked, wanted = (functools.partial(ask, compiled=compiled) for ask in (self._asked, self.wanted))
-        for workload in recognition.recognize(identity, members, self.object, asked, wanted):
+        hopeless = functools.partial(_is_hopeless, compiled=compiled)
+        for workload in recognition.recognize(identity, members, self.object, asked, wanted, hopeless):
             if workload.gang is None or any(map(_devices, workload.gang.roles)):
                 known = replace(workload, gang=workload.gang and spelled(workload.gang, compiled.spellings))
                 known = replace(known, problem=known.problem or shared_claims.problem(members, self.known))
@@ -507,6 +509,10 @@ def _refused(identity: observed_gangs.Identity, members: list[pods.Pod], problem
 def _devices(role: gangs.Role) -> bool:
     asked = role.request
     return bool(asked.gpus or asked.nics or asked.accelerators)
+
+
+def _is_hopeless(gang: gangs.Gang, compiled: fleet.Compiled) -> bool:
+    return engine.never(spelled(gang, compiled.spellings), compiled.scoring) is not None
 
 
 def spelled(gang: gangs.Gang, levels: Mapping[str, str]) -> gangs.Gang:

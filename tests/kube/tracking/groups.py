@@ -46,8 +46,15 @@ class Group:
             spec = {"parentCompositePodGroupName": "g", "schedulingPolicy": {"gang": {"minCount": least}}}
             self.town.create(NATIVE, {"metadata": {"name": f"g{index}"}, "spec": spec | self.inner})
 
-    def make(self, *groups: int, priority: int = 0, devices: bool = True) -> list[str]:
-        """Create a pod for each number of a PodGroup, and return their names."""
+    def make(
+        self,
+        *groups: int,
+        priority: int = 0,
+        devices: bool = True,
+        more: dict[str, Any] | None = None,
+        above: dict[str, Any] | None = None,
+    ) -> list[str]:
+        """Create a pod for each number of a PodGroup, and return their names; `more` is for the spec, `above` for metadata."""
         made = []
         for group in groups:
             pod = live.pod(f"g-{next(self._numbers)}", gated=devices)
@@ -64,6 +71,8 @@ class Group:
                 spec["schedulingGroup"] = {"podGroupName": f"g{group}" if self.kind == "composite" else "g"}
             else:
                 metadata["annotations"] = {names.GANG_NAME: "g", names.GANG_SIZE: str(sum(self.minimums))}
+            spec |= more or {}
+            metadata |= above or {}
             made.append(self.town.create("pods", pod)["metadata"]["name"])
         return made
 

@@ -235,3 +235,42 @@ def test_a_group_that_lacks_pods_holds_up_no_others(tmp_path: Path, monkeypatch:
         assert sorted(pod["metadata"]["annotations"]["muster.dev/planned-rank"] for pod in town.pods()) == list("012")
 
     groups.run(tmp_path, monkeypatch, play, 3)
+
+
+@pytest.mark.parametrize("hopeless", ["selector", "cpu"])
+def test_a_group_that_can_never_fit_holds_up_no_others(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, hopeless: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        group = Group(town, "composite", (1, 2), groups=1)
+        large = [{"name": "main", "image": "x", "resources": {"requests": {"cpu": "9999"}}}]
+        group.make(0, more={"nodeSelector": {"pool": "x"}} if hopeless == "selector" else {"containers": large})
+        group.make(1, 1)
+        await asyncio.sleep(15)
+        assert running(town) == 2
+        await town.restart()
+        for node in town.of("nodes"):
+            town.patch("nodes", node["metadata"]["name"], {"metadata": {"labels": {"pool": "x"}}})
+        await asyncio.sleep(15)
+        assert running(town) == (3 if hopeless == "selector" else 2)
+
+    groups.run(tmp_path, monkeypatch, play, 3)
+
+
+@pytest.mark.parametrize("kind", ["annotated", "lone", "replica"])
+def test_nobody_is_evicted_while_a_pod_that_ends_has_the_room(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await job(town, "other")
+        group = Group(town, "annotated", (1,), owner="ReplicaSet" if kind == "replica" else "ConfigMap")
+        alone = {"annotations": {}} | ({"ownerReferences": []} if kind == "lone" else {})
+        [pod] = group.make(0, priority=1, above={} if kind == "annotated" else alone)
+        await asyncio.sleep(5)
+        group.delete(pod)
+        town.submit(towns.Gang("urgent", "job", 1, 8, 9))
+        await asyncio.sleep(60)
+        assert running(town, "urgent") == 1
+        assert not [event for event in town.of("events") if event["reason"] == "GangEvicted"]
+
+    groups.run(tmp_path, monkeypatch, play, 2)
