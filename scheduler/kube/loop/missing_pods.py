@@ -141,13 +141,13 @@ class MissingPods:
         return self._has_no_successors(workload) or self._ends(workload.identity) or self._has_lost_quota(workload)
 
     def _has_no_successors(self, workload: observed_gangs.ObservedGang) -> bool:
-        """Return whether nothing would be kept for the next pods of a gang that no Job or set of pods describes."""
+        """Return whether no pods will come in the place of those of a lone pod's gang, an annotated one or a group."""
         identity, owners = workload.identity, {member.pod.owner for member in workload.members}
         if identity.kind == "Pod":
             return workload.renamed or not any(owner.uid for owner in owners)
         if identity.kind == "Annotated":
             jobs = (identities.job(identity.namespace, owner.name) for owner in owners if owner.kind == marks.JOB)
-            replaced = any(owner.kind in marks.REPLACING for owner in owners)
+            replaced = any(owner.uid and owner.kind != marks.JOB for owner in owners)  # it may restart all of them
             return not (replaced or any(remade_gangs.comes_back(self.core.view, job) for job in jobs))
         return identity.kind in GROUPS and not self.has_group(identity)
 
