@@ -134,7 +134,7 @@ def _pods(role: roles.Role) -> list[pods.Pod]:
 def _role(role: roles.Role, each: topology_requests.TopologyRequest, lifted: bool) -> gangs.Role:
     if role.request is None:
         raise outlines.NotYet(f"the request of role {role.name}")
-    constraint = Constraint() if lifted else replace(each.constraint, together=each.together)
+    constraint = Constraint() if lifted else replace(each.constraint, together=each.together or role.group)
     followers = role.part.followers
     return gangs.Role(role.name, role.count, role.request, constraint, each.segment, each.spread, followers=followers)
 
@@ -197,7 +197,7 @@ def _split(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role]) -> b
     BadInput
         The template is one of several, and has a topology of its own.
     """
-    parts = [role.part.role for role in gang_roles]
+    parts = [role.name if role.group else role.part.role for role in gang_roles]
     several = next((part for part in parts if part and parts.count(part) > 1), "")
     if several and len(set(parts)) > 1:
         role = next(role for role in gang_roles if role.part.role == several)

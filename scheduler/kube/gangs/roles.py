@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler import bad_input
-from scheduler.kube.gangs import observed_gangs, outlines, ranks, topology_requests
+from scheduler.kube.gangs import marks, observed_gangs, outlines, ranks, topology_requests
 from scheduler.kube.objects import pod_spreading, pods
 from scheduler.model import gangs, names, node_admission, requests
 
@@ -20,6 +20,11 @@ Hopeless = Callable[[gangs.Gang], bool]
 
 MOST_RUNS = 64
 """Roles into which the pods of a template are parted for their rules: each is compared with all others."""
+
+RUNS = "the parts of "
+"""Before the name of a role that is parted for its rules: the group in which its parts share the domain that it asks for."""
+
+_KUEUE_LEVELS = marks.KUEUE_REQUIRED, marks.KUEUE_PREFERRED, marks.KUEUE_SLICE_LEVEL, marks.KUEUE_SLICE_LAYERS
 
 ANYWHERE = "cluster"
 """The level of a segment that only keeps its pods from starting one by one."""
@@ -41,6 +46,8 @@ class Role:
         Rank in the gang by position, as users see it: pods keep theirs when others finish.
     spare : int
         So many of its last pods may be left out where room is short, by the role's own minimum.
+    group : str
+        What it shares its domain with as a part of a role, see `RUNS`; "" for nothing.
     """
 
     name: str
@@ -51,6 +58,7 @@ class Role:
     unread: str = ""
     numbers: tuple[int, ...] = ()
     spare: int = 0
+    group: str = ""
 
 
 def of(outline: outlines.GangOutline, request_of: RequestOf, hopeless: Hopeless | None = None) -> tuple[Role, ...]:
@@ -66,18 +74,17 @@ def of(outline: outlines.GangOutline, request_of: RequestOf, hopeless: Hopeless 
     """
     placed: list[Role] = []
     others: list[Role] = []
-    first = 0
+    first, owner = 0, outlines.annotations(outline.item)
     for part in outline.parts:
         if not part.slots:
             first += part.span if part.claims else 0
             continue
         before = len(placed)
         several = _uniform(part, request_of, first) if part.role else _mixed(part, request_of, first)
-        for role in (each for whole in several for each in _by_rules(whole, outlines.annotations(outline.item))):
+        for role in _grouped([each for whole in several for each in _by_rules(whole, owner)], outline):
             (placed if role.request is None or has_devices(role.request) else others).append(role)
         if len(placed) > before:
             first += part.span or len(part.slots)
-    owner = outlines.annotations(outline.item)
     extra = _left_out(placed, outline, hopeless)
     needed = [role for role in placed if role.name not in extra] or others
     return (*_spare_last(needed, owner), *_whole_or_not(extra.values(), owner))
@@ -131,8 +138,8 @@ def _whole_or_not(extra: Iterable[Role], owner: topology_requests.Notes) -> Iter
 def _by_rules(role: Role, owner: topology_requests.Notes) -> Iterator[Role]:
     """Yield a role for each run of a template's pods whose affinity and spread select the same pods.
 
-    They differ by ``matchLabelKeys``, as where the pods of each Job of a JobSet keep together. A role with a topology stays
-    whole, and so does one whose rules its owner has written.
+    They differ by ``matchLabelKeys``, as where the pods of each Job of a JobSet keep together. A role stays whole whose
+    rules its owner has written, or whose topology can't be said of the parts.
     """
     written = role.part.role and pod_spreading.has_label_keys(role.part.template.get("spec") or {})
     if not written or role.part.segment or len(role.seats) < role.count:
@@ -140,7 +147,7 @@ def _by_rules(role: Role, owner: topology_requests.Notes) -> Iterator[Role]:
         return
     rules = ((role.seats[position].affinity, role.seats[position].spread) for position in range(role.count))
     sizes = [len(tuple(run)) for _, run in itertools.groupby(rules)]
-    if not 1 < len(sizes) <= MOST_RUNS or _has_topology(role, owner):
+    if not 1 < len(sizes) <= MOST_RUNS or not _can_be_parted(role, sizes, owner):
         yield role
         return
     for start, count in zip(itertools.accumulate(sizes, initial=0), sizes, strict=False):
@@ -152,6 +159,33 @@ def _by_rules(role: Role, owner: topology_requests.Notes) -> Iterator[Role]:
             numbers=role.numbers[start : start + count],
             spare=max(0, min(count, start + count - role.count + role.spare)),
         )
+
+
+def _grouped(several: Sequence[Role], outline: outlines.GangOutline) -> Sequence[Role]:
+    """Return the roles of one template in a group, where its pods' rules have parted it and it asks for a domain.
+
+    Affinity parts it too while a pod is replaced: the new one asks for the nodes beside the others. Without
+    ``matchLabelKeys`` the domain of a gang's only template is that of the gang.
+    """
+    if len(several) < 2 or not several[0].part.role:
+        return several
+    part, owner = several[0].part, outlines.annotations(outline.item)
+    drawn = len(outline.parts) > 1 and any(pod.affinity for role in several for pod in role.seats.values())
+    if not (drawn or pod_spreading.has_label_keys(part.template.get("spec") or {})):
+        return several
+    free = _asked(several[0], owner).constraint == gangs.TopologyConstraint()
+    if free or not all(_can_be_parted(role, (), owner) for role in several):
+        return several
+    return [replace(role, group=f"{RUNS}{part.role}") for role in several]
+
+
+def _can_be_parted(role: Role, sizes: Sequence[int], owner: topology_requests.Notes) -> bool:
+    """Return whether parts of some sizes can keep the topology of a role; Kueue assigns domains to whole roles."""
+    asked = _asked(role, owner)
+    by_kueue = any(key in pod.annotations for pod in role.seats.values() for key in _KUEUE_LEVELS)
+    if by_kueue or asked.spread or asked.together or role.part.followers:
+        return False
+    return asked.segment is None or not any(size % asked.segment.size for size in sizes)
 
 
 def _spare_last(several: Sequence[Role], owner: topology_requests.Notes) -> tuple[Role, ...]:

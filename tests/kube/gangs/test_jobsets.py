@@ -467,7 +467,7 @@ def test_the_minimum_on_a_template_is_that_of_its_role(
 
 @pytest.mark.parametrize(
     ("notes", "counts"),
-    [({}, {"w": 2, "w-from-2": 2}), ({names.REQUIRED_LEVEL: RACK}, {"w": 4})],
+    [({}, {"w": 2, "w-from-2": 2}), ({names.SPREAD_LEVEL: RACK, names.SPREAD_MAX: "2"}, {"w": 4})],
     ids=["free", "bound"],
 )
 def test_jobs_whose_pods_select_their_own_are_roles(notes: dict[str, str], counts: dict[str, int]) -> None:

@@ -32,14 +32,16 @@ def added(
     labels = {label for label in asked if not assigned_domains.is_level(label, compiled.topology, compiled.spellings)}
     partial = _spread_by_some(gang, by_role)
     labels |= partial
-    if not labels:
+    parts = member_affinity.grouped_parts(gang)
+    if not (labels or parts):
         return seen
     free = partial - {levels.HOSTNAME}  # nodes are many: with their cap the first answer is mostly even
     gang = replace(gang, roles=tuple(replace(role, request=_uncapped(role.request, free)) for role in gang.roles))
     rules = {*_apart(by_role, known), *_even(by_role, labels, known, compiled)}
-    for label, roles in member_affinity.companions(by_role, known, bool(templates)):
-        rules.add(gangs.LabelRule(label, "together", tuple(sorted(roles))))
     rules = {*gang.label_rules, *(rule for rule in rules if rule.label in labels)}
+    for label, roles in member_affinity.companions(by_role, known, bool(templates)):
+        if label in labels or not parts.isdisjoint(roles):
+            rules.add(gangs.LabelRule(label, "together", tuple(sorted(roles))))
     return replace(seen, gang=replace(gang, label_rules=tuple(sorted(rules))))
 
 

@@ -11,6 +11,7 @@ from scheduler.kube.cluster import fleet, world
 from scheduler.kube.cluster.node_choice import pod_affinity, shared_volumes
 from scheduler.kube.gangs import assigned_domains, marks, observed_gangs
 from scheduler.kube.gangs.owners import leader_worker_sets
+from scheduler.kube.gangs.roles import RUNS
 from scheduler.kube.objects import pods
 from scheduler.model import gangs
 
@@ -57,9 +58,14 @@ def gathered(
         return seen
     for label, roles in companions(pods_by_role(seen, templates), known, bool(templates)):
         level = assigned_domains.level_of(label, compiled.spellings)
-        if compiled.topology.tree.level_index(level) is not None:
+        if compiled.topology.tree.level_index(level) is not None and roles.isdisjoint(grouped_parts(gang)):
             gang = shared_volumes.in_one_domain(gang, roles, level, compiled.topology.tree)
     return replace(seen, gang=gang)
+
+
+def grouped_parts(gang: gangs.Gang) -> set[str]:
+    """Return the roles that share a domain as parts of one: a level for one of them would hold for all together."""
+    return {role.name for role in gang.roles if role.constraint.together.startswith(RUNS)}
 
 
 def companions(

@@ -173,7 +173,7 @@ def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[
         filter(None, (outlines.annotations(source).get(names.REQUIRED_LEVEL) for source in sources)), ""
     )
     beside, node = _beside_leader(group, level), ranks.node_of_leader(group.seated, 0)
-    followers = gangs.Followers(required or CLUSTER, group.size - 1)
+    followers = gangs.Followers(required or _drawn_to_leader(group) or CLUSTER, group.size - 1)
     # The leader can't be moved to a domain that holds its subgroup.
     if beside and (not required or group.template.get("leaderTemplate")):
         followers = gangs.Followers(level, beside)
@@ -190,6 +190,23 @@ def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[
             within=tuple(observed_gangs.AssignedDomain(role, at, node=node) for role, at in levels.items() if at),
         ),
     )
+
+
+def _drawn_to_leader(group: _Group) -> str:
+    """Return the node label of which the workers' affinity wants the value of their own leader; "" for none."""
+    template = group.template.get("workerTemplate") or {}
+    for leader in (seat.pod for seat in group.seated if seat.index == 0):
+        own = {
+            key: value
+            for key, value in leader.labels.items()
+            if key in (marks.LWS_NAME, marks.LWS_GROUP, marks.LWS_GROUP_KEY)
+        }
+        metadata = {"namespace": leader.namespace, "labels": {**outlines.labels(template), **own}}
+        for term in pod_spreading.terms(metadata, template.get("spec") or {}):
+            of_group = any(label.key in (marks.LWS_GROUP, marks.LWS_GROUP_KEY) for label in term.pods.labels)
+            if of_group and not term.apart and term.pods.selects(leader.namespace, leader.labels, {}):
+                return term.topology
+    return ""
 
 
 def _shares_level(whole: outlines.GangOutline, group: _Group) -> bool:
