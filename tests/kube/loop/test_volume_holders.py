@@ -8,7 +8,7 @@ import pytest
 
 from scheduler.apiserver import client, paths
 from tests.kube import live
-from tests.kube.cluster.test_pods_beside_others import storage
+from tests.kube.cluster.test_pods_beside_others import notes, storage
 from tests.kube.loop.test_members_and_bindings import owned
 
 PODS = paths.of("v1", "pods", "default")
@@ -27,9 +27,9 @@ async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
         yield cluster
 
 
-async def writer(home: live.Cluster, name: str, priority: int = 0, **notes: Any) -> dict[str, Any]:
+async def writer(home: live.Cluster, name: str, priority: int = 0, **more: Any) -> dict[str, Any]:
     """Return a pod with that volume, whose owner recreates it."""
-    pod = await owned(home, name, **notes)
+    pod = await owned(home, name, **more)
     del pod["spec"]["schedulerName"]
     pod["spec"] |= {
         "priority": priority,
@@ -70,3 +70,10 @@ async def test_a_gang_that_may_not_be_evicted_keeps_its_volume(home: live.Cluste
 
     await home.until(waits)
     assert "deletionTimestamp" not in (await home.pods())["firm"]["metadata"]
+
+
+async def test_a_gang_whose_pods_all_name_the_volume_gets_no_devices(home: live.Cluster) -> None:
+    await home.start()
+    await home.create(*[await writer(home, name, gang="g", size=2) for name in "ab"])
+    assert "is ReadWriteOncePod, but pods a and b" in " ".join(await home.until(lambda: notes(home, "a")))
+    assert not await home.claims()

@@ -17,7 +17,10 @@ from scheduler.snapshot import admissions, trees
 def confined(
     seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
-    """Return a gang whose pods share a domain where they share a volume that is not there yet."""
+    """Return a gang whose pods share a domain where they share a volume that is not there yet.
+
+    It is refused where several of them wait for a volume that is for one pod: kube-scheduler would bind only the first.
+    """
     gang, tree = seen.gang, compiled.topology.tree
     users: dict[str, list[observed_gangs.Member]] = {}
     for member in seen.members if gang else ():
@@ -26,6 +29,8 @@ def confined(
     for claim, members in sorted(users.items()):
         if gang is None or len(members) < 2:
             continue
+        if problem := _for_one_pod(claim, [member.pod for member in members], known):
+            return replace(seen, gang=None, problem=problem)
         roles, keys = {member.role for member in members}, _keys(seen.identity.namespace, claim, known)
         if level := _level(keys, compiled):
             gang = in_one_domain(gang, roles, level, tree)
@@ -34,6 +39,18 @@ def confined(
             if parts_nodes and not assigned_domains.is_level(key, compiled.topology, compiled.spellings):
                 gang = on_one_value(gang, roles, key)
     return replace(seen, gang=gang)
+
+
+def _for_one_pod(name: str, waiting: list[pods.Pod], known: world.World) -> str:
+    """Say that several pods can't have a claim together; "" where they can."""
+    namespace, users = waiting[0].namespace, sorted({pod.name for pod in waiting if not pod.deleting})
+    claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((namespace, name))
+    if claim is None or volumes.FOR_ONE_POD not in claim.modes or len(users) < 2:
+        return ""
+    return (
+        f"PersistentVolumeClaim {namespace}/{name}, field spec.accessModes: is {volumes.FOR_ONE_POD}, but pods "
+        f"{users[0]} and {users[1]} of one gang both name it; give each pod a claim of its own, or use ReadWriteMany"
+    )
 
 
 def on_one_value(gang: gangs.Gang, roles: set[str], label: str) -> gangs.Gang:
