@@ -166,7 +166,7 @@ def _workload(
         if not gang_roles:
             return replace(bare, waiting_for=NOTHING_LEFT)
         size = sum(role.count for role in gang_roles)
-        waits = "; ".join(_waiting(outline, gang_roles, size, len(members)))
+        waits = "; ".join(dict.fromkeys(_waiting(outline, gang_roles, size, len(members))))
         gated = (member.pod for member in members if names.GATE in member.pod.gates)
         lacks = pod_quorums.lacking(gated, seated, objects)
         if waits and lacks and outline.identity.kind != marks.JOB and any(map(outlines.has_succeeded, seated)):

@@ -167,7 +167,8 @@ class MissingPods:
             self.core.registry.look_at(gang, said_at)
         elif not gang.reserver and gang.key not in self.core.declined:
             overdue = self.core.overdue.text(member.pod for member in gang.workload.members)
-            self.core.executor.say_short(gang, self._end(gang) + overdue)
+            if overdue or gang.workload.identity.kind != "Pod":  # a lone pod that ends in time is no news
+                self.core.executor.say_short(gang, self._end(gang) + overdue)
 
     def say_reserved(self, gang: tracked_gangs.TrackedGang, obstacle: str, now: float) -> None:
         """Say after a while why devices are kept for a gang and not given to its pods."""
