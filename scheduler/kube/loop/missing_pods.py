@@ -178,14 +178,33 @@ class MissingPods:
         else:
             self.core.registry.look_at(gang, since + patience.SAY_S)
 
-    def hold_only(self, gang: tracked_gangs.TrackedGang, part: observed_gangs.ObservedGang | None, now: float) -> bool:
-        """Let the gang hold devices for a part of its pods and no others; return whether it does."""
+    def hold_only(
+        self,
+        gang: tracked_gangs.TrackedGang,
+        part: observed_gangs.ObservedGang | None,
+        now: float,
+        evicts: bool = False,
+    ) -> bool:
+        """Let the gang hold devices for a part of its pods and no others; return whether it does.
+
+        Parameters
+        ----------
+        evicts : bool
+            Other gangs may have to leave for that.
+        """
         if part is None or part.gang is None:
             return False
+        before = self.core.holding(gang)
         with gang.seen_as(part):
-            self.core.decide(events.GangChanged(part.gang, gang.stays(gang.uids)), now)
-        holding = self.core.holding(gang)
-        return holding is not None and holding.gang == part.gang
+            self.core.decide(events.GangChanged(part.gang, gang.stays(gang.uids), evicts=evicts), now)
+            holding = self.core.holding(gang)
+            if holding is None or holding.gang != part.gang:
+                return False
+            if before is not None and holding.decision != before.decision:
+                gang.ranks(
+                    gang.uids
+                )  # also where no plan can be written yet: else it is asked for the same without end
+        return True
 
     def _joined(
         self, workload: observed_gangs.ObservedGang, planned: set[str], over: bool

@@ -103,9 +103,7 @@ class RunningGangs:
             return
         fitting = partial_growths.find(self.core.machine, gang, seen)
         part = fitting or partial_growths.contested(self.core.machine, gang, seen, now)
-        if part is not None and part.gang is not None:
-            with gang.seen_as(part):
-                self.core.decide(events.GangChanged(part.gang, gang.stays(gang.uids), evicts=fitting is None), now)
+        self.missing.hold_only(gang, part, now, evicts=fitting is None)
 
     def _give_back_unwritten(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
         """Give back what a gang got to grow and could not have, as from a pod that hangs; return whether it did.
