@@ -224,7 +224,9 @@ def _minimum(
     wishes = filter(None, (each.min_member for each in (everyone[:1] if by_role else everyone)))
     minimum = topology_requests.agreed(wishes, outline.where, names.MIN_MEMBER, updated) or 0
     most = outline.in_all_stages if outline.in_all_stages > outline.full else size  # a smaller stage starts whole
-    if minimum > max(most, outline.full):
+    # Once a gang has started, pods succeed and owners scale down: it runs on with those that are left.
+    started = any(seat.pod.released for part in outline.parts for seat in part.seated)
+    if minimum > max(most, outline.full) and not started:
         raise bad_input.BadInput(
             f"is more than the gang's {reasons.counted(most, 'pod')}",
             file=outline.where,

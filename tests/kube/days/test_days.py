@@ -9,6 +9,15 @@ N0, N1, N2 = (f"sim-b00-r00-n0{number}" for number in range(3))
 FULL = ("submit", Gang("full", "bare", 2, 8)), ("pause", 30)
 
 KNOWN = {
+    "a-pod-succeeds-and-leaves-fewer-than-the-minimum": days.Day(
+        "hgx-h100=2",
+        [("submit", Gang("ends", "owned", 2, 8, least=2)), ("pause", 30), ("succeed", "ends", 1)]
+        + [("submit", Gang("late", "bare", 1, 8)), ("settle",)],
+    ),
+    "room-for-one-of-two-pods-whose-node-is-gone-and-that-are-not-deleted-yet": days.Day(
+        "hgx-h100=2",
+        [("submit", Gang("job", "job", 3, 4)), ("pause", 30), ("refuse", 409, 12), ("remove", N1), ("pause", 400)],
+    ),
     "nodes-that-leave-while-a-gang-waits-for-its-next-pods": days.Day(
         "hgx-h100=3",
         [("submit", Gang("job", "job", 4, 2)), ("pause", 100), ("remove", N0), ("pause", 0.02), ("remove", N1)]
