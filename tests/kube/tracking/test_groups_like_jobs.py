@@ -264,7 +264,8 @@ def test_nobody_is_evicted_while_a_pod_that_ends_has_the_room(
     async def play(town: towns.Town) -> None:
         await job(town, "other")
         group = Group(town, "annotated", (1,), owner="ReplicaSet" if kind == "replica" else "Job")
-        alone = {"annotations": {}} | ({"ownerReferences": []} if kind == "lone" else {})
+        alone: dict[str, object] = {"annotations": {}}
+        alone |= {"ownerReferences": []} if kind == "lone" else {}
         [pod] = group.make(0, priority=1, above={} if kind == "annotated" else alone)
         await asyncio.sleep(5)
         group.delete(pod)
