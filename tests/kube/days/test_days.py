@@ -9,6 +9,11 @@ N0, N1, N2 = (f"sim-b00-r00-n0{number}" for number in range(3))
 FULL = ("submit", Gang("full", "bare", 2, 8)), ("pause", 30)
 
 KNOWN = {
+    "devices-that-were-kept-for-successors-of-pods-that-hang": days.Day(
+        "hgx-h100=3,dgx-a100=3",
+        [("submit", Gang("gone", "owned", 2, 2, level="rack")), ("pause", 5), ("end", "gone"), ("ready", N0, False)]
+        + [("pause", 5), ("remove", N0), ("pause", 100)],
+    ),
     "a-pod-succeeds-and-leaves-fewer-than-the-minimum": days.Day(
         "hgx-h100=2",
         [("submit", Gang("ends", "owned", 2, 8, least=2)), ("pause", 30), ("succeed", "ends", 1)]

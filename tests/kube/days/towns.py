@@ -351,6 +351,8 @@ class Town:
             for pod in alive:
                 self.delete("pods", pod["metadata"]["name"])
             return
+        if gang.kind == "job" and (owner.get("status") or {}).get("conditions"):
+            return  # it is complete, also when its pods have gone with their node
         workers = [pod for pod in alive if not pod["metadata"]["labels"].get("driver")]
         done = sum(pod["status"].get("phase") == "Succeeded" for pod in pods)
         if gang.kind == "job" and done >= gang.size:

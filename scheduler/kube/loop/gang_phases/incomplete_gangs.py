@@ -51,6 +51,7 @@ class IncompleteGangs:
         if (gang.workload.unbindable or overdue) and not gang.reserver and self.core.machine.knows(gang.key):
             if overdue:
                 self.ends.pause(gang, now)
+            gang.waits()
             self.core.decide(events.GangCancelled(gang.key), now)  # in the queue it would get devices that stand idle
             self.core.room_appeared = True
         waits_for_lost = gang.waits_for_lost(submitted=self.core.machine.knows(gang.key))
