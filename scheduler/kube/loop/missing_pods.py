@@ -201,9 +201,8 @@ class MissingPods:
             if holding is None or holding.gang != part.gang:
                 return False
             if before is not None and holding.decision != before.decision:
-                gang.ranks(
-                    gang.uids
-                )  # also where no plan can be written yet: else it is asked for the same without end
+                # Also where no plan can be written yet: else the same part is asked for without end.
+                gang.ranks(gang.uids)
         return True
 
     def _joined(

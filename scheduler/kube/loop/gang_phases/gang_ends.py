@@ -6,16 +6,9 @@ from scheduler.gang import events
 from scheduler.gang.forecasts import due_times
 from scheduler.gang.node_choice import short_gangs
 from scheduler.kube.gangs import identities, marks, model_gangs, outlines
-from scheduler.kube.loop import (
-    decisions,
-    missing_pods,
-    patience,
-    usage_updates,
-)
+from scheduler.kube.loop import decisions, missing_pods, patience, usage_updates
 from scheduler.kube.tracking import messages, tracked_gangs
-from scheduler.kube.views import (
-    remade_gangs,
-)
+from scheduler.kube.views import remade_gangs
 
 
 @dataclass(slots=True, eq=False)

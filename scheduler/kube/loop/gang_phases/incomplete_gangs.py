@@ -7,20 +7,12 @@ from dataclasses import dataclass
 from scheduler.apiserver import timestamps
 from scheduler.gang import effects, events
 from scheduler.kube.gangs import observed_gangs
-from scheduler.kube.loop import (
-    decisions,
-    missing_pods,
-    patience,
-)
+from scheduler.kube.loop import decisions, missing_pods, patience
 from scheduler.kube.loop.gang_phases import gang_ends, running_gangs
 from scheduler.kube.objects import pods
 from scheduler.kube.reports import reservation_answer
 from scheduler.kube.tracking import tracked_gangs
-from scheduler.kube.views import (
-    used_quotas,
-    volume_holders,
-    workload_priorities,
-)
+from scheduler.kube.views import used_quotas, volume_holders, workload_priorities
 from scheduler.model import names
 
 NAMED = 3

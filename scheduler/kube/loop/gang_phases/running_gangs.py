@@ -4,19 +4,10 @@ from dataclasses import dataclass
 
 from scheduler.gang import events
 from scheduler.kube.gangs import observed_gangs
-from scheduler.kube.loop import (
-    decisions,
-    missing_pods,
-)
+from scheduler.kube.loop import decisions, missing_pods
 from scheduler.kube.reports import annotation_advice
 from scheduler.kube.tracking import tracked_gangs
-from scheduler.kube.views import (
-    last_checkpoints,
-    partial_growths,
-    refused_nodes,
-    running_parts,
-    workload_priorities,
-)
+from scheduler.kube.views import last_checkpoints, partial_growths, refused_nodes, running_parts, workload_priorities
 from scheduler.model import gangs, names
 
 
