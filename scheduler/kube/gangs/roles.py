@@ -26,6 +26,14 @@ RUNS = "the parts of "
 
 _KUEUE_LEVELS = marks.KUEUE_REQUIRED, marks.KUEUE_PREFERRED, marks.KUEUE_SLICE_LEVEL, marks.KUEUE_SLICE_LAYERS
 
+_TOPOLOGY = (
+    names.REQUIRED_LEVEL,
+    names.PREFERRED_LEVEL,
+    names.SEGMENT_LEVEL,
+    names.SPREAD_LEVEL,
+    *topology_requests.KUEUE,
+)
+
 ANYWHERE = "cluster"
 """The level of a segment that only keeps its pods from starting one by one."""
 
@@ -391,21 +399,25 @@ def _called(kinds: dict[Kind, list[outlines.IndexedPod]], where: str) -> dict[Ki
     """Name each kind of pods."""
     unnamed = sorted(kind for kind in kinds if not kind[0])
     called = {kind: f"pods-{number}" if len(unnamed) > 1 else "pods" for number, kind in enumerate(unnamed)}
-    for kind in kinds:
-        if kind[0] in called.values() and _updated(kinds, kind[0]):
-            called[kind] = f"{kind[0]}-{sum(each[0] == kind[0] for each in called)}"
-        elif kind[0] in called.values():
-            pod, other = (kinds[same][0].pod for same in kinds if kind[0] == (same[0] or called.get(same)))
-            raise bad_input.BadInput(
-                f"is also that of pod {pod.key}, which asks for something else",
-                file=f"pod {other.key}",
-                field=f"metadata.annotations[{names.ROLE}]",
-                value=kind[0],
-                remedy="give pods that ask for different things different roles",
-            )
-        elif kind[0]:
-            called[kind] = kind[0]
+    for kind in (kind for kind in kinds if kind[0]):
+        role = kind[0]
+        if any(each[0] == role for each in called) and not _updated(kinds, role):
+            _check_free([seats for each, seats in kinds.items() if each[0] == role], role)
+        numbered = (f"{role}-{number}" for number in itertools.count(sum(each[0] == role for each in called)))
+        called[kind] = next(name for name in itertools.chain((role,), numbered) if name not in called.values())
     return called
+
+
+def _check_free(kinds: Sequence[Sequence[outlines.IndexedPod]], role: str) -> None:
+    """Refuse several kinds of pods in a role that has a topology: each kind would keep it only among its own."""
+    if any(key in seat.pod.annotations for seats in kinds for seat in seats for key in _TOPOLOGY):
+        raise bad_input.BadInput(
+            f"is also that of pod {kinds[0][0].pod.key}, which asks for something else, and the role has a topology",
+            file=f"pod {kinds[1][0].pod.key}",
+            field=f"metadata.annotations[{names.ROLE}]",
+            value=role,
+            remedy="give pods that ask for different things different roles",
+        )
 
 
 def _updated(kinds: dict[Kind, list[outlines.IndexedPod]], role: str) -> bool:

@@ -539,8 +539,18 @@ def test_an_annotated_gang_has_roles_by_annotation_or_by_request() -> None:
         _annotated("c", 3, **{names.ROLE: "big"}),
     ]
     assert bodies.counts(cluster.gang(*pods)) == {"big": 2, "small": 1}
-    mixed = [replace(pod, annotations={**pod.annotations, names.ROLE: "big"}) for pod in pods]
-    assert names.ROLE in cluster.gang(*mixed).problem
+
+
+@pytest.mark.parametrize("kinds", [2, 3])
+def test_pods_of_one_role_may_ask_for_different_things_unless_it_has_a_topology(kinds: int) -> None:
+    cluster, called = bodies.Cluster(), "abc"[:kinds]
+    cluster.requests |= {name: replace(ONE, cpu_milli=1000 + index) for index, name in enumerate(called)}
+    other = _annotated("A", kinds + 1, **{names.ROLE: "worker-1"})
+    gang = cluster.gang(other, *(_annotated(name, kinds + 1, **{names.ROLE: "worker"}) for name in called))
+    assert gang.complete and list(bodies.counts(gang).values()) == [1] * (kinds + 1)
+    notes = {names.ROLE: "worker", names.REQUIRED_LEVEL: "rack"}
+    problem = cluster.gang(other, *(_annotated(name, kinds + 1, **notes) for name in called)).problem
+    assert names.ROLE in problem and "pod ml/a" in problem and "pod ml/b" in problem
 
 
 def test_roles_may_ask_for_different_things_and_are_not_compared_before_all_are_there() -> None:
