@@ -31,15 +31,18 @@ class Bindings:
         and gets others in their place. While their scheduler is away, they stay: others would fare no better. Pods whose
         devices can't be attached are given up at once.
         """
-        if gang.released_at is None or gang.plan is None or not gang.settled:
+        if gang.plan is None or not gang.settled:
+            return
+        if gang.released_at is None:
+            if not gang.said or gang.said.startswith(messages.RUNS_WITHOUT):
+                self._say_bound(gang)
             return
         released = {pod.uid: pod.node for pod in gang.plan.pods}
         waiting = [member.pod for member in gang.workload.members if member.pod.uid in released and not member.pod.node]
         stranded = {pod.uid for pod in waiting if self._is_lost(pod, released[pod.uid])}
         if not waiting:
             gang.bound()
-            if gang.key not in self.core.registry.short:  # else it was just said what the rest waits for
-                self.core.executor.say_bound(gang)
+            self._say_bound(gang)
         elif lost := self._unattachable(gang, waiting, now):
             self._give_up(gang, set(lost), now, next(iter(lost.values())))
         elif now >= self._due(gang, waiting):
@@ -48,6 +51,17 @@ class Bindings:
             self._give_up(gang, stranded, now)
         else:
             self._wait(gang, waiting, now)
+
+    def _say_bound(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Say that all pods with devices are bound, and which of the others kube-scheduler refuses."""
+        if gang.key in self.core.registry.short:  # it was just said what the rest waits for
+            return
+        members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
+        refused = [pod for pod in members if messages.is_refused(pod) and not (pod.claims or pod.gone or pod.deleting)]
+        if refused:
+            self.core.executor.say_not_bound_yet(gang, messages.runs_without(refused))
+        else:
+            self.core.executor.say_bound(gang)
 
     def _is_lost(self, pod: pods.Pod, node: str) -> bool:
         """Return whether a released pod can't get its node any more: that is closed, or has been filled by other pods.
@@ -142,10 +156,10 @@ class Bindings:
         unbound = messages.unbound(waiting, after_s, self._closed(gang, waiting) or self._unprovisioned(waiting), cause)
         problem = messages.unreleased(gated, after_s, gang.said) if gated else unbound
         lacks = self._group_lacks(gang, waiting)
-        gang.bound()
         if asked is None or not asked.movable:
-            self.core.executor.say_unbound(gang, problem)
+            self.core.executor.say_unbound(gang, problem)  # they are still watched: they may be bound later
             return
+        gang.bound()
         if cause or not lacks:  # no node is to blame for what a group lacks
             self.refused.learn(gang, late - {pod.uid for pod in gated}, now, faulty=bool(cause))
         if gated:

@@ -199,9 +199,12 @@ class GangReports:
                 await records.say(gang.workload, phase.ALLOCATING, "DevicesInUse", text)
 
     def say_unbound(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
-        """Pods were released and are not bound, and no owner would recreate them."""
+        """Pods were released and are not bound, and no owner would recreate them; other numbers are no Event."""
         text = f"{problem}; no controller would recreate the pods, so they keep their devices: delete them to end that"
-        self._say(gang, kubernetes_events.Reason.GANG_NOT_BOUND, "NotBound", text)
+        if NUMBERS.sub("", text) != NUMBERS.sub("", gang.said):
+            self._say(gang, kubernetes_events.Reason.GANG_NOT_BOUND, "NotBound", text)
+        elif gang.says(text):
+            self._write_status(gang, "NotBound", text)
 
     def say_not_released(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
         """The gang has its devices, but not all its pods could be released."""

@@ -36,6 +36,9 @@ NO_NODES = "no node has room for this pod and the rest of its gang; it keeps its
 NOT_REMADE = "no controller makes them anew: apply them again, or run them by a Job"
 """Of evicted pods without an owner."""
 
+RUNS_WITHOUT = "the gang runs without"
+"""Begins what is said of its pods without devices that have no node."""
+
 OFFERED = "it would start in"
 """Begins what others could do for a gang."""
 
@@ -238,6 +241,12 @@ def is_refused(pod: pods.Pod) -> bool:
 def not_bound(refused: list[pods.Pod]) -> str:
     """Say which released pods kube-scheduler refuses to bind, and why."""
     return f"{unbound_count(refused)}: {refused[0].unbound}"
+
+
+def runs_without(refused: list[pods.Pod]) -> str:
+    """Say which pods without devices kube-scheduler refuses to bind, and why."""
+    which = _some([pod.name for pod in refused])
+    return f"{RUNS_WITHOUT} {which}: kube-scheduler places pods without devices, and says: {refused[0].unbound}"
 
 
 def unattached(waiting: list[pods.Pod], devices: list[str], conditions: list[str]) -> str:

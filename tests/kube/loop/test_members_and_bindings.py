@@ -108,6 +108,38 @@ async def test_a_driver_without_devices_never_holds_the_workers_up(home: live.Cl
     assert free_gpus(home) == 8
 
 
+@pytest.mark.parametrize("first", [True, False], ids=["refused-first", "refused-last"])
+async def test_the_status_names_a_driver_that_has_no_room(home: live.Cluster, first: bool) -> None:
+    """The workers hold their devices meanwhile, and do nothing."""
+    await home.start()
+    lead = driver("lead", "train", 2)
+    lead["spec"]["schedulerName"] = "nobody"
+    await home.create(lead)
+    if first:
+        await home.refuse("lead", "Insufficient cpu")
+    await home.create(live.pod("w", "train", 2))
+    await home.bound("w")
+    if not first:
+        await home.refuse("lead", "Insufficient cpu")
+    said = await home.until(status(home, "gang-train", "runs without lead"))
+    assert said["message"].endswith("Insufficient cpu")
+    await bind(home, "lead", (await nodes(home))[3])
+    await home.until(status(home, "gang-train", "", whole=True))
+
+
+async def test_bare_pods_that_are_bound_late_are_not_said_to_be_unbound(home: live.Cluster) -> None:
+    await home.start(bind_s=0.3)
+    pod = live.pod("w", "train", 1)
+    pod["spec"]["schedulerName"] = "nobody"
+    await home.create(pod)
+    await home.refuse("w")
+    await home.until(status(home, "gang-train", "delete them to end that"))
+    placement = await home.placement("gang-train")
+    assert placement is not None
+    await bind(home, "w", placement["spec"]["plan"]["pods"][0]["node"])
+    await home.until(status(home, "gang-train", "", whole=True))
+
+
 async def test_a_driver_without_devices_leaves_with_its_gang(home: live.Cluster) -> None:
     """It would wait for workers that are gone, or fail for want of them."""
     await home.start(preempt="execute")
