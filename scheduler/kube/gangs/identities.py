@@ -10,8 +10,9 @@ The first that applies counts:
    MPIJob is.
 5. ``spec.schedulingGroup``: a PodGroup of Kubernetes itself. Whether it is part of a larger group the pod does not say.
 6. The label of a PodGroup of scheduling.x-k8s.io.
-7. A plain pod group of Kueue, annotation before label as there. Not for the pods of a StatefulSet: Kueue marks them by
-   itself, and where the set makes a pod only after the one before is ready, a gang of all its pods would wait for ever.
+7. A plain pod group of Kueue, annotation before label as there. Not for the pods of a StatefulSet that Kueue admits
+   before all exist, as it does those that it marks by itself: where the set makes a pod only after the one before is
+   ready, a gang of all its pods would wait for ever.
 8. The pod alone; so are the pods of Deployments and StatefulSets.
 
 Names are made to fit a label value (63 characters) and an object name at once; one that does not fit, or has other
@@ -172,9 +173,14 @@ def _wider_group(pod: pods.Pod) -> observed_gangs.Identity | None:
 
 def _kueue_group(pod: pods.Pod) -> observed_gangs.Identity | None:
     name = pod.annotations.get(marks.KUEUE_GROUP) or pod.labels.get(marks.KUEUE_GROUP)
-    if not name or pod.owner.kind == "StatefulSet":
+    if not name or (pod.owner.kind == "StatefulSet" and not _admitted_whole(pod)):
         return None
     return _made(pod.namespace, "kueue-podgroup", "KueuePodGroup", name)
+
+
+def _admitted_whole(pod: pods.Pod) -> bool:
+    """Return whether Kueue waits for all pods of the group before it admits any."""
+    return marks.KUEUE_TOTAL in pod.annotations and pod.annotations.get(marks.KUEUE_FAST) != "true"
 
 
 BATCH_JOB = ("Job", "batch/v1")

@@ -54,8 +54,17 @@ def test_the_closest_word_counts() -> None:
 
 
 def test_pods_of_a_stateful_set_that_kueue_marked_as_a_group_are_lone() -> None:
-    pod = bodies.pod("web-0", labels=KUEUE, owner=bodies.owner("StatefulSet", "web", "apps/v1"))
+    notes = {"kueue.x-k8s.io/pod-group-total-count": "3", "kueue.x-k8s.io/pod-group-fast-admission": "true"}
+    pod = bodies.pod("web-0", labels=KUEUE, annotations=notes, owner=bodies.owner("StatefulSet", "web", "apps/v1"))
     assert _name(pod) == "pod-web-0 Pod web-0"
+
+
+@pytest.mark.parametrize("kind", ["StatefulSet", "ReplicaSet"])
+def test_a_group_that_kueue_admits_only_when_it_is_whole_has_the_pods_of_all_its_owners(kind: str) -> None:
+    """Else the pods of the one start alone, and those of the other wait for them for ever."""
+    notes = {"kueue.x-k8s.io/pod-group-total-count": "3"}
+    pod = bodies.pod("web-0", labels=KUEUE, annotations=notes, owner=bodies.owner(kind, "web", "apps/v1"))
+    assert _name(pod) == "kueue-podgroup-kg KueuePodGroup kg"
 
 
 def test_a_kueue_group_is_named_by_annotation_before_label() -> None:
