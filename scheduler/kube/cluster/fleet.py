@@ -4,6 +4,7 @@ Machines are kept decoded. What changes marks its node, and compiling decodes th
 machine nor its place changed, the very same `Scoring` comes back.
 """
 
+import itertools
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -96,7 +97,7 @@ class Compiled:
     spellings : dict of str to str
         Level of everything that users may write for it.
     closed_gpus : dict of reason to int
-        GPUs that a taint keeps off, on nodes that are open.
+        GPUs that a taint keeps off, whole or in part, on nodes that are open.
     closed_gpus_at : tuple of (node, reason)
         Each of these GPUs.
     """
@@ -258,7 +259,8 @@ class Fleet:
                 self._device_taints[name, device] = (*before, (taint.key, taint.value, taint.effect))
         closed = self._closed()
         barred = {(name, gpu): taint for name, device, taint in tainted for gpu in self._gpus(name, device)}
-        gpus_at = tuple((name, _in_words(taint)) for (name, _), taint in barred.items() if name not in closed)
+        reasons = dict(self._partly_closed()) | {gpu: _in_words(taint) for gpu, taint in barred.items()}
+        gpus_at = tuple((name, reason) for (name, _), reason in reasons.items() if name not in closed)
         return Compiled(
             scoring=ready,
             rejected={**self._problems, **self._places.rejected},
@@ -562,6 +564,14 @@ class Fleet:
         except cel_device.CelError as error:
             log.warning("a taint rule can't be evaluated, and is not followed", rule=rule.name, problem=str(error))
             return False
+
+    def _partly_closed(self) -> Iterator[tuple[tuple[str, int], str]]:
+        """Yield the GPUs (node, index) of which partitions are tainted, with words for it."""
+        for name, several in itertools.groupby(self._device_taints.items(), key=lambda entry: entry[0][0]):
+            devices = self._machines[name].devices()
+            for (_, device), (taint, *_) in several:
+                if isinstance(part := devices.get(device), claims.Partition):
+                    yield (name, part.gpu.index), f"in the partitions with taint {node_admission.spelled(taint)}"
 
     def _gpus(self, name: str, device: str) -> Iterator[int]:
         """Yield the GPU that a device name means, if it is a whole GPU."""

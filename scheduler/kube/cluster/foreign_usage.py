@@ -16,7 +16,7 @@ from scheduler.gang import events
 from scheduler.kube.cluster import fleet
 from scheduler.kube.objects import claims, node_devices, pods
 from scheduler.model import node_admission, nodes
-from scheduler.model.claims import AllocatedHolding, Allocation, partitions_of
+from scheduler.model.claims import AllocatedHolding, Allocation, Partition, partitions_of
 from scheduler.model.devices import WHOLE_GPU_MILLI
 from scheduler.model.resource_slices import extended_resources
 from scheduler.snapshot import snapshots
@@ -202,10 +202,15 @@ class ForeignUsage:
         """Yield what changed about devices (node, name) that no pod holds and only pods that tolerate their taints may have."""
         names = {f"taint/{node}/{name}": (node, name) for node, name in tainted}
         yield from self._all_gone("taint/", names)
+        closing: dict[str, dict[str, tuple[int, int]]] = {}
         for holder, (node, name) in names.items():
             machine = live.machine(node)
             held = None if machine is None else devices(machine, [Allocation(machine.driver, node, name, "")])
-            if held is not None:
+            if machine is not None and held is not None:
+                if held.partitions and live.device_taints(node, name):
+                    if node not in closing:
+                        closing[node] = dict(_closing_slices(machine, live))
+                    held = replace(held, partitions=(closing[node][name],))
                 yield from self._there(holder, node, held, live.device_taints(node, name))
 
     def _all_gone(self, prefix: str, but: Container[str]) -> Iterator[events.Event]:
@@ -239,6 +244,26 @@ def _awaiting(pod: pods.Pod) -> str:
     if pod.owner.kind != "DaemonSet" or pod.claims or pod.gates or pod.deleting:
         return ""
     return "" if any(words in pod.unbound for words in NO_ROOM) else pod.pinned
+
+
+def _closing_slices(machine: node_devices.NodeDevices, live: fleet.Fleet) -> Iterator[tuple[str, tuple[int, int]]]:
+    """Yield the tainted partitions of a machine by name, each with its GPU and the memory slice that is held to close it.
+
+    One slice keeps a partition from pods. It is the one that the fewest untainted partitions need: a driver taints all that
+    overlap a faulty instance, the one that spans the GPU too, and the other memory is sound.
+    """
+    parts = {name: part for name, part in machine.devices().items() if isinstance(part, Partition)}
+    tainted = {name: part for name, part in parts.items() if live.device_taints(machine.topology.name, name)}
+    closed = {part.name for part in tainted.values()}  # a partition has two names
+    sound = (part for name, part in parts.items() if name == part.name and name not in closed)
+    needs = Counter((part.gpu.index, index) for part in sound for index in _memory_slices(part))
+    for name, part in tainted.items():
+        _, index = min((needs[part.gpu.index, index], index) for index in _memory_slices(part))
+        yield name, (part.gpu.index, 1 << index)
+
+
+def _memory_slices(part: Partition) -> range:
+    return range(part.start, part.start + part.profile.memory_slices)
 
 
 def is_plugged(pod: pods.Pod, live: fleet.Fleet) -> bool:

@@ -1,0 +1,58 @@
+"""A taint on a MIG partition closes as little of its GPU as keeps that partition from pods."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from dra_driver.health import places
+from scheduler.model import claims
+from scheduler.model.machine_models import catalog
+from scheduler.model.nodes import NodeTopology
+from scheduler.model.resource_slices import node_slices
+from tests.kube import live
+from tests.kube.cluster.test_pods_beside_others import SLICES, nodes, notes
+
+BROKEN = {"key": "example.com/broken", "effect": "NoSchedule"}
+PROFILES = ("1g.10gb", "2g.20gb", "3g.40gb")
+
+
+async def start(home: Any, taints: Callable[[NodeTopology], Any]) -> NodeTopology:
+    """Publish the only node with one GPU in MIG mode and some taints, and start the scheduler."""
+    [node] = await nodes(home)
+    for item in (await home.api.list(SLICES))[0]:
+        await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
+    machine = catalog.build("hgx-h100", node)
+    machine = replace(machine, gpus=tuple(replace(gpu, mig_enabled=gpu.index == 0) for gpu in machine.gpus))
+    for item in node_slices.encode(machine, taints=taints(machine)):
+        await home.api.create(SLICES, item)
+    for profile in PROFILES:
+        selectors = [{"cel": {"expression": f"device.attributes['gpu.muster.dev'].profile == '{profile}'"}}]
+        await home.create(live.template(profile, 1, "mig.muster.dev", selectors=selectors))
+    await home.start()
+    return machine
+
+
+async def test_a_fault_of_one_instance_leaves_the_other_memory_of_its_gpu_open(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        machine = await start(home, lambda made: places.named(made, {f"{made.gpus[0].uuid} 0+1": [BROKEN]}))
+        for profile in PROFILES[::-1]:
+            await home.create(live.pod(f"p{profile[0]}", claim=profile))
+            await home.bound(f"p{profile[0]}")
+        given = [claims.published(machine)[name.partition("/")[2]] for [name] in (await home.claims()).values()]
+        assert sorted(part.start for part in given if isinstance(part, claims.Partition)) == [1, 2, 4]
+        await home.create(live.pod("more", claim="1g.10gb"))
+        said = " ".join(await home.until(lambda: notes(home, "more")))
+        assert "1 (in the partitions with taint example.com/broken:NoSchedule)" in said
+
+
+async def test_one_tainted_partition_is_given_to_nobody_and_smaller_ones_in_it_are(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await start(home, lambda _: {"gpu-0-mig-3g40gb-9-0": [BROKEN]})
+        await home.create(live.pod("a", claim="3g.40gb"))
+        await home.bound("a")
+        await home.create(live.pod("b", claim="3g.40gb"))
+        assert "GangWaiting" in " ".join(await home.until(lambda: notes(home, "b")))
+        await home.create(live.pod("c", claim="2g.20gb"))
+        await home.bound("c")
+        assert "b" not in {name for name, devices in (await home.claims()).items() if devices}
