@@ -111,15 +111,9 @@ class GangReports:
             self._later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, times))
 
     def say_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, left_out: str = "") -> None:
-        """There never will be room for the gang, unless nodes come back that are left out now.
-
-        Other numbers are no Event: they change with every node that comes or goes.
-        """
+        """There never will be room for the gang, unless nodes come back that are left out now."""
         text = f"{rejection}{messages.remedy(rejection)}{left_out}{messages.older_pods(gang)}"
-        if NUMBERS.sub("", text) != NUMBERS.sub("", gang.said):
-            self._say(gang, kubernetes_events.Reason.GANG_REJECTED, rejection.reason.value, text)
-        elif gang.says(text):
-            self._write_status(gang, rejection.reason.value, text)
+        self._say_news(gang, kubernetes_events.Reason.GANG_REJECTED, rejection.reason.value, text)
 
     def say_problem(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
         """The gang contradicts itself; what runs of it runs on."""
@@ -199,12 +193,9 @@ class GangReports:
                 await records.say(gang.workload, phase.ALLOCATING, "DevicesInUse", text)
 
     def say_unbound(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
-        """Pods were released and are not bound, and no owner would recreate them; other numbers are no Event."""
+        """Pods were released and are not bound, and no owner would recreate them."""
         text = f"{problem}; no controller would recreate the pods, so they keep their devices: delete them to end that"
-        if NUMBERS.sub("", text) != NUMBERS.sub("", gang.said):
-            self._say(gang, kubernetes_events.Reason.GANG_NOT_BOUND, "NotBound", text)
-        elif gang.says(text):
-            self._write_status(gang, "NotBound", text)
+        self._say_news(gang, kubernetes_events.Reason.GANG_NOT_BOUND, "NotBound", text)
 
     def say_not_released(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
         """The gang has its devices, but not all its pods could be released."""
@@ -223,6 +214,15 @@ class GangReports:
             return
         self._record(gang, reason, text)
         self._write_status(gang, word, text, offer)
+
+    def _say_news(
+        self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, word: str, text: str
+    ) -> None:
+        """Say something, with no Event where only numbers differ: they change with time, and with every node."""
+        if NUMBERS.sub("", text) != NUMBERS.sub("", gang.said):
+            self._say(gang, reason, word, text)
+        elif gang.says(text):
+            self._write_status(gang, word, text)
 
     def _write_status(
         self, gang: tracked_gangs.TrackedGang, word: str, text: str, offer: JsonDict | None = None
