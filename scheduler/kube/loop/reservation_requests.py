@@ -41,11 +41,13 @@ class ReservationRequests:
     _obstacles: dict[str, str] = field(default_factory=dict)
 
     def changed(self, change: mirror.Change) -> None:
-        """Take note of Workloads that will not ask again."""
+        """Take note of Workloads that will not ask again, or whose pods wait for something else now."""
         if change.kind != kueue.WORKLOADS or change.before is None:
             return
         if change.after is None or change.after.uid != change.before.uid or _has_ended(change.after):
             self._ended.add(change.before.uid)
+            self.core.known.wake.set()
+        elif self._obstacles and change.after.true != change.before.true:
             self.core.known.wake.set()
 
     def take(self, now: float) -> None:
@@ -104,6 +106,7 @@ class ReservationRequests:
 
     def _say_kept(self, now: float) -> None:
         """Say that devices are kept for pods which Kueue does not let start yet: another check may take minutes."""
+        workloads: dict[str, kueue.Workload] = {}
         for key, due in list(self._untold.items()):
             gang = self.core.registry.gangs.get(key)
             if gang is None or not gang.reserver or gang.plan is not None:
@@ -112,7 +115,9 @@ class ReservationRequests:
             elif now < due:
                 self.core.registry.look_at(gang, due)
             elif gang.placement is not None:
-                obstacle = _held_by(self.core.known.gangs.members(identities.base(gang.workload.identity).key))
+                workloads = workloads or {each.uid: each for each in self.core.known.store[kueue.WORKLOADS].values()}
+                members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
+                obstacle = _held_by(members, workloads.get(gang.reserver))
                 if obstacle != self._obstacles.get(key):
                     self._obstacles[key] = obstacle
                     self.core.executor.say_reserved(gang, obstacle)
@@ -225,13 +230,17 @@ def _demands(gang: gangs.Gang) -> tuple[object, ...]:
     return gang.within, *((role.count, role.places, role.request.nodes) for role in gang.roles)
 
 
-def _held_by(members: Iterable[pods.Pod]) -> str:
-    """Say who keeps the pods from their devices: Kueue removes only its own gates."""
+def _held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None) -> str:
+    """Say who keeps the pods from their devices: Kueue removes only its own gates, and makes no pods."""
     living = [pod for pod in members if not (pod.deleting or pod.finished)]
     for pod in living:
         for gate in pod.gates:
             if gate != names.GATE and not gate.startswith(f"{kueue.GROUP}/"):
                 return f"the gate {gate} of pod {pod.name} has still to be taken away by its owner"
+    if not living and workload is not None and workload.admitted:
+        if "WaitingForReplacementPods" in workload.true:
+            return "its pods have to be made anew, by their owner or by hand: Kueue makes none"
+        return "its pods have still to be made"
     if living and all(gate == names.GATE for pod in living for gate in pod.gates):
         return "some of its pods or their claims have still to be made"
     return "its pods have still to be started by Kueue"

@@ -75,6 +75,29 @@ async def test_kueue_is_not_blamed_once_it_has_started_the_job(
     await home.until(status(home, "job-ring", "some of its pods or their claims have still to be made"))
 
 
+@pytest.mark.parametrize(
+    ("conditions", "said"),
+    [
+        (["Admitted"], "but its pods have still to be made"),
+        (
+            ["Admitted", "WaitingForReplacementPods"],
+            "its pods have to be made anew, by their owner or by hand: Kueue makes none",
+        ),
+    ],
+)
+async def test_nor_is_it_when_nobody_makes_the_pods_of_an_admitted_workload(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch, conditions: list[str], said: str
+) -> None:
+    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    await home.start()
+    await job(home, "ring", 2)
+    await admit(home, "ring", 2)
+    await home.until(status(home, "job-ring", KEPT))
+    true = [{"type": condition, "status": "True"} for condition in ("QuotaReserved", *conditions)]
+    await home.api.patch(workload_path("ring", "status"), {"status": {"conditions": true}}, client.MERGE)
+    await home.until(status(home, "job-ring", said))
+
+
 @pytest.mark.parametrize("end", ["deleted", "deactivated", "finished"])
 async def test_nothing_is_said_to_wait_whose_workload_has_ended(home: live.Cluster, end: str) -> None:
     """The owner of the record stays: a LeaderWorkerSet that needs its surge replica no longer, say."""
