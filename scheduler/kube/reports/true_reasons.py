@@ -12,7 +12,7 @@ from scheduler.gang import decision_machine, effects, events, queues, replacemen
 from scheduler.gang.node_choice import closed_domains, followed_gangs, short_gangs
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import engine
-from scheduler.placement.feasibility import blocks, node_capacity, refusals
+from scheduler.placement.feasibility import blocks, node_capacity, refusals, role_pools
 from scheduler.snapshot import trees
 
 Reason = reasons.Reason
@@ -48,6 +48,8 @@ def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> r
     if refusal.reason is Reason.SEARCH_LIMIT and any(role.followers for role in entry.gang.roles):
         refusal = _with_later_stages(machine, entry, refusal)
     refusal = _with_usable_domain(machine, entry.gang, refusal)
+    if refusal.reason is Reason.SEARCH_LIMIT:
+        refusal = _on_usable_nodes(machine, entry, refusal)
     return _by_rule(machine, entry, refusal) if refusal.reason in SHORTAGES else refusal
 
 
@@ -75,6 +77,20 @@ def _with_later_stages(
         return refusal
     detail = blocks.join("with the pods of its later stages", summed.detail)
     return replace(summed, detail=refusal.detail.replace(refusals.UNPROVEN, detail))
+
+
+def _on_usable_nodes(
+    machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection
+) -> reasons.Rejection:
+    """Return what the roles of a gang lack together: the engine sums also over nodes that they may not use."""
+    whole = machine.asked_whole(entry)
+    if any(role.request.alternatives for role in whole.roles):
+        return refusal
+    wanted = [machine.scoring.demand(role.request) for role in whole.roles]
+    block = role_pools.short(machine.open_to(entry.gang), whole, wanted)
+    if block is None:
+        return refusal
+    return replace(block, detail=refusal.detail.replace(refusals.UNPROVEN, block.detail)).of(entry.gang)
 
 
 def _with_usable_domain(

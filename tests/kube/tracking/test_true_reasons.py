@@ -11,7 +11,8 @@ import pytest
 from scheduler.gang import effects, events
 from scheduler.kube.objects import volumes
 from scheduler.kube.reports import true_reasons
-from scheduler.model import gangs, levels, node_admission
+from scheduler.kube.views import node_demand
+from scheduler.model import gangs, levels, node_admission, reasons
 from tests.gang.test_machine_live import NAMES, core, gang
 from tests.kube import live
 from tests.kube.days import test_later_runs, towns, truths
@@ -244,3 +245,29 @@ def test_so_it_is_for_a_gang_whose_pods_are_all_made_anew() -> None:
     reported = true_reasons.of_effect(machine, effect, event)
     assert reported != effect and isinstance(reported, effects.Wait)
     assert "r1, which lacks 8 GPUs" in str(reported.rejection)
+
+
+def _role(name: str, gpus: int, hosts: slice, cpu_milli: int = 1, count: int = 1) -> gangs.Role:
+    chosen = node_admission.Requirement(node_admission.NAME, "In", tuple(NAMES[hosts]), field=True)
+    request = gang(name, 1, gpus).roles[0].request
+    return gangs.Role(name, count, replace(request, cpu_milli=cpu_milli, nodes=node_admission.Admission((chosen,))))
+
+
+@pytest.mark.parametrize(
+    ("roles", "reason", "lacks"),
+    [
+        ([_role("a", 4, slice(2)), _role("b", 4, slice(2), 2, 2)], "InsufficientGPUs", "4 GPUs"),
+        ([_role("a", 4, slice(2), 1, 2), _role("b", 4, slice(1, 3), 2, 2)], "InsufficientGPUs", "4 GPUs"),
+        ([_role("a", 4, slice(1)), _role("b", 2, slice(1)), _role("c", 1, slice(3, 5))], "InsufficientGPUs", "2 GPUs"),
+        ([_role("a", 3, slice(3), 1, 2), _role("b", 3, slice(3), 2, 2)], reasons.Reason.SHAPE.value, "1 pod"),
+    ],
+)
+def test_roles_that_fit_one_by_one_are_summed_over_the_nodes_that_they_may_use(
+    roles: list[gangs.Role], reason: str, lacks: str
+) -> None:
+    machine = core()
+    follows = machine.handle(events.GangSubmitted(replace(gang("ray", 1), roles=tuple(roles), min_member=0)), 0)
+    reported = true_reasons.of_effect(machine, follows[-1])
+    assert isinstance(reported, effects.Wait)
+    assert str(reported.rejection).startswith(reason) and lacks in str(reported.rejection)
+    assert node_demand.would_end(reported.rejection, machine.scoring.topology.tree)

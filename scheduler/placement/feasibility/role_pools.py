@@ -1,0 +1,49 @@
+"""What several roles lack together on the nodes that they may use, where each of them fits by itself."""
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.model import gangs, reasons, requests
+from scheduler.placement.feasibility import blocks, refusals
+from scheduler.snapshot import demands, snapshots
+
+Gpus = NDArray[np.uint32]
+"""A mask of GPUs for each node."""
+
+
+def short(snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand]) -> blocks.Block | None:
+    """Return what the roles of a gang provably lack, None if no sum shows it.
+
+    Notes
+    -----
+    A pool is the GPUs that suit one role, or any role. The roles that can use nothing outside a pool have to fit into it.
+    """
+    tree, level = snapshot.topology.tree, gang.constraint.required
+    domains = tree.domains_at(tree.level_index(level) or 0)
+    roles = [each for each in zip(gang.roles, wanted, refusals.smallest(gang), strict=True) if each[2]]
+    suiting = [pod.eligible for _, pod, _ in roles]
+    pools = {pool.tobytes(): pool for pool in (np.bitwise_or.reduce(suiting), *suiting)}
+    for pool in pools.values() if len(domains) else ():
+        inside = [(role, pod, count) for role, pod, count in roles if not (pod.eligible & ~pool).any()]
+        for reason, unit, free, need in _sums(snapshot, pool, [(pod, count) for _, pod, count in inside]):
+            room = tree.sums(np.maximum(free, 0).astype(np.int64) * (pool > 0) * snapshot.up)[domains]
+            if need > room.max():
+                who = "all roles" if len(inside) == len(roles) else " and ".join(role.name for role, _, _ in inside)
+                nearest, detail = tree.names[domains[room.argmax()]], f"{who} together, on the nodes that they may use"
+                return blocks.Block(reason, level, nearest, need - int(room.max()), unit, detail)
+    return None
+
+
+def _sums(
+    snapshot: snapshots.Snapshot, pool: Gpus, pods: Sequence[tuple[demands.Demand, int]]
+) -> Iterator[tuple[reasons.Reason, str, NDArray[np.integer], int]]:
+    """Yield what so many pods of each kind need in sum: reason, unit, units free on every node, units needed."""
+    whole = [(pod.gpus, count) for pod, count in pods if pod.kind is requests.RequestKind.WHOLE and pod.gpus]
+    free = np.bitwise_count(snapshot.free_mask & pool).astype(np.int64)
+    yield reasons.Reason.GPUS, "GPUs", free, sum(gpus * count for gpus, count in whole)
+    for size in sorted({gpus for gpus, _ in whole}, reverse=True):
+        yield reasons.Reason.SHAPE, "pods", free // size, sum(gpus // size * count for gpus, count in whole)
+    yield reasons.Reason.CPU, "milli-CPU", snapshot.cpu_free, sum(pod.cpu_milli * count for pod, count in pods)
+    yield reasons.Reason.MEMORY, "MiB of memory", snapshot.memory_free, sum(pod.memory_mib * n for pod, n in pods)
