@@ -165,13 +165,16 @@ def newest(parts: Sequence[ResourceSlice]) -> list[ResourceSlice]:
     Raises
     ------
     SliceError
-        One of them has a problem, or slices are missing.
+        One of them has a problem, they disagree on their number, or slices are missing.
     """
     generation = max(part.generation for part in parts)
     current = sorted((part for part in parts if part.generation == generation), key=lambda part: part.name)
     for part in current:
         if part.problem:
             raise fields.SliceError(part.problem)
+    if len(counts := sorted({part.count for part in current})) > 1:
+        listed = ", ".join(map(str, counts))
+        raise fields.SliceError(f"pool {current[0].pool}: its slices disagree on resourceSliceCount: {listed}")
     if len(current) != current[0].count:
         pool, count = current[0].pool, current[0].count
         raise fields.SliceError(f"pool {pool}: generation {generation} has {len(current)} of {count} slices")

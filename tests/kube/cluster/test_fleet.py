@@ -98,6 +98,18 @@ def test_a_node_with_a_bad_slice_is_left_out_with_the_reason(field: str, value: 
     assert len(live.compile(MUSTER).topology.nodes) == 2
 
 
+@pytest.mark.parametrize("counts", [(2, 3), (3, 2)])
+def test_a_pool_whose_slices_disagree_on_their_number_is_left_out(counts: tuple[int, int]) -> None:
+    [whole] = node_slices.encode(catalog.build("hgx-h100", "n0"))
+    live = told(catalog.build("hgx-h100", "good"))
+    live.update(nodes.read(node_object("n0")))
+    for half, count in enumerate(counts):
+        pool = whole["spec"]["pool"] | {"resourceSliceCount": count}
+        spec = whole["spec"] | {"pool": pool, "devices": whole["spec"]["devices"][half::2]}
+        live.update(resource_slices.read({"metadata": whole["metadata"] | {"name": f"s{half}"}, "spec": spec}))
+    assert "disagree on resourceSliceCount: 2, 3" in live.compile(MUSTER).rejected["n0"]
+
+
 def test_nodes_without_slices_have_extended_gpus_that_no_claim_means() -> None:
     live = fleet.Fleet()
     labels = {"nvidia.com/gpu.product": "NVIDIA-L40S"}
