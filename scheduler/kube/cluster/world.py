@@ -141,7 +141,9 @@ class World:
     foreign_claims : dict of key to Claim
         Those that have devices of other drivers on one node.
     standalone : dict of key to Claim
-        Allocated claims that were not made for one pod.
+        Allocated claims that were not made for one pod, or are reserved for something that is no pod.
+    zone_labels : Counter of frozenset of str
+        Nodes, by which of the `volumes.ZONE_LABELS` they have.
     foreign_changed : bool
         These two or the fleet changed since the devices of other drivers were last reported.
     matching : dict of (AffinityTerm, bool) to Counter of node
@@ -193,6 +195,7 @@ class World:
     foreign_changed: bool = True
     mounted: node_volumes.NodeVolumes = field(default_factory=node_volumes.NodeVolumes)
     standalone: dict[mirror.Key, claims.Claim] = field(default_factory=dict)
+    zone_labels: Counter[frozenset[str]] = field(default_factory=Counter)
 
     def __post_init__(self) -> None:
         self.live = fleet.Fleet(self.options, self.gangs.mark_waiting, allocated=self._devices_in_use)
@@ -208,6 +211,8 @@ class World:
         """Take note of a change and wake the control loop."""
         self.wake.set()
         last = change.after if change.after is not None else change.before
+        if change.kind == "nodes":
+            self._zoned(change)
         if change.kind in FLEET:
             self._fleet(change)
         elif change.kind == "pods":
@@ -287,10 +292,22 @@ class World:
             self.matching.clear()
             self.gangs.mark_sensitive()
 
+    def _zoned(self, change: mirror.Change) -> None:
+        """Keep which zone labels nodes have, and have gangs with volumes looked at again when that changes."""
+        before = set(self.zone_labels)
+        for node, step in ((change.after, 1), (change.before, -1)):
+            if node is not None:
+                self.zone_labels[frozenset(key for key, _ in node.labels if key in volumes.ZONE_LABELS)] += step
+        self.zone_labels = +self.zone_labels
+        if set(self.zone_labels) != before:
+            self.gangs.mark_sensitive()
+
     def _volume(self, change: mirror.Change) -> None:
         """Keep the labels that a volume reads, and have gangs with volumes looked at again."""
         if isinstance(change.after, volumes.StorageClass | volumes.Volume):
             self.look_for(node_admission.Admission(terms=change.after.nodes))
+        if isinstance(change.after, volumes.Volume) and change.after.zones:
+            self.look_for(node_admission.Admission(tuple(map(node_admission.Requirement, volumes.ZONE_LABELS))))
         if isinstance(change.before, volumes.Volume) and change.before.meant_for:
             self.meant[change.before.meant_for].discard(change.key)
             if not self.meant[change.before.meant_for]:
@@ -349,7 +366,8 @@ class World:
             self.live.note_gpu(change.after.uid, row, uuid)
             self.fleet_changed |= row.pool in self.live.renamed
         self.standalone.pop(change.key, None)
-        if change.after and change.after.rows and change.after.owner.kind != "Pod":
+        held = change.after and any("/" in user for user in change.after.reserved)
+        if change.after and change.after.rows and (held or change.after.owner.kind != "Pod"):
             self.standalone[change.key] = change.after
         self.foreign_changed |= self.foreign_claims.pop(change.key, None) is not None
         if (

@@ -1,6 +1,6 @@
 """PersistentVolumes, their claims and StorageClasses: on which nodes a volume can be used."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.apiserver.json_objects import JsonObject
@@ -14,7 +14,10 @@ ZONES = ("topology.kubernetes.io/zone", "topology.kubernetes.io/region")
 """Labels of volumes that bind them to nodes with one of the values, which "__" sets apart."""
 
 FORMER_ZONES = ("failure-domain.beta.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/region")
-"""Old volumes have these instead; kube-scheduler compares them with the `ZONES` of nodes."""
+"""Old volumes have these instead; kube-scheduler compares them with the `ZONES` of nodes that lack them."""
+
+ZONE_LABELS = dict(zip((*ZONES, *FORMER_ZONES), ZONES * 2, strict=True))
+"""All of them, each with the label that a node may have in its place."""
 
 DEFAULT_CLASS = "storageclass.kubernetes.io/is-default-class"
 
@@ -141,6 +144,8 @@ class Volume:
         The only claim, as ``namespace/name``, that may be bound to it; "" for any.
     raw : bool
         It is a block device without a file system.
+    affinity : Terms
+        Its `nodes` without what its labels add.
     """
 
     nodes: Terms = ()
@@ -153,6 +158,20 @@ class Volume:
     raw: bool = False
     labels: tuple[tuple[str, str], ...] = ()
     attributes: str = ""
+    affinity: Terms = ()
+
+    @property
+    def zones(self) -> dict[str, tuple[str, ...]]:
+        """Return those of the `ZONE_LABELS` that it has, each with its values."""
+        return {key: tuple(sorted(value.split("__"))) for key, value in self.labels if key in ZONE_LABELS}
+
+    def among(self, labelled: Collection[frozenset[str]]) -> Terms:
+        """Return its `nodes` in a cluster whose nodes have these sets of the `ZONE_LABELS`."""
+        zones = self.zones
+        if not zones or not labelled:
+            return self.nodes
+        ways = {tuple(_in_zones(zones, keys, frozenset().union(*labelled))) for keys in labelled}
+        return tuple(sorted((*term, *way) for term in self.affinity or ((),) for way in ways))
 
     def suits(self, key: str, claim: VolumeClaim, storage_class: str) -> bool:
         """Return whether a claim of a class can be bound to it; of one that it is meant for, class and labels don't count."""
@@ -241,7 +260,22 @@ def read_volume(item: JsonObject) -> Volume:
         raw=spec.get("volumeMode") == "Block",
         labels=tuple(sorted((item["metadata"].get("labels") or {}).items())),
         attributes=spec.get("volumeAttributesClassName") or "",
+        affinity=_affinity(item),
     )
+
+
+def _in_zones(
+    zones: Mapping[str, tuple[str, ...]], keys: frozenset[str], used: frozenset[str]
+) -> Iterator[node_admission.Requirement]:
+    """Yield what the zones of a volume ask of nodes that have some of the zone labels which the cluster uses."""
+    if not keys:  # kube-scheduler takes a node without any for part of a cluster of one zone
+        yield from (node_admission.Requirement(key, "DoesNotExist") for key in sorted(used or ZONES))
+        return
+    for key, values in zones.items():
+        read = key if key in keys else ZONE_LABELS[key]
+        if read != key and key in used:
+            yield node_admission.Requirement(key, "DoesNotExist")
+        yield node_admission.Requirement(read, "In", values)
 
 
 def _class(item: JsonObject) -> str | None:
@@ -254,14 +288,18 @@ def _holds(requirements: tuple[node_admission.Requirement, ...], labels: Mapping
     return all(requirement.holds(labels.get(requirement.key)) for requirement in requirements)
 
 
-def _nodes(item: JsonObject) -> Terms:
+def _affinity(item: JsonObject) -> Terms:
     required = ((item.get("spec") or {}).get("nodeAffinity") or {}).get("required") or {}
+    return tuple(sorted(tuple(_term(term)) for term in required.get("nodeSelectorTerms") or ()))
+
+
+def _nodes(item: JsonObject) -> Terms:
     labels = item["metadata"].get("labels") or {}
     labels = {key: labels[old] for key, old in zip(ZONES, FORMER_ZONES, strict=True) if old in labels} | labels
     zones = tuple(
         node_admission.Requirement(key, "In", tuple(sorted(labels[key].split("__")))) for key in ZONES if key in labels
     )
-    terms = tuple(sorted(tuple(_term(term)) for term in required.get("nodeSelectorTerms") or ()))
+    terms = _affinity(item)
     return tuple((*term, *zones) for term in terms or ((),)) if terms or zones else ()
 
 

@@ -57,7 +57,8 @@ def _why_kept(known: world.World, machine: decision_machine.Machine, claim: clai
     users = [pod for pod in map(known.pod, known.gangs.users(claim)) if pod is not None and not pod.gone]
     if not users:
         stays = not claim.reserved or any("/" in user for user in claim.reserved)
-        return f"{claim.key}, which no pod uses: end what status.reservedFor names, or delete it" if stays else ""
+        remedy = "end what status.reservedFor names" + ("" if claim.deleting else ", or delete it")
+        return f"{claim.key}, which no pod uses: {remedy}" if stays else ""
     shared = len({known.gangs.gang_of((pod.namespace, pod.name)) for pod in users}) > 1
     holders = filter(None, (known.holders.get(pod.uid) for pod in users))
     # A holder that the machine has no more was evicted by the decision that is being reported.

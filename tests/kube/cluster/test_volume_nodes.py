@@ -37,6 +37,30 @@ def test_a_zone_that_a_volume_asks_for_is_not_called_the_pods_own_wish() -> None
         assert str(volume_nodes.admission(pod, there)) == text
 
 
+OLD = "failure-domain.beta.kubernetes.io/zone"
+LABELS = {"new": {ZONE: "b"}, "old": {OLD: "b"}, "bare": {}, "far": {ZONE: "a"}, "mixed": {ZONE: "b", OLD: "a"}}
+
+
+@pytest.mark.parametrize(("label", "able"), [(OLD, {"new", "old", "bare"}), (ZONE, {"new", "mixed", "bare"})])
+@pytest.mark.parametrize("present", [list(LABELS), ["old"], ["bare"], ["new", "far"]])
+def test_the_zone_label_of_a_volume_is_compared_as_kube_scheduler_does(
+    label: str, able: set[str], present: list[str]
+) -> None:
+    there = known(
+        volumeclaims={"metadata": {"namespace": "ml", "name": "home"}, "spec": {"volumeName": "v"}},
+        volumes={"metadata": {"name": "v", "labels": {label: "b"}}},
+    )
+    [kind] = (kind for kind in world.KINDS if kind.name == "nodes")
+    for name in present:
+        there.store._put(kind, ("", name), {"metadata": {"name": name, "labels": LABELS[name]}})
+    spec = {"containers": [], "volumes": [{"name": "home", "persistentVolumeClaim": {"claimName": "home"}}]}
+    rule = volume_nodes.admission(pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": spec}), there)
+    for name in present:
+        terms = ((*rule.selector, *term) for term in rule.terms or ((),))
+        assert any(all(each.holds(LABELS[name].get(each.key)) for each in term) for term in terms) == (name in able)
+    assert not there.look_for(rule)
+
+
 DEFAULT = {
     "metadata": {"name": "disks", "annotations": {volumes.DEFAULT_CLASS: "true"}},
     "volumeBindingMode": "WaitForFirstConsumer",

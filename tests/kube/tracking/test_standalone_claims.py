@@ -99,3 +99,23 @@ async def test_a_gang_hears_of_the_claim_that_no_pod_uses(home: live.Cluster) ->
         return "ResourceClaim default/common, which no pod uses" in str(await home.placement("gang-g"))
 
     await home.until(said)
+
+
+async def test_a_gang_hears_of_the_claim_that_outlives_the_pod_for_which_it_was_made(home: live.Cluster) -> None:
+    await home.create(live.pod("a"))
+    await home.bound("a")
+    [claim] = (c for c in (await home.api.list(CLAIM.rpartition("/")[0]))[0] if c["metadata"]["name"] != "common")
+    name = claim["metadata"]["name"]
+    path = paths.of(paths.RESOURCE, "resourceclaims", "default", name)
+    users = [
+        *claim["status"]["reservedFor"],
+        {"apiGroup": "example.com", "resource": "leases", "name": "k", "uid": "1"},
+    ]
+    await home.api.patch(f"{path}/status", {"status": {"reservedFor": users}}, client.MERGE)
+    await delete(home, "a")
+    await home.create(live.pod("job", "g", 1))
+
+    async def said() -> bool:
+        return f"ResourceClaim default/{name}, which no pod uses" in str(await home.placement("gang-g"))
+
+    await home.until(said)

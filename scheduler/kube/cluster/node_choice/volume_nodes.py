@@ -59,7 +59,7 @@ def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.Worl
             raise outlines.NotYet(f"PersistentVolume {claim.volume} of claim {key}, which does not exist")
         if not claim.bound:
             raise outlines.NotYet(f"PersistentVolumeClaim {key} to be bound to volume {claim.volume}")
-        return there.nodes
+        return there.among(known.zone_labels)
     if claim is None and (volume.storage_class is None or pod.uid in known.by_uid):  # a template has no claims yet
         raise outlines.NotYet(f"PersistentVolumeClaim {key}, which does not exist")
     wanted = claim.storage_class if claim is not None else volume.storage_class or None
