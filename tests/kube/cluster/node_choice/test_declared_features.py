@@ -4,7 +4,7 @@ import pytest
 
 from scheduler.kube.cluster.node_choice import declared_features
 from scheduler.kube.objects import pods
-from tests.kube.cluster.test_volume_nodes import known
+from tests.kube.cluster.node_choice.test_volume_nodes import known
 
 NEEDED = "RestartAllContainersOnContainerExits"
 
