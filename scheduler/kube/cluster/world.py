@@ -140,12 +140,12 @@ class World:
         What claims and their templates ask for.
     foreign_claims : dict of key to Claim
         Those that have devices of other drivers on one node.
+    foreign_changed : bool
+        These two or the fleet changed since the devices of other drivers were last reported.
     standalone : dict of key to Claim
         Allocated claims that were not made for one pod, or are reserved for something that is no pod.
     zone_labels : Counter of frozenset of str
         Nodes, by which of the `volumes.ZONE_LABELS` they have.
-    foreign_changed : bool
-        These two or the fleet changed since the devices of other drivers were last reported.
     matching : dict of (AffinityTerm, bool) to Counter of node
         Pods that a topology spread counts, as far as that was asked since a pod last came, went or changed its labels: all of
         them, or those that the machine does not know.
