@@ -17,7 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.placement import device_choice, scoring_policies
-from scheduler.snapshot import shapes, snapshots, subsets, topologies, trees
+from scheduler.snapshot import fleet_caches, shapes, snapshots, subsets, topologies, trees
 
 Ints = NDArray[np.int64]
 
@@ -212,7 +212,7 @@ def _look_up(fleet: topologies.Topology, table: Rates, nodes: Ints, masks: Ints)
     return ring, nic
 
 
-@lru_cache(maxsize=1 << 14)
+@fleet_caches.per_fleet(1 << 14)
 def _large(fleet: topologies.Topology, shape: int, mask: int) -> tuple[int, int]:
     """Return ring and NIC bandwidth of a mask of a shape that has no tables."""
     return fleet.shapes[shape].bandwidth(mask), outward(fleet.shapes[shape], mask)

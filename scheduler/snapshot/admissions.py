@@ -9,7 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.model import levels, node_admission
-from scheduler.snapshot import topologies, trees
+from scheduler.snapshot import fleet_caches, topologies, trees
 
 Mask = NDArray[np.bool_]
 Value = TypeVar("Value", bound=Hashable)
@@ -88,7 +88,7 @@ def _holds(fleet: topologies.Topology, requirement: node_admission.Requirement) 
     return np.array([requirement.holds(value) for value in column.values], dtype=np.bool_)[column.code]
 
 
-@lru_cache(maxsize=256)
+@fleet_caches.per_fleet(256)
 def labelled(fleet: topologies.Topology, key: str) -> Column[str | None]:
     """Return the values of a label, None for nodes without it."""
     return _column(dict(node.labels).get(key) for node in fleet.nodes)

@@ -2,13 +2,12 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import lru_cache
 
 import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.model import devices, nodes, requests
-from scheduler.snapshot import topologies
+from scheduler.snapshot import fleet_caches, topologies
 
 Masks = NDArray[np.uint32]
 
@@ -39,7 +38,7 @@ def groups(fleet: topologies.Topology, pod: requests.PodRequest) -> DeviceGroups
     return DeviceGroups(pod.device_constraints[0], gpus, nics)
 
 
-@lru_cache(maxsize=64)
+@fleet_caches.per_fleet(64)
 def _tables(fleet: topologies.Topology, attributes: tuple[str, ...]) -> tuple[Masks, Masks]:
     """Group the devices of each shape by their values of some attributes."""
     by_shape = [_grouped(shape.machine, attributes) for shape in fleet.shapes]

@@ -9,7 +9,7 @@ import numpy as np
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import pod_spreading
 from scheduler.model import fabrics, gangs, levels, reasons, requests
-from scheduler.snapshot import admissions, topologies, trees
+from scheduler.snapshot import admissions, fleet_caches, topologies, trees
 
 
 def confined(
@@ -96,7 +96,7 @@ def level_of(label: str, spellings: Mapping[str, str]) -> str:
     return fabrics.NODE_LEVEL if label in ("", levels.HOSTNAME) else spellings.get(label, label)
 
 
-@lru_cache(maxsize=256)
+@fleet_caches.per_fleet(256)
 def _are_alike(fleet: topologies.Topology, label: str, level: int) -> bool:
     """Return whether the values of a label part the nodes that have it as the domains of a level do."""
     column = admissions.labelled(fleet, label)

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from functools import lru_cache
 
 import numpy as np
 from numpy.typing import NDArray
@@ -10,7 +9,7 @@ from numpy.typing import NDArray
 from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.placement.feasibility import domain_capacity, node_capacity, short_resources, unsuited_nodes
 from scheduler.placement.feasibility.blocks import Block, join
-from scheduler.snapshot import admissions, demands, snapshots, topologies
+from scheduler.snapshot import admissions, demands, fleet_caches, snapshots, topologies
 
 Ints = NDArray[np.int64]
 Reason = reasons.Reason
@@ -122,7 +121,7 @@ SCARCE = frozenset({Reason.GPUS, Reason.CPU, Reason.MEMORY, Reason.NICS, Reason.
 """What a fleet that is too small has too little of."""
 
 
-@lru_cache(maxsize=4096)
+@fleet_caches.per_fleet(4096)
 def _never(fleet: topologies.Topology, gang: gangs.Gang) -> Block | None:
     """Return what keeps a gang out of the empty fleet, None when nothing provably does."""
     wanted = [demands.compile_demand(fleet, role.request) for role in gang.roles]

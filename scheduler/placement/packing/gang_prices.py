@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 from scheduler.model import requests
 from scheduler.placement import bandwidths, placements, scoring_policies
 from scheduler.placement.packing import packs
-from scheduler.snapshot import demands, snapshots, topologies
+from scheduler.snapshot import demands, fleet_caches, snapshots, topologies
 
 Ints = NDArray[np.int64]
 
@@ -153,7 +153,7 @@ def _shortfall(
     return np.clip(1000 - 1000 * speed // best, 0, 1000) if best else np.zeros_like(speed)
 
 
-@lru_cache(maxsize=4096)
+@fleet_caches.per_fleet(4096)
 def best_possible(
     fleet: topologies.Topology, models: tuple[str, ...], rule: scoring_policies.DeviceRule, gpus: int
 ) -> int:
