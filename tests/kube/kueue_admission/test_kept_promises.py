@@ -78,7 +78,13 @@ async def test_a_job_that_is_scaled_while_it_runs_is_not_counted_as_before(home:
     await come(home, owner, 2)
     await home.bound("ring-0", "ring-1")
     await scale(home, 1)
-    assert await says(home, "ring", "was scaled") == "Ready"
+
+    async def corrected() -> str:
+        """Which of the two comes last depends on whether the Job or its Workload is seen first."""
+        [check] = (await home.api.get(workload_path("ring")))["status"]["admissionChecks"]
+        return check["state"] if "was scaled" in check["message"] or "1 pod on 1 node" in check["message"] else ""
+
+    assert await home.until(corrected) == "Ready"
 
 
 async def test_what_is_kept_follows_the_flavor(home: live.Cluster) -> None:
