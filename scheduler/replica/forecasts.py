@@ -64,7 +64,7 @@ class Forecasts(observers.Listener):
             self.loop.expected = {}
             return
         asked_at = self.loop.clock()
-        self.past.ending = self._ending()
+        self.past.ending, self.past.leaving = self._ending(), self._leaving()
         try:
             async with asyncio.timeout(SLOW_S):
                 answer = await self.worker.ask(machine.copy(asked_at), self.past.copy())
@@ -95,6 +95,16 @@ class Forecasts(observers.Listener):
             if not remade_gangs.comes_back(self.loop.view, gang.workload.identity):
                 ending[name] = left_s
         return ending
+
+    def _leaving(self) -> dict[str, float]:
+        """Return in how many seconds holders are gone that are no gangs and are being deleted; not those that are overdue."""
+        foreign, leaving = self.loop.foreign, {}
+        for holder in foreign.ending:
+            users = filter(None, map(self.loop.known.pod_of, foreign.users_of(holder)))
+            left_s = max((devices_free.left_s(pod) for pod in users if not pod.finished), default=0.0)
+            if 0 < left_s < math.inf:
+                leaving[holder] = left_s
+        return leaving
 
     def _write_news(self) -> None:
         """Write down which gangs are expected at another time than was written."""

@@ -10,6 +10,7 @@ import pytest
 from scheduler.apiserver import timestamps
 from scheduler.gang import decision_machine, events
 from scheduler.gang.forecasts import past_gangs
+from scheduler.kube.cluster import foreign_usage
 from scheduler.replica import forecast_workers, forecasts
 from tests.gang.test_machine_live import core, gang
 from tests.kube import live
@@ -90,7 +91,12 @@ async def test_no_forecast_is_over_while_the_gang_still_waits() -> None:
     now, said = 0.0, []
     executor = types.SimpleNamespace(say_expected=lambda _, start, at: said.append(start.median - at))
     loop = types.SimpleNamespace(
-        machine=machine, clock=lambda: now, expected={}, tracked={"next": ""}, executor=executor
+        machine=machine,
+        foreign=foreign_usage.ForeignUsage(),
+        clock=lambda: now,
+        expected={},
+        tracked={"next": ""},
+        executor=executor,
     )
     told_by = forecasts.Forecasts(loop, Worker())  # type: ignore[arg-type]
     for now in (60.0, 4 * 3600.0, 4 * 3600.0 + 60, 40 * 3600.0):
@@ -109,7 +115,9 @@ async def test_a_service_is_not_expected_to_end_as_the_jobs_of_its_tenant_do() -
     pod = types.SimpleNamespace(gone=False, ends="", owner=types.SimpleNamespace(kind="StatefulSet"))
     workload = types.SimpleNamespace(members=(types.SimpleNamespace(pod=pod),))
     tracked = {"old": types.SimpleNamespace(workload=workload)}
-    loop = types.SimpleNamespace(machine=machine, clock=lambda: 30.0, expected={}, tracked=tracked)
+    loop = types.SimpleNamespace(
+        machine=machine, foreign=foreign_usage.ForeignUsage(), clock=lambda: 30.0, expected={}, tracked=tracked
+    )
     await forecasts.Forecasts(loop, Worker()).renew()  # type: ignore[arg-type]
     assert loop.expected == {}
 

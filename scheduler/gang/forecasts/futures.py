@@ -5,7 +5,7 @@ The copy is driven like any machine, so that quotas, the order of the queue, kep
 
 import heapq
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from scheduler.gang import decision_machine, effects, events
@@ -20,6 +20,9 @@ Arrival = tuple[float, gangs.Gang]
 
 End = tuple[float, int, str]
 """When a gang ends, the number of its start, and its name."""
+
+NO_GANG = -1
+"""Stands for the number of the start in the end of another holder."""
 
 
 @dataclass(slots=True, eq=False)
@@ -36,6 +39,8 @@ class Future:
         Gangs that will come, in order.
     running : iterator of End, optional
         Gangs that run now and will end, in order; by default `lasts` is asked for each of them.
+    leaving : mapping of str to float
+        Holders that are no gangs, with the seconds in which they are gone.
     """
 
     machine: decision_machine.Machine
@@ -44,6 +49,7 @@ class Future:
     running: Iterator[End] | None = None
     now: float = field(init=False)
     _ends: list[End] = field(default_factory=list)
+    leaving: Mapping[str, float] = field(default_factory=dict, kw_only=True)
 
     def __post_init__(self) -> None:
         self.now = self.machine.now
@@ -52,6 +58,8 @@ class Future:
         if self.running is None:
             for holding in self.machine.held:
                 self._expect(holding.gang, holding.decision, holding.ran_s(self.now))
+        for holder, left_s in self.leaving.items():
+            heapq.heappush(self._ends, (self.now + left_s, NO_GANG, holder))
         self._follow()
 
     def starts(self) -> Iterator[tuple[float, str]]:
@@ -72,7 +80,9 @@ class Future:
             else:
                 time, decision, name = heapq.heappop(self._ends)
                 self._follow()
-                if name in self.machine.held and self.machine.held[name].decision == decision:  # else it was evicted
+                if decision == NO_GANG:
+                    yield self._handle(events.Vacated(name), time)
+                elif name in self.machine.held and self.machine.held[name].decision == decision:  # else it was evicted
                     # It is cancelled, not finished: a machine learns from what has finished.
                     yield self._handle(events.GangCancelled(name), time)
 

@@ -45,6 +45,8 @@ class PastGangs:
     ending : dict of str to float
         Gangs whose pods are being deleted for good, with the seconds in which the last of them has to be gone; infinite for
         gangs that run until somebody removes them.
+    leaving : dict of str to float
+        The same for holders that are no gangs, as pods become whose gang has ended.
     """
 
     since: float
@@ -54,11 +56,13 @@ class PastGangs:
     _kinds: OrderedDict[run_times.Kind, tuple[str, ...]] = field(default_factory=OrderedDict)
     _running: dict[str, tuple[gangs.Gang, float]] = field(default_factory=dict)
     ending: Mapping[str, float] = field(default_factory=dict)
+    leaving: Mapping[str, float] = field(default_factory=dict)
 
     def copy(self) -> "PastGangs":
         """Return a memory of its own."""
         memories = self._latest, self._batches, self._ran_s, self._kinds, self._running, dict(self.ending)
-        return PastGangs(self.since, *(memory.copy() for memory in memories))  # type: ignore[arg-type]
+        copies = (memory.copy() for memory in (*memories, dict(self.leaving)))
+        return PastGangs(self.since, *copies)  # type: ignore[arg-type]
 
     def adopt(self, held: holdings.Holdings, now: float) -> None:
         """Take note of the gangs that run already."""

@@ -106,7 +106,7 @@ def look_ahead(
     starts = dict.fromkeys(machine.queue.waiting, math.inf)
     missing = len(starts)
     coming = past.again(machine.now, share(f"{number}"))
-    future = futures.Future(machine.copy(), lasts, coming)
+    future = futures.Future(machine.copy(), lasts, coming, leaving=past.leaving)
     for time, names in itertools.islice(future.steps(), steps):
         for name in names:
             if starts.get(name) == math.inf:
