@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import json
 import time
 import uuid
@@ -69,7 +70,17 @@ class Team:
 
     async def create(self, items: Iterable[JsonDict]) -> None:
         for item in items:
-            await self.api.create(self.path("v1", "pods"), item)
+            await self.until(functools.partial(self._created, item))
+
+    async def _created(self, pod: JsonDict) -> bool:
+        """Create a pod, unless its PriorityClass is too new: the API server reads classes from a cache."""
+        try:
+            await self.api.create(self.path("v1", "pods"), pod)
+        except errors.ApiError as error:
+            if "no PriorityClass with name" not in error.message:
+                raise
+            return False
+        return True
 
     async def delete(self, api_version: str, plural: str, name: str) -> None:
         await self.api.delete(self.path(api_version, plural, name), propagation="Background")

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from scheduler import faultpoint
-from scheduler.apiserver import errors, paths
+from scheduler.apiserver import paths
 from scheduler.kube.kueue_admission import admission_check
 from scheduler.model import names
 from tests.kube import live
@@ -118,18 +118,7 @@ async def urgent(team: teams.Team) -> None:
     body = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": team.name}}
     await team.api.create(paths.of(body["apiVersion"], "priorityclasses"), body | {"value": 1000})
     gang = [pod | {"spec": pod["spec"] | {"priorityClassName": team.name}} for pod in work.gang("high", 6)]
-
-    async def created() -> bool:
-        """Create the gang once the API server's admission knows the class."""
-        try:
-            await team.create(gang)
-        except errors.ApiError as error:
-            if error.status != 403:
-                raise
-            return False
-        return True
-
-    await team.until(created, doomed.PATIENCE_S)
+    await team.create(gang)
 
 
 async def high_alone(team: teams.Team) -> None:
