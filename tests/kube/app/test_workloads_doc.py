@@ -1,4 +1,4 @@
-"""docs/workloads.md and docs/install.md: examples are parts of files that are run, names exist, and commands work."""
+"""The pages about workloads, and docs/install.md: examples are parts of files that are run, names exist, and commands work."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ from scheduler.web import tls
 from tests.patience import patient
 
 ROOT = Path(__file__).parents[3]
-TEXT = (ROOT / "docs/workloads.md").read_text()
+PAGES = ("workloads", "devices", "topology", "queue", "kueue")
+TEXT = "\n".join((ROOT / f"docs/{page}.md").read_text() for page in PAGES)
 INSTALL = (ROOT / "docs/install.md").read_text()
 EXAMPLES = ROOT / "deploy/scheduler/examples"
 BLOCKS = re.findall(r"^```yaml\n(.*?)^```$", TEXT, re.M | re.S)

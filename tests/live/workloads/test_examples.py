@@ -1,4 +1,4 @@
-"""The examples of docs/workloads.md, applied as a user does: each runs as one gang where the text says."""
+"""The examples of the manual, applied as a user does: each runs as one gang where the text says."""
 
 from __future__ import annotations
 
