@@ -40,7 +40,9 @@ class ApiError(Exception):
 
     @property
     def budget(self) -> bool:
-        """A PodDisruptionBudget stands against an eviction."""
+        """A PodDisruptionBudget stands against an eviction, or several cover the pod, which the API server can't judge."""
+        if self.status == 500:
+            return "more than one PodDisruptionBudget" in self.message
         causes = self.details.get("causes") if isinstance(self.details, dict) else None
         return self.status == 429 and any(cause.get("reason") == "DisruptionBudget" for cause in causes or ())
 

@@ -263,12 +263,10 @@ def _nodes(metadata: JsonObject, spec: JsonObject) -> node_admission.Admission:
 def _evicted(status: JsonObject) -> str:
     """Return the reason of the condition with which Muster marks pods that it deletes."""
     for condition in status.get("conditions") or ():
-        if condition["type"] == names.DISRUPTED and condition["status"] == "True":
-            return (
-                str(condition.get("reason") or "")
-                if (condition.get("message") or "").startswith(names.EVICTED_BY)
-                else ""
-            )
+        # Earlier releases wrote only the condition of Kubernetes.
+        ours = condition["type"] in (names.EVICTED, names.DISRUPTED) and condition["status"] == "True"
+        if ours and (condition.get("message") or "").startswith(names.EVICTED_BY):
+            return str(condition.get("reason") or "")
     return ""
 
 

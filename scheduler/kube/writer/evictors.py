@@ -93,18 +93,18 @@ class Evictor:
             await asyncio.sleep(PAUSES.pause_s(failures))
 
     async def _mark(self, pod: pods.Pod, mark: Condition) -> None:
-        change = {"metadata": {"uid": pod.uid}, "status": {"conditions": [mark]}}
+        marks = [mark, mark | {"type": names.EVICTED}] if mark["message"] == WHOLE else [mark]
+        change = {"metadata": {"uid": pod.uid}, "status": {"conditions": marks}}
         if await self._reaches(pod, self.api.patch(f"{_path(pod)}/status", change, client.STRATEGIC)):
             faultpoint.reach("pod-marked")
 
     async def _remove(self, pod: pods.Pod, mark: Condition) -> None:
-        """Evict a pod, or delete it where a budget refuses."""
+        """Evict a pod, or delete it where that is refused: by a budget, or by a webhook that guards drains."""
         try:
             await self._evict(pod, mark)
         except errors.ApiError as error:
-            if not error.budget:
-                raise
-            log.warning("a pod leaves against a PodDisruptionBudget", pod=pod.key, problem=error.message)
+            against = "a PodDisruptionBudget" if error.budget else "a refusal of its eviction"
+            log.warning(f"a pod leaves against {against}", pod=pod.key, problem=error.message)
             if await self._reaches(pod, self.api.delete(_path(pod), uid=pod.uid)):
                 faultpoint.reach("pod-deleted")
 

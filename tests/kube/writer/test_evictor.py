@@ -180,3 +180,49 @@ async def test_a_gang_that_only_moves_waits_for_a_disruption_budget(
         await evictors.Evictor(fenced_client.FencedClient(api, 1)).evict(await members(home), REASON, politely=moves)
     assert asked == (5 if moves else 3)
     await home.until(lambda: gone(home))
+
+
+REFUSALS = {
+    "two-budgets": errors.ApiError(500, "", "This pod has more than one PodDisruptionBudget, which ..."),
+    "webhook": errors.ApiError(403, "Forbidden", 'admission webhook "drains.example.com" denied the request'),
+}
+
+
+@pytest.mark.parametrize("refusal", REFUSALS)
+async def test_a_pod_that_can_never_be_evicted_leaves_with_its_gang(home: live.Cluster, refusal: str) -> None:
+    async with await writing.Touched.connect(home.kubeconfig) as api:
+        asked = 0
+
+        async def refuse(_: int, method: str, path: str) -> None:
+            nonlocal asked
+            if path.endswith("w-1/eviction"):
+                asked += 1
+                assert asked == 1, "it is refused for good"
+                raise REFUSALS[refusal]
+
+        api.before = refuse
+        await evictors.Evictor(fenced_client.FencedClient(api, 1)).evict(await members(home), REASON)
+    await home.until(lambda: gone(home))
+
+
+@pytest.mark.parametrize(
+    "written",
+    [{"reason": "EvictionByEvictionAPI", "message": "Eviction API: evicting"}, {"status": "False"}],
+    ids=["eviction-cut-short", "reset-as-stale"],
+)
+async def test_a_mark_outlasts_what_kubernetes_writes(home: live.Cluster, written: dict[str, str]) -> None:
+    """An eviction writes its condition before it deletes, and a controller resets one that is two minutes old."""
+    await evicts(home, 4)
+    await home.api.delete(paths.of("v1", "pods", "default", "w-2"))
+    for name in MEMBERS[:2]:
+        change = {"status": {"conditions": [{"type": names.DISRUPTED} | written]}}
+        await home.api.patch(paths.of("v1", "pods", "default", name, "status"), change, client.STRATEGIC)
+    await home.start()
+    await home.until(lambda: gone(home))
+
+
+def test_the_mark_of_an_earlier_release_counts() -> None:
+    condition = {"type": names.DISRUPTED, "status": "True", "reason": REASON, "message": evictors.WHOLE}
+    item = live.pod("w-0") | {"status": {"conditions": [condition]}}
+    item["metadata"] |= {"uid": "u", "namespace": "default", "resourceVersion": "1"}
+    assert pods.read(item).evicted == REASON
