@@ -175,6 +175,11 @@ class ForeignUsage:
             self.reported[holder] = replace(before, holder=self._called(holder))
             yield from (self.reported[holder], events.Vacated(before.holder))  # in this order nothing is free meanwhile
 
+    def unreleased(self) -> set[tuple[str, str]]:
+        """Return the claims that are `stuck`, each as a pool of it and its UID."""
+        claims = (holder for holder in self.stuck if holder.startswith("claim/"))
+        return {(self.reported[holder].node, holder.split("/")[1]) for holder in claims}
+
     def _called(self, holder: str) -> str:
         """Return what the machine calls a holder."""
         return f"stuck/{holder}" if holder in self.stuck else holder

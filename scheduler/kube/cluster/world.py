@@ -144,6 +144,8 @@ class World:
         These two or the fleet changed since the devices of other drivers were last reported.
     standalone : dict of key to Claim
         Allocated claims that were not made for one pod, or are reserved for something that is no pod.
+    unreleased : set of (pool, claim UID)
+        Claims that should be free by now: all pods for which they are reserved have left, or should have.
     zone_labels : Counter of frozenset of str
         Nodes, by which of the `volumes.ZONE_LABELS` they have.
     matching : dict of (AffinityTerm, bool) to Counter of node
@@ -196,6 +198,7 @@ class World:
     mounted: node_volumes.NodeVolumes = field(default_factory=node_volumes.NodeVolumes)
     standalone: dict[mirror.Key, claims.Claim] = field(default_factory=dict)
     zone_labels: Counter[frozenset[str]] = field(default_factory=Counter)
+    unreleased: set[tuple[str, str]] = field(default_factory=set)
 
     def __post_init__(self) -> None:
         self.live = fleet.Fleet(self.options, self.gangs.mark_waiting, allocated=self._devices_in_use)

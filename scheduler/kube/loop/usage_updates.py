@@ -165,7 +165,9 @@ class UsageUpdates:
                 self.next_due = min(self.next_due, now + left_s)
             else:
                 late.append(holder)
-        for event in self.foreign.not_ending(late):
+        follows = list(self.foreign.not_ending(late))
+        self.known.unreleased = self.foreign.unreleased()
+        for event in follows:
             self.core.decide(event, now)
 
     def _leaves(self, uid: str) -> bool:

@@ -39,17 +39,33 @@ def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang
 
 def claims_text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang) -> str:
     """Name the claims with GPUs that suit a gang which no pod uses, or whose pods leave for nobody; "" for none."""
-    if not known.standalone:
+    if not (known.standalone or known.unreleased):
         return ""
+    late = {
+        key: claim
+        for pool, uid in known.unreleased
+        for key, claim in known.on_pool.get(pool, {}).items()
+        if claim.uid == uid
+    }
     fleet, said = machine.snapshot.topology, list[str]()
-    suiting = np.bitwise_or.reduce([machine.scoring.demand(role.request).eligible for role in gang.roles])
-    for _, claim in sorted(known.standalone.items()):
+    asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
+    suiting = np.bitwise_or.reduce([machine.scoring.demand(each).eligible for each in asked])
+    for key, claim in sorted((known.standalone | late).items()):
         pools = {row.pool for row in claim.rows or () if row.driver in known.options.drivers}
         if any(pool in fleet.row and suiting[fleet.row[pool]] for pool in pools):
-            said += filter(None, [_why_kept(known, machine, claim, gang)])
+            said += filter(None, [(key in late and _why_late(known, claim)) or _why_kept(known, machine, claim, gang)])
         if len(said) == FEW:
             break
     return "".join(f"; GPUs stay with ResourceClaim {why}" for why in said)
+
+
+def _why_late(known: world.World, claim: claims.Claim) -> str:
+    """Say that a claim outlives its pods; "" where one of them is still to end, which is said of that pod."""
+    users = map(known.pod_of, claim.reserved or (claim.owner.uid,))
+    if any("/" in user for user in claim.reserved) or any(pod is not None and not pod.finished for pod in users):
+        return ""
+    remedy = "kube-controller-manager has to release it; look at that, and at the claim's finalizers"
+    return f"{claim.key}, whose pod has ended: {remedy}"
 
 
 def _why_kept(known: world.World, machine: decision_machine.Machine, claim: claims.Claim, gang: gangs.Gang) -> str:
