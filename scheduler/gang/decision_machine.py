@@ -605,7 +605,7 @@ class Machine(machine_state.MachineState):
         for holding, kept in broken:  # once all others have what they hold
             self._mend(holding, kept, now)
         for entry in self.queue.in_order():
-            never = engine.never(entry.gang, self.scoring)
+            never = self.never(entry.gang)
             if never is not None:
                 self.drop(entry, never)
         return True

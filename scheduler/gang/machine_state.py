@@ -33,8 +33,8 @@ from scheduler.gang.node_choice import (
     wished_nodes,
 )
 from scheduler.model import gangs, node_admission, reasons
-from scheduler.placement import bandwidths, engine, placements, scorings, searches
-from scheduler.placement.feasibility import node_capacity
+from scheduler.placement import alternatives, bandwidths, engine, placements, scorings, searches
+from scheduler.placement.feasibility import node_capacity, role_pools
 from scheduler.snapshot import bulk, snapshots
 
 KNOWN = 1000
@@ -483,11 +483,19 @@ class MachineState:
     def admit(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Queue a gang, or reject it at once when it can never start, wherever in the queue it would stand."""
         refused = self.ledger.refusal(gang)
-        never = refused if refused and refused.permanent else engine.never(gang, self.scoring)
+        never = refused if refused and refused.permanent else self.never(gang)
         if never is None:
             self.enqueue(gang, number, now)
         else:
             self._out.append(effects.Reject(gang, never, self._because))
+
+    def never(self, gang: gangs.Gang) -> reasons.Rejection | None:
+        """Return the refusal of a gang that the empty fleet provably can't hold, None for every other."""
+        refused = engine.never(gang, self.scoring)
+        if self.config.edition <= 9 or (refused and not (refused.resource == "GPUs" and alternatives.exist(gang))):
+            return refused
+        # Of alternatives the engine says only what the first one lacks.
+        return role_pools.never(self.scoring.topology, gang) or refused
 
     def enqueue(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Queue a gang; its reason to wait is given at the end of the event."""

@@ -14,7 +14,7 @@ are expected to end soon, and keeps nodes for the first gang that is due.
 Way = Literal["preempt", "defragment"]
 """How room is made for a gang: others go, or others move."""
 
-EDITION = 9
+EDITION = 10
 """Of the rules that this program follows by default."""
 
 
@@ -99,6 +99,7 @@ class QueueConfig:
           are kept for followers no longer once their leaders change in place.
         - up to 8: a gang that can't keep its roles apart holds up equal gangs without that rule. Nodes stay kept for
           followers that have moved to their new leader.
+        - up to 9: roles that are together too large for the nodes that they may use wait, and hold up the queue.
     """
 
     mode: Mode = "skip"

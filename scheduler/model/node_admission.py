@@ -4,7 +4,7 @@ The rules are those of kube-scheduler 1.37 (``component-helpers/scheduling/corev
 labels of the selector, fulfils one of the terms, and has no taint of effect NoSchedule or NoExecute that is not tolerated.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 Taint = tuple[str, str, str]
@@ -200,10 +200,28 @@ class Admission:
         return self if len(kept) == len(self.selector) else replace(self, selector=kept)
 
     def __str__(self) -> str:
-        said = [str(requirement) for requirement in self.selector if not requirement.passing]
-        if self.terms:
-            said.append(" or ".join(" and ".join(map(str, term)) or "nothing" for term in self.terms))
-        return ", ".join(said)
+        selector = [requirement for requirement in self.selector if not requirement.passing]
+        if len(self.terms) == 1 and self.terms[0]:
+            return ", ".join(_in_words([*selector, *self.terms[0]]))
+        either = " or ".join(" and ".join(_in_words(term)) or "nothing" for term in self.terms)
+        return ", ".join(filter(None, (*_in_words(selector), either)))
+
+
+def _in_words(several: Sequence[Requirement]) -> Iterator[str]:
+    """Say requirements that all hold; that a label has to exist is said with what else is asked of it.
+
+    >>> there, other = Requirement("zone", "Exists"), Requirement("zone", "NotIn", ("a", "b"))
+    >>> list(_in_words([there, other])), list(_in_words([there, Requirement("zone", "In", ("c",))]))
+    (['zone other than a or b'], ['zone=c'])
+    """
+    own = [each for each in several if not (each.field or each.volume)]
+    present = {each.key for each in own if each.operator == "Exists"}
+    valued = {each.key for each in own if each.values}
+    for each in dict.fromkeys(several):
+        if each in own and each.operator == "NotIn" and each.key in present:
+            yield f"{each.key} other than {' or '.join(each.values)}"
+        elif not (each in own and each.operator == "Exists" and each.key in valued):
+            yield str(each)
 
 
 def common(several: Sequence[Admission]) -> Admission:

@@ -142,6 +142,9 @@ class PodRequest:
         Taints of devices that it puts up with; every other tainted device is closed to it.
     alternatives : tuple of PodRequest
         What will do as well, in the order of preference, when this request does not fit now.
+    mixes : bool
+        Whether what is free may decide how many pods of a gang get each of the alternatives. Without it only
+        a fixed list of combinations is tried, as for the gangs of older decision logs.
 
     Raises
     ------
@@ -163,6 +166,7 @@ class PodRequest:
     device_constraints: tuple[DeviceConstraint, ...] = ()
     device_tolerations: tuple[node_admission.Toleration, ...] = ()
     alternatives: "tuple[PodRequest, ...]" = ()
+    mixes: bool = False
 
     def __post_init__(self) -> None:
         for field in ("cpu_milli", "memory_mib", "gpus", "nics"):

@@ -54,13 +54,19 @@ def alike(gang: gangs.Gang) -> Iterator[Alternative]:
 
 def choice(pod: requests.PodRequest, pick: int) -> requests.PodRequest:
     """Return a request by its place among the alternatives, 0 for the request itself."""
-    return replace(pod, alternatives=()) if not pick else pod.alternatives[pick - 1]
+    return replace(pod, alternatives=(), mixes=False) if not pick else pod.alternatives[pick - 1]
+
+
+def may_differ(role: gangs.Role) -> bool:
+    """Return whether the pods of a role may have different requests: nothing is asked of them as a whole."""
+    together = role.constraint.required or role.segment or role.spread or role.places
+    capped = any(pod.caps for pod in (role.request, *role.request.alternatives))
+    return not (together or capped)
 
 
 def _mixed(gang: gangs.Gang, role: gangs.Role) -> Iterator[Alternative]:
     """Yield the ways in which some pods of a role have a worse request than others, fewest worse ones first."""
-    together = role.constraint.required or role.segment or role.spread or role.places
-    if together or any(pod.caps for pod in (role.request, *role.request.alternatives)) or gang.min_member:
+    if gang.min_member or not may_differ(role):
         return
     for worse in range(1, role.count):
         for better, second in itertools.combinations(range(1 + len(role.request.alternatives)), 2):

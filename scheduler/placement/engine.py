@@ -8,8 +8,8 @@ import numpy as np
 
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import alike_devices, alternatives, bandwidths, device_choice, placements, scorings, searches
-from scheduler.placement.feasibility import domain_capacity, refusals
-from scheduler.placement.packing import assigned_domains, bound_gangs, gang_prices, role_choice
+from scheduler.placement.feasibility import domain_capacity, node_capacity, refusals
+from scheduler.placement.packing import assigned_domains, bound_gangs, gang_prices, mixed_requests, role_choice
 from scheduler.snapshot import bulk, demands, snapshots, topologies
 
 TRIES = 32
@@ -61,7 +61,7 @@ def place(
     other, hardest first, on a copy of the snapshot. Roles that share a domain of their own are placed in the same way inside
     that of the gang.
 
-    Requests with alternatives are tried in the order of `alternatives.ways`.
+    Requests with alternatives are tried in the order of `alternatives.ways`, then of `mixed_requests.ways`.
 
     With a minimum below its size, a gang that does not fit whole gets as many pods as fit, dropped from the end of the
     rank order.
@@ -95,7 +95,17 @@ def never(gang: gangs.Gang, score: scorings.Scoring) -> reasons.Rejection | None
     if unknown or not alternatives.exist(gang):
         return unknown or refusals.never(score.topology, gang)
     answers = [refusals.never(score.topology, way.gang) for way in alternatives.alike(gang)]
-    return answers[0] if all(answers) else None
+    return answers[0] if all(answers) and not _mixes_when_empty(gang, score) else None
+
+
+def _mixes_when_empty(gang: gangs.Gang, score: scorings.Scoring) -> bool:
+    """Return whether the empty fleet has room for a gang whose pods get different alternatives."""
+    search = searches.Search(node_capacity.empty_fleet(score.topology), score)
+    return any(mixed_requests.ways(search, refusals.lasting(gang)))
+
+
+def _ways(search: searches.Search, gang: gangs.Gang) -> Iterator[alternatives.Alternative]:
+    return itertools.chain(alternatives.ways(gang), mixed_requests.ways(search, gang))
 
 
 def _confined(fleet: topologies.Topology, gang: gangs.Gang, within: int) -> int:
@@ -151,7 +161,7 @@ def _capped(role: gangs.Role) -> list[str]:
 def _place_first(search: searches.Search, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
     """Place a gang in the first way that fits; the refusal is that of the first way which is not hopeless."""
     refused: reasons.Rejection | None = None
-    for way in alternatives.ways(gang):
+    for way in _ways(search, gang):
         answer = _place(search, way.gang)
         if isinstance(answer, placements.Placement):
             choices = way.choices[: len(answer.grants)]
@@ -159,6 +169,8 @@ def _place_first(search: searches.Search, gang: gangs.Gang) -> placements.Placem
         if refused is None or (refused.permanent and not answer.permanent):
             refused = answer
     assert refused is not None
+    if refused.permanent and _mixes_when_empty(gang, search.score):
+        return reasons.Rejection(gang.name, reasons.Reason.SEARCH_LIMIT, refused.level, detail=refusals.UNPROVEN)
     return refused
 
 
@@ -217,7 +229,7 @@ def fits(
         return any(fits(snapshot, way, score, tiers, within) for _, way in alike_devices.ways(snapshot.topology, gang))
     search = searches.Search(snapshot, score, tiers, within)
     if alternatives.exist(gang):
-        return any(_fits(search, way.gang) for way in alternatives.ways(gang))
+        return any(_fits(search, way.gang) for way in _ways(search, gang))
     return _fits(search, gang)
 
 

@@ -14,7 +14,7 @@ from scheduler.placement import placements
 from scheduler.snapshot import snapshots
 
 ADDED: dict[type, tuple[str, ...]] = {
-    requests.PodRequest: ("resources", "caps", "device_constraints", "device_tolerations", "alternatives"),
+    requests.PodRequest: ("resources", "caps", "device_constraints", "device_tolerations", "alternatives", "mixes"),
     node_admission.Admission: ("closed", "preferred"),
     node_admission.Requirement: ("passing", "kept_by", "volume"),
     nodes.NodeTopology: ("resources",),

@@ -2,11 +2,13 @@
 
 from dataclasses import replace
 
+import pytest
 from hypothesis import given, strategies
 
-from scheduler.model import gangs, reasons, requests
+from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.placement import engine, placements
-from scheduler.snapshot import snapshots
+from scheduler.placement.feasibility import role_pools
+from scheduler.snapshot import bulk, snapshots
 from tests.placement import fleets
 from tests.placement.test_engine import THOROUGH
 
@@ -75,3 +77,48 @@ def test_a_request_that_no_machine_serves_does_not_refuse_its_alternative_for_go
     assert engine.never(gang, fleets.compiled(fleet)) is None
     hopeless = flexible(1, requests.PodRequest(gpus=16), requests.PodRequest(gpus=5))
     assert engine.never(hopeless, fleets.compiled(fleet)) is not None
+
+
+def either(name: str, count: int, *nodes: range) -> gangs.Role:
+    """Return a role whose pods fill a node of `MANY`: one of some nodes, or else one of the next."""
+    named = (tuple(sorted(MANY.nodes[row].name for row in rows)) for rows in nodes)
+    chosen = (node_admission.Requirement(node_admission.NAME, "In", names, field=True) for names in named)
+    first, *rest = (requests.PodRequest(gpus=4, nodes=node_admission.Admission((each,))) for each in chosen)
+    return gangs.Role(name, count, replace(first, alternatives=tuple(rest), mixes=True))
+
+
+MANY = fleets.racks(70)
+
+
+@pytest.mark.parametrize(
+    ("roles", "least", "choices"),
+    [
+        ([either("w", 4, range(2), range(2, 4))], 0, (0, 0, 1, 1)),
+        ([either("w", 4, range(2), range(2, 4))], 4, (0, 0, 1, 1)),
+        ([either("w", 6, range(2), range(2, 4))], 3, (0, 0, 1, 1)),
+        ([either("w", 3, range(1), range(1, 2), range(2, 3))], 0, (0, 1, 2)),
+        ([either("w", 70, range(35), range(35, 70))], 0, (0,) * 35 + (1,) * 35),
+        ([either("a", 1, range(2), range(2, 4)), either("b", 3, range(2), range(2, 4))], 0, (0, 0, 1, 1)),
+        ([either(name, 1, range(0), range(6)) for name in "abcdef"], 0, (1,) * 6),
+    ],
+)
+def test_room_is_found_however_many_combinations_there_are(
+    roles: list[gangs.Role], least: int, choices: tuple[int, ...]
+) -> None:
+    gang, score, snapshot = (
+        gangs.Gang("g", tuple(roles), min_member=least),
+        fleets.compiled(MANY),
+        snapshots.empty(MANY),
+    )
+    assert engine.never(gang, score) is None and engine.fits(snapshot, gang, score)
+    answer = engine.place(snapshot, gang, score)
+    assert isinstance(answer, placements.Placement) and answer.choices == choices
+    bulk.take_all(snapshot, answer.grants)
+    refusal = engine.place(snapshot, gang, score)
+    assert isinstance(refusal, reasons.Rejection) and not refusal.permanent
+
+
+def test_more_pods_than_all_alternatives_hold_are_refused_for_good() -> None:
+    gang = gangs.Gang("g", (either("w", 5, range(2), range(2, 4)),))
+    assert engine.never(gang, fleets.compiled(MANY)) is not None
+    assert "lacks 4 GPUs" in str(role_pools.never(MANY, gang))

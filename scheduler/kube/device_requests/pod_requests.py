@@ -88,7 +88,7 @@ def of(
                 raise
     tolerated = device_tolerations(planned)
     preferred, *others = (replace(way, device_tolerations=tolerated) for way in dict.fromkeys(merged))
-    return replace(preferred, alternatives=tuple(others)) if others else preferred
+    return replace(preferred, alternatives=tuple(others), mixes=True) if others else preferred
 
 
 def device_tolerations(specs: Specs) -> tuple[node_admission.Toleration, ...]:

@@ -64,7 +64,7 @@ def never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | N
     """Return the permanent refusal of a gang that the empty fleet provably can't hold, None for every other."""
     anonymous = replace(gang, name="", tenant="", priority=0, expected_s=0.0, decision_id="", template="")
     if admissions.tainted(fleet) or any(_passes(role.request.nodes) for role in gang.roles):
-        anonymous = replace(anonymous, roles=tuple(map(_admitted, gang.roles)))
+        anonymous = lasting(anonymous)
     block = _never(fleet, anonymous)
     return None if block is None else block.of(gang, permanent=True)
 
@@ -73,9 +73,13 @@ def _passes(nodes: node_admission.Admission) -> bool:
     return bool(nodes.closed) or any(requirement.passing for requirement in nodes.selector)
 
 
-def _admitted(role: gangs.Role) -> gangs.Role:
-    """Return a role for which nothing counts that comes and goes: no taint, no closed domain and no other pod."""
-    return replace(role, request=replace(role.request, nodes=role.request.nodes.lasting))
+def lasting(gang: gangs.Gang) -> gangs.Gang:
+    """Return a gang for which nothing counts that comes and goes: no taint, no closed domain and no other pod."""
+
+    def opened(pod: requests.PodRequest) -> requests.PodRequest:
+        return replace(pod, nodes=pod.nodes.lasting, alternatives=tuple(map(opened, pod.alternatives)))
+
+    return replace(gang, roles=tuple(replace(role, request=opened(role.request)) for role in gang.roles))
 
 
 def sums(

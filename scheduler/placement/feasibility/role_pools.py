@@ -1,16 +1,46 @@
 """What several roles lack together on the nodes that they may use, where each of them fits by itself."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from functools import partial
 
 import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.model import gangs, reasons, requests
-from scheduler.placement.feasibility import blocks, refusals
-from scheduler.snapshot import demands, snapshots
+from scheduler.placement.feasibility import blocks, node_capacity, refusals
+from scheduler.snapshot import demands, fleet_caches, snapshots, topologies
 
 Gpus = NDArray[np.uint32]
 """A mask of GPUs for each node."""
+
+
+def never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
+    """Return the permanent refusal of roles that are too many for the nodes that they may use, even if these are empty."""
+    if gang.size < 2 or not (len(gang.roles) > 1 or gang.roles[0].request.alternatives):
+        return None
+    asks = gangs.Gang("", gang.roles, constraint=gang.constraint, min_member=gang.min_member)
+    block = _never(fleet, refusals.lasting(asks))
+    return None if block is None else block.of(gang, permanent=True)
+
+
+@fleet_caches.per_fleet(4096)
+def _never(fleet: topologies.Topology, gang: gangs.Gang) -> blocks.Block | None:
+    wanted = [least(role.request, partial(demands.compile_demand, fleet)) for role in gang.roles]
+    block = short(node_capacity.empty_fleet(fleet), gang, wanted)
+    return replace(block, reason=reasons.Reason.TOO_LARGE) if block and not block.level else block
+
+
+def least(request: requests.PodRequest, compiled: Callable[[requests.PodRequest], demands.Demand]) -> demands.Demand:
+    """Return what a pod needs at least, and all GPUs that it may get, whichever of its alternatives it takes; for `short`."""
+    each = [compiled(pod) for pod in (request, *request.alternatives)]
+    return replace(
+        each[0],
+        gpus=min(pod.gpus if pod.kind is requests.RequestKind.WHOLE else 0 for pod in each),
+        cpu_milli=min(pod.cpu_milli for pod in each),
+        memory_mib=min(pod.memory_mib for pod in each),
+        eligible=np.bitwise_or.reduce([pod.eligible for pod in each]),
+    )
 
 
 def short(snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand]) -> blocks.Block | None:
@@ -31,6 +61,7 @@ def short(snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[deman
             room = tree.sums(np.maximum(free, 0).astype(np.int64) * (pool > 0) * snapshot.up)[domains]
             if need > room.max():
                 who = "all roles" if len(inside) == len(roles) else " and ".join(role.name for role, _, _ in inside)
+                who = who if len(gang.roles) > 1 else "its pods"
                 nearest, detail = tree.names[domains[room.argmax()]], f"{who} together, on the nodes that they may use"
                 return blocks.Block(reason, level, nearest, need - int(room.max()), unit, detail)
     return None

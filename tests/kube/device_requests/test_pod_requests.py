@@ -136,12 +136,17 @@ ANSWERS: list[tuple[str, tuple[Spec, ...], dict[str, Any]]] = [
                 }
             ),
         ),
-        {"gpus": 2, "gpu_models": (A100,), "alternatives": (expected(gpus=4),)},
+        {"gpus": 2, "gpu_models": (A100,), "alternatives": (expected(gpus=4),), "mixes": True},
     ),
     (
         "all of a node, where nodes have different numbers",
         (spec(exactly("n", NIC, allocationMode="All")),),
-        {"nics": 8, "nodes": closed_to("v0"), "alternatives": (expected(nics=4, nodes=closed_to("a0", "h0", "h1")),)},
+        {
+            "nics": 8,
+            "nodes": closed_to("v0"),
+            "alternatives": (expected(nics=4, nodes=closed_to("a0", "h0", "h1")),),
+            "mixes": True,
+        },
     ),
     (
         "one root for a GPU and its NIC",

@@ -15,8 +15,9 @@ from scheduler.kube.views import node_demand
 from scheduler.model import gangs, levels, node_admission, reasons
 from tests.gang.test_machine_live import NAMES, core, gang
 from tests.kube import live
-from tests.kube.days import test_later_runs, towns, truths
+from tests.kube.days import steps, test_later_runs, towns, truths
 from tests.kube.days.towns import Gang
+from tests.testbed.embedded import controllers
 
 Play = Callable[[towns.Town], Awaitable[None]]
 Live = Callable[[Play], None]
@@ -265,9 +266,58 @@ def _role(name: str, gpus: int, hosts: slice, cpu_milli: int = 1, count: int = 1
 def test_roles_that_fit_one_by_one_are_summed_over_the_nodes_that_they_may_use(
     roles: list[gangs.Role], reason: str, lacks: str
 ) -> None:
-    machine = core()
-    follows = machine.handle(events.GangSubmitted(replace(gang("ray", 1), roles=tuple(roles), min_member=0)), 0)
-    reported = true_reasons.of_effect(machine, follows[-1])
+    machine, ray = core(edition=9), replace(gang("ray", 1), roles=tuple(roles), min_member=0)
+    reported = true_reasons.of_effect(machine, machine.handle(events.GangSubmitted(ray), 0)[-1])
     assert isinstance(reported, effects.Wait)
     assert str(reported.rejection).startswith(reason) and lacks in str(reported.rejection)
     assert node_demand.would_end(reported.rejection, machine.scoring.topology.tree)
+    [never] = core().handle(events.GangSubmitted(ray), 0)
+    assert (
+        isinstance(never, effects.Reject)
+        and "even when empty" in str(never.rejection)
+        and lacks in str(never.rejection)
+    )
+    assert node_demand.would_end(never.rejection, machine.scoring.topology.tree)
+
+
+def test_a_gang_that_is_too_large_for_its_node_pool_starts_when_that_has_grown(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        def label(node: str) -> None:
+            town.patch("nodes", node, {"metadata": {"labels": {"pool": "a"}}})
+
+        label(nodes(town)[0])
+        for name, gpus in (("large", 8), ("small", 4)):
+            pod(town, name, "train", 2, gpus, nodeSelector={"pool": "a"})
+        await asyncio.sleep(60)
+        phase, _, text = truths.records(town)["gang-train"]
+        assert phase == "Rejected" and "even when empty" in text
+        assert all("Unschedulable" in str(item["status"]["conditions"]) for item in town.pods())
+        label(nodes(town)[1])
+        await asyncio.sleep(10)
+        assert truths.given(town).keys() == {"large", "small"}
+
+    lived(play)
+
+
+def test_a_label_that_has_to_exist_is_named_once() -> None:
+    there, other = node_admission.Requirement("z", "Exists"), node_admission.Requirement("z", "NotIn", ("c",))
+    assert str(node_admission.Admission((there,), ((other,),))) == "z other than c"
+
+
+@pytest.mark.parametrize("how", ["gone", "finished"])
+def test_a_claim_that_is_not_released_is_named(lived: Live, monkeypatch: pytest.MonkeyPatch, how: str) -> None:
+    monkeypatch.setattr(controllers.Controllers, "_release", lambda *_: None)
+
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("old", "bare", 1, 8))
+        await asyncio.sleep(10)
+        town.submit(Gang("new", "job", 3, 8))
+        await asyncio.sleep(10)
+        steps.take(town, ("end" if how == "gone" else "succeed", "old"))
+        await asyncio.sleep(300)
+        assert "GPUs stay with ResourceClaim default/old-0-" in truths.records(town)["job-new"][2]
+        await town.restart()
+        await asyncio.sleep(300)
+        assert "GPUs stay with ResourceClaim default/old-0-" in truths.records(town)["job-new"][2]
+
+    lived(play)

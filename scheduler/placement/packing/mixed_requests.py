@@ -1,0 +1,87 @@
+"""Ways to ask for a gang with alternatives that follow from what is free: each request takes as many pods as it can."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from scheduler.model import gangs
+from scheduler.placement import alternatives, searches
+from scheduler.placement.feasibility import domain_capacity
+from scheduler.placement.packing import role_choice
+from scheduler.snapshot import bulk
+
+DOMAINS = 8
+"""Domains of the required level that are tried, those with most free GPUs first."""
+
+Counts = dict[int, int]
+"""Pods of a role by the place of their request among its alternatives."""
+
+
+def ways(search: searches.Search, gang: gangs.Gang) -> Iterator[alternatives.Alternative]:
+    """Yield ways for which there is room, where `alternatives.ways` has too many to try them all.
+
+    Notes
+    -----
+    In each domain the requests take their pods in the order of preference. Large ones may then leave nothing for the last
+    pods, so the smallest go first in a second try.
+    """
+    if not any(role.request.mixes for role in gang.roles):
+        return
+    for domain in _domains(search, gang):
+        for frugal in (False, True):
+            counts = _filled(search.on(search.snapshot.copy()).inside(domain), gang, frugal)
+            if counts is not None:
+                yield _way(gang, counts)
+
+
+def _domains(search: searches.Search, gang: gangs.Gang) -> list[int]:
+    """Return the domains to try."""
+    tree, within = search.tree, search.within
+    level = max(tree.level_index(gang.constraint.required) or 0, int(tree.level[within]))
+    vertices = np.flatnonzero(tree.level[within : tree.end[within]] == level) + within
+    return [int(vertex) for vertex in vertices[np.argsort(-search.snapshot.free_in[vertices], kind="stable")][:DOMAINS]]
+
+
+def _filled(search: searches.Search, gang: gangs.Gang, frugal: bool) -> list[Counts] | None:
+    """Take room for all roles, first for those with the least choice; None if it does not suffice. Changes the snapshot."""
+    counts: dict[str, Counts] = {}
+    spare = gang.size - gang.minimum
+    for role in sorted(gang.roles, key=lambda role: (len(role.request.alternatives), -role.request.gpus)):
+        counts[role.name] = _taken(search, role, frugal)
+        lacking = role.count - sum(counts[role.name].values())
+        spare -= lacking
+        if spare < 0:
+            return None
+        if lacking:  # the engine drops these pods of an elastic gang
+            last = max(counts[role.name], default=0)
+            counts[role.name][last] = counts[role.name].get(last, 0) + lacking
+    return [counts[role.name] for role in gang.roles]
+
+
+def _taken(search: searches.Search, role: gangs.Role, frugal: bool) -> Counts:
+    """Take room for as many pods of a role as fit; unless they may differ, one request takes all or none."""
+    asked = [alternatives.choice(role.request, pick) for pick in range(1 + len(role.request.alternatives))]
+    counts, left, differ = Counts(), role.count, alternatives.may_differ(role)
+    for pick in sorted(range(len(asked)), key=lambda pick: asked[pick].total_gpu_milli if frugal else 0):
+        limit = domain_capacity.bounds(search.tree, gangs.TopologyConstraint(), replace(role, request=asked[pick]))
+        pod = search.score.demand(asked[pick])
+        held = role_choice.capacity_within(search, pod, limit)
+        count = min(left, domain_capacity.largest(search.tree, held, search.within)[1]) if differ else left
+        chosen = role_choice.choose(search, pod, held, count) if count else None
+        if chosen is not None:
+            bulk.take_all(search.snapshot, role_choice.with_grants(search, pod, chosen).grants)
+            counts[pick], left = count, left - count
+    return counts
+
+
+def _way(gang: gangs.Gang, counts: Sequence[Counts]) -> alternatives.Alternative:
+    """Return a gang with a role for each request that has pods; the first ranks of a role have the better one."""
+    roles: list[gangs.Role] = []
+    choices: list[int] = []
+    for role, own in zip(gang.roles, counts, strict=True):
+        for turn, (pick, count) in enumerate(sorted(own.items())):
+            request = alternatives.choice(role.request, pick)
+            roles.append(replace(role, name=role.name + "/" * turn, count=count, request=request))
+            choices += [pick] * count
+    return alternatives.Alternative(replace(gang, roles=tuple(roles)), tuple(choices))
