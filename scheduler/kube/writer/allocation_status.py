@@ -86,12 +86,16 @@ def _requests(item: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str, Any]]
 
 
 def _of_classes(asked: Mapping[str, Mapping[str, Any]], device_class: DeviceClass) -> Iterator[JsonDict]:
-    for name, exact in asked.items():
-        item = device_class(exact.get("deviceClassName", ""))
+    """Yield the configs of each class once, for all its requests: an allocation has room for `MOST_CONFIGS`."""
+    requests: dict[str, list[str]] = {}
+    for request, exact in asked.items():
+        requests.setdefault(exact.get("deviceClassName", ""), []).append(request)
+    for name, own in requests.items():
+        item = device_class(name)
         if item is None:
-            raise LookupError(f"device class {exact.get('deviceClassName')!r} does not exist; create it")
+            raise LookupError(f"device class {name!r} does not exist; create it")
         for entry in (item.get("spec") or {}).get("config") or ():
-            yield {"source": "FromClass", "requests": [name], **entry}
+            yield {"source": "FromClass", "requests": own, **entry}
 
 
 def _of_claim(item: Mapping[str, Any], chosen: Iterable[str]) -> Iterator[JsonDict]:

@@ -76,3 +76,9 @@ def test_an_alternative_brings_its_own_class_and_configs() -> None:
 def test_a_class_that_is_gone_is_an_error_and_not_an_allocation_without_configs() -> None:
     with pytest.raises(LookupError, match="device class 'gone' does not exist"):
         body([{"name": "a", "exactly": {"deviceClassName": "gone"}}], [], device("a", "gpu-0"))
+
+
+def test_the_configs_of_a_class_are_there_once_for_all_its_requests() -> None:
+    requests = [{"name": name, "exactly": {"deviceClassName": "gpu"}} for name in "ab"]
+    allocation = body(requests, [], device("a", "gpu-0"), device("b", "gpu-1"))
+    assert allocation["devices"]["config"] == [{"source": "FromClass", "requests": ["a", "b"], **KEPT}]
