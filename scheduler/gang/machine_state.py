@@ -296,7 +296,7 @@ class MachineState:
 
     def _yielding(self, gang: gangs.Gang) -> set[str]:
         """Return the foreign holders that keep nothing from a gang."""
-        yielding = self.foreign.yielding(tolerated_by_all(gang), gang.in_pods)
+        yielding = self.foreign.yielding(tolerated_by_all(gang, self.config.edition), gang.in_pods)
         return yielding | self.pressed if gang.name == self.pressing else yielding
 
     def press(self, gang: gangs.Gang, everywhere: bool = False) -> bool:
@@ -350,7 +350,7 @@ class MachineState:
         contested = (
             self.foreign.waiting or (self.foreign.ending and self.config.edition > 4) or gang.name == self.pressing
         )
-        nodes = self._nodes(grants) if contested or tolerated_by_all(gang) else ()
+        nodes = self._nodes(grants) if contested or tolerated_by_all(gang, self.config.edition) else ()
         for node in nodes:
             self.foreign.leave(self.snapshot, node)
         down = (
@@ -733,9 +733,11 @@ class MachineState:
             snapshot.set_up(rows[node], False)
 
 
-def tolerated_by_all(gang: gangs.Gang) -> tuple[node_admission.Toleration, ...]:
+def tolerated_by_all(gang: gangs.Gang, edition: int = queue_config.EDITION) -> tuple[node_admission.Toleration, ...]:
     """Return the device taints that every pod of a gang puts up with."""
     several = [pod.device_tolerations for role in gang.roles for pod in (role.request, *role.request.alternatives)]
+    if edition > 9 and len(several) > 1:
+        return node_admission.tolerated_by_each(several)
     return tuple(toleration for toleration in several[0] if all(toleration in other for other in several))
 
 

@@ -136,6 +136,22 @@ class Toleration:
             return bool(self.key) and _compares(self.operator, value, (self.value,))
         return self.operator == "Equal" and bool(self.key) and self.value == value
 
+    def includes(self, other: "Toleration") -> bool:
+        """Return whether it covers every taint that another one covers."""
+        wider = self.operator == "Exists" or (self.operator, self.value) == (other.operator, other.value)
+        return wider and self.key in ("", other.key) and self.effect in ("", other.effect)
+
+
+def tolerated_by_each(several: Sequence[Collection[Toleration]]) -> tuple[Toleration, ...]:
+    """Return the tolerations that hold for all of some askers, however each has written them; sorted.
+
+    >>> wide, narrow = Toleration("xid", "Exists"), Toleration("xid", value="79")
+    >>> tolerated_by_each([[wide], [narrow]]) == (narrow,), tolerated_by_each([[wide], []])
+    (True, ())
+    """
+    every = sorted({toleration for own in several for toleration in own})
+    return tuple(each for each in every if all(any(other.includes(each) for other in own) for own in several))
+
 
 LIFECYCLE = "node.kubernetes.io/"
 """Taints of this prefix say that a node is not well, or cordoned."""

@@ -6,6 +6,7 @@ fulfil it, by the attributes that the engine knows.
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from scheduler.kube.device_requests import cel_device, device_catalog, needs
@@ -70,6 +71,57 @@ def of(
     )
 
 
+def with_attributes(
+    name: str, spec: claims.Spec, classes: needs.Classes, catalog: device_catalog.Catalog
+) -> claims.Spec:
+    """Return a claim whose requests select no device that lacks the attribute of a constraint: it could not fulfil it.
+
+    Raises
+    ------
+    RequestError
+        No device of a request has the attribute (`passing`), or the claim computes it by itself.
+    """
+
+    def narrowed(request: claims.Request, only: bool = True) -> claims.Request:
+        if request.alternatives:
+            return replace(request, alternatives=tuple(narrowed(each, only=False) for each in request.alternatives))
+        where, own = needs.place(name, request.name), classes.get(request.device_class)
+        for attribute in filter(None, (_attribute(each) for each in spec.constraints if concerns(each, request.name))):
+            if attribute in request.derived:
+                problem = f"derivedAttributes {attribute}: can't be planned by Muster; use a published attribute"
+                raise needs.RequestError(where, problem)
+            found = _published((*own.selectors, *request.selectors), attribute, catalog) if own else set()
+            if only and found == {False}:
+                problem = f"none of the devices that suit has {attribute}, which a constraint needs"
+                raise needs.RequestError(where, problem, passing=True)
+            if False in found:
+                domain, _, short = attribute.rpartition("/")
+                request = replace(
+                    request, selectors=(*request.selectors, f"{short!r} in device.attributes[{domain!r}]")
+                )
+        return request
+
+    return replace(spec, requests=tuple(map(narrowed, spec.requests))) if spec.constraints else spec
+
+
+def _published(selectors: tuple[str, ...], attribute: str, catalog: device_catalog.Catalog) -> set[bool]:
+    """Return whether the devices that some selectors mean have an attribute: both answers where they differ."""
+    try:
+        match = catalog.match(device_catalog.DeviceFilter(selectors))
+    except device_catalog.SelectorError:
+        return set()  # `needs` says what is wrong with them
+    domain, _, short = attribute.rpartition("/")
+    return {
+        short in shape.devices[device].seen.attributes.get(domain or shape.driver, {})
+        for shape, devices in zip(catalog.shapes, match.devices, strict=True)
+        for device in devices
+    }
+
+
+def _attribute(constraint: Mapping[str, Any]) -> str:
+    return str(constraint.get("matchAttribute") or constraint.get("distinctAttribute") or "")
+
+
 def on_one_gpu(specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need]) -> bool:
     """Return whether a pod asks for partitions of several profiles and no other GPUs, all with the same parent."""
     gpus = [need for need in wanted if need.kind in ("gpu", "mig")]
@@ -122,7 +174,7 @@ def _devices(
     name: str, constraint: Mapping[str, Any], concerned: Sequence[needs.Need], catalog: device_catalog.Catalog
 ) -> Devices:
     """Return what a constraint is about, as the engine knows it."""
-    attribute = str(constraint.get("matchAttribute") or constraint.get("distinctAttribute") or "")
+    attribute = _attribute(constraint)
     planned = PLANNED.get(attribute.rpartition("/")[2])
     kinds = Counter(dict.fromkeys(("gpu", "mig", "nic"), 0))
     for need in concerned:
@@ -139,7 +191,7 @@ def _devices(
 
 def _always(constraint: Mapping[str, Any], concerned: Sequence[needs.Need], catalog: device_catalog.Catalog) -> bool:
     """Return whether every choice on every node fulfils a constraint."""
-    attribute = str(constraint.get("matchAttribute") or constraint.get("distinctAttribute") or "")
+    attribute = _attribute(constraint)
     total = sum(need.count for need in concerned)
     possible = _possible(concerned, catalog, attribute)
     return not concerned or all(fulfilled(constraint, shape, own, devices, total) for shape, own, devices in possible)

@@ -99,9 +99,8 @@ def device_tolerations(specs: Specs) -> tuple[node_admission.Toleration, ...]:
         for request in spec.requests
         for alternative in request.alternatives or (request,)
     ]
-    several = [set(node_selection.tolerations(request.tolerations)) for request in asked if not request.admin]
-    shared = set.intersection(*several) if several else set()
-    return tuple(sorted(each for each in shared if each.key != names.OWNED))
+    several = [node_selection.tolerations(request.tolerations) for request in asked if not request.admin]
+    return tuple(each for each in node_admission.tolerated_by_each(several) if each.key != names.OWNED)
 
 
 def of_claims(
@@ -125,7 +124,8 @@ def choices(
     ------
     RequestError
     """
-    each = [request for name, spec in specs.items() for request in needs.choices_of(name, spec, classes, catalog)]
+    able = {name: constraints.with_attributes(name, spec, classes, catalog) for name, spec in specs.items()}
+    each = [request for name, spec in able.items() for request in needs.choices_of(name, spec, classes, catalog)]
     return tuple(itertools.islice(itertools.product(*each), MAX_CHOICES))
 
 

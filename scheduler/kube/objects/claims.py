@@ -24,6 +24,8 @@ class Request:
         Copied to results as they are.
     alternatives : tuple of Request
         Of ``firstAvailable``, best first; the request itself then has no class.
+    derived : tuple of str
+        Names of its ``derivedAttributes``.
     """
 
     name: str
@@ -35,6 +37,7 @@ class Request:
     admin: bool = False
     tolerations: tuple[JsonObject, ...] = ()
     alternatives: tuple["Request", ...] = ()
+    derived: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,6 +169,7 @@ def _exact(name: str, item: JsonObject) -> Request:
         capacity=tuple(sorted((key, str(value)) for key, value in wanted.items())),
         admin=bool(item.get("adminAccess")),
         tolerations=tuple(item.get("tolerations") or ()),
+        derived=tuple(each.get("name", "") for each in item.get("derivedAttributes") or ()),
     )
 
 

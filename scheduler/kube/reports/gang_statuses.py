@@ -10,7 +10,10 @@ HIDDEN = "DevicesNotPublished"
 def phase(gang: tracked_gangs.TrackedGang) -> gang_placement.Phase:
     """Return how far a gang is; one that says what it lacks does not run by pods that are being deleted."""
     if gang.state is tracked_gangs.State.REJECTED:
-        return gang_placement.Phase.REJECTED
+        # Pods run on whose DeviceClass is deleted, for example; the reason says what is wrong.
+        nodes = [member.pod.node for member in gang.workload.members if not (member.pod.gone or member.pod.deleting)]
+        runs = bool(nodes) and all(nodes) and gang.recorded and bool(gang.workload.problem)
+        return gang_placement.Phase.RUNNING if runs else gang_placement.Phase.REJECTED
     if gang.state is tracked_gangs.State.WRITING:
         return gang_placement.Phase.ALLOCATING
     runs = gang.reason == HIDDEN if gang.plan is None else not gang.said or gang.runs_in(gang.workload)

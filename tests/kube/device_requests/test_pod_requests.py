@@ -287,7 +287,20 @@ REFUSALS: list[tuple[Spec, str, bool]] = [
     ),
     (
         spec(exactly("g", GPU, 2), constraints=[{"matchAttribute": "gpu.muster.dev/nothing"}]),
-        "gpu.muster.dev/nothing: it can't be planned",
+        "none of the devices that suit has gpu.muster.dev/nothing",
+        True,
+    ),
+    (
+        spec(exactly("g", GPU, 2), constraints=[{"matchAttribute": "example.com/numaNode"}]),
+        "none of the devices that suit has example.com/numaNode",
+        True,
+    ),
+    (
+        spec(
+            exactly("g", GPU, 2, derivedAttributes=[{"name": PCIE_ROOT, "expression": "1"}]),
+            constraints=[{"matchAttribute": PCIE_ROOT}],
+        ),
+        "derivedAttributes resource.kubernetes.io/pcieRoot: can't be planned",
         False,
     ),
     (spec(exactly("g", GPU, 2), constraints=[{"matchAttribute": "gpu.muster.dev/uuid"}]), "uuid: it can't be", False),
@@ -634,3 +647,22 @@ def test_rows_are_those_of_the_alternative_that_the_grant_is_for() -> None:
     listed = [exactly("x", GPU, count)["exactly"] | {"name": name} for name, count in (("many", 8), ("few", 2))]
     rows = row_of(spec({"name": "g", "firstAvailable": listed}), snapshots.Grant(0, 0b11, 1000))
     assert [row.request for row in rows] == ["g/few", "g/few"]
+
+
+def test_an_alternative_whose_devices_lack_the_attribute_of_a_constraint_gives_way() -> None:
+    listed = [exactly("", GPU, count)["exactly"] | {"name": name} for name, count in (("two", 2), ("one", 1))]
+    constraint = {"matchAttribute": "example.com/numaNode", "requests": ["g/two"]}
+    assert asks(spec({"name": "g", "firstAvailable": listed}, constraints=[constraint])) == expected(gpus=1)
+
+
+def test_nodes_whose_devices_lack_the_attribute_of_a_constraint_are_closed() -> None:
+    made = named("hgx-h100", "bare")
+    bare = replace(made, gpus=tuple(replace(gpu, pcie_root="") for gpu in made.gpus))
+    wanted = spec(exactly("g", GPU, 2), constraints=[{"distinctAttribute": PCIE_ROOT}])
+    assert asks(wanted, of=fleets.told(named("hgx-h100", "h0"), bare)).nodes.closed == ("bare",)
+
+
+def test_requests_tolerate_a_taint_however_each_says_so() -> None:
+    wide, narrow = {"key": "xid", "operator": "Exists"}, {"key": "xid", "operator": "Equal", "value": "79"}
+    wanted = asks(spec(exactly("a", GPU, tolerations=[wide]), exactly("b", GPU, tolerations=[narrow])))
+    assert wanted.device_tolerations == (node_admission.Toleration("xid", value="79"),)

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from scheduler.gang import effects, events
+from scheduler.gang import effects, events, machine_state
 from scheduler.kube.objects import volumes
 from scheduler.kube.reports import true_reasons
 from scheduler.kube.views import node_demand
-from scheduler.model import gangs, levels, node_admission, reasons
+from scheduler.model import gangs, levels, node_admission, reasons, requests
 from tests.gang.test_machine_live import NAMES, core, gang
 from tests.kube import live
 from tests.kube.days import steps, test_later_runs, towns, truths
@@ -321,3 +321,23 @@ def test_a_claim_that_is_not_released_is_named(lived: Live, monkeypatch: pytest.
         assert "GPUs stay with ResourceClaim default/old-0-" in truths.records(town)["job-new"][2]
 
     lived(play)
+
+
+def test_a_gang_whose_class_is_deleted_runs_on_under_a_new_leader(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("train", "job", 2, 8))
+        await asyncio.sleep(10)
+        town.delete("deviceclasses.resource.k8s.io", live.GPU_CLASS)
+        await town.restart()
+        await asyncio.sleep(60)
+        phase, _, text = truths.records(town)["job-train"]
+        assert phase == "Running" and "there is no DeviceClass" in text
+
+    lived(play)
+
+
+def test_roles_tolerate_a_device_taint_however_each_says_so() -> None:
+    wide, narrow = node_admission.Toleration("xid", "Exists"), node_admission.Toleration("xid", value="79")
+    asked = (requests.PodRequest(gpus=1, device_tolerations=(each,)) for each in (wide, narrow))
+    both = gangs.Gang("g", tuple(gangs.Role(name, 1, each) for name, each in zip("ab", asked, strict=True)))
+    assert (machine_state.tolerated_by_all(both), machine_state.tolerated_by_all(both, edition=9)) == ((narrow,), ())
