@@ -20,6 +20,9 @@ Reason = reasons.Reason
 SHORTAGES = refusals.SCARCE | {Reason.SHAPE, Reason.PARTITION, Reason.ACCELERATORS}
 """Reasons which say that the fleet has too little free."""
 
+BY_LEADERS = frozenset({Reason.SEGMENT, Reason.SPREAD})
+"""The rules as which the engine is told that a leader needs a domain for itself and its followers."""
+
 
 def why(machine: decision_machine.Machine, name: str) -> reasons.Rejection | None:
     """Return why a gang waits as of now, None when it does not wait."""
@@ -31,10 +34,13 @@ def of_effect(
     machine: decision_machine.Machine, effect: effects.Effect, event: events.Event | None = None
 ) -> effects.Effect:
     """Return an effect as it is reported; the `event` that it follows says which pods of a gang run."""
+    if isinstance(effect, effects.Reject):
+        return replace(effect, rejection=_of_leaders(machine, effect.gang, effect.rejection))
     if not isinstance(effect, effects.Wait):
         return effect
     if isinstance(event, events.GangChanged) and event.gang == effect.gang and event.gang.name in machine.held:
-        return replace(effect, rejection=_of_growth(machine, event, effect.rejection))
+        refusal = _of_growth(machine, event, effect.rejection)
+        return replace(effect, rejection=_of_leaders(machine, effect.gang, refusal))
     return replace(effect, rejection=restated(machine, effect.rejection))
 
 
@@ -45,6 +51,8 @@ def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> r
         return replace(refusal, reason=Reason.RESOURCE, level=entry.gang.constraint.required if entry else "")
     if entry is None:
         return refusal
+    if refusal.reason in BY_LEADERS:
+        return _of_leaders(machine, entry.gang, _with_usable_domain(machine, entry.gang, refusal))
     if refusal.reason is Reason.SEARCH_LIMIT and any(role.followers for role in entry.gang.roles):
         refusal = _with_later_stages(machine, entry, refusal)
     refusal = _with_usable_domain(machine, entry.gang, refusal)
@@ -63,6 +71,27 @@ def kept_nodes(machine: decision_machine.Machine, refusal: reasons.Rejection) ->
     ):
         return ""
     return f"; nodes are kept for gang {drain.gang}, which has waited too long: {drain}"
+
+
+def _of_leaders(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> reasons.Rejection:
+    """Return a refusal of leaders with their followers as a lack of domains: nobody wrote its segments or its spread."""
+    named = refusal.detail.partition(",")[0].removeprefix("role ")
+    role = next((role for role in gang.roles if len(gang.roles) == 1 or role.name == named), None)
+    if refusal.reason not in BY_LEADERS or role is None or role.followers is None or not role.followers.level:
+        return refusal
+    level, size = role.followers.level, role.followers.count + 1
+    who = "the leader needs one" if role.count == 1 else f"each of {role.count} leaders needs another"
+    detail = blocks.join(f"{who} {level} with room for all {size} pods of its group", refusal.detail)
+    refusal = replace(refusal, reason=Reason.DOMAIN, detail=detail)
+    if gang.size > 1 or gang.within or role.places or role.request.alternatives:
+        return refusal
+    [asked] = machine.asked(gang).roles
+    group = gangs.Role(role.name, size, replace(asked.request, caps=()))
+    whole = gangs.Gang(gang.name, (group,), constraint=gangs.TopologyConstraint(level))
+    own = refusals.refuse(machine.open_to(gang), whole, [machine.scoring.demand(group.request)])
+    if own.reason is not Reason.DOMAIN or own.permanent != refusal.permanent:
+        return refusal
+    return replace(refusal, level=level, nearest=own.nearest, missing=own.missing, resource=own.resource)
 
 
 def _with_later_stages(
