@@ -12,7 +12,7 @@ class WorkloadPriorities:
     """Workloads by the object that they stand for."""
 
     known: world.World
-    _by_owner: dict[str, mirror.Key] = field(default_factory=dict)
+    _by_owner: dict[str, set[mirror.Key]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         for change in self.known.present(kueue.WORKLOADS):
@@ -22,23 +22,30 @@ class WorkloadPriorities:
         """Keep which Workload is whose."""
         if change.kind != kueue.WORKLOADS:
             return
-        if change.before is not None and self._by_owner.get(change.before.owner.uid) == change.key:
-            del self._by_owner[change.before.owner.uid]
+        if change.before is not None and (keys := self._by_owner.get(change.before.owner.uid)):
+            keys.discard(change.key)
+            if not keys:
+                del self._by_owner[change.before.owner.uid]
         if change.after is not None and change.after.owner.uid:
-            self._by_owner[change.after.owner.uid] = change.key
+            self._by_owner.setdefault(change.after.owner.uid, set()).add(change.key)
 
     def apply(self, workload: observed_gangs.ObservedGang) -> observed_gangs.ObservedGang:
         """Return a gang with the priority of its Workload, if it has one."""
         if workload.gang is None:
             return workload
-        admitted: kueue.Workload | None = self.known.store[kueue.WORKLOADS].get(self._key(workload))
+        admitted = self._present(workload)
         if admitted is None or admitted.priority == workload.gang.priority:
             return workload
         given = replace(workload.gang, priority=admitted.priority, pod_priority=workload.gang.in_pods)
         return replace(workload, gang=given)
 
-    def _key(self, workload: observed_gangs.ObservedGang) -> mirror.Key:
-        """Return the Workload that the pods name, as those of a group do, else that of their owner."""
-        named = (member.pod.annotations.get(marks.KUEUE_WORKLOAD) for member in workload.members[:1])
-        name = next(filter(None, named), "")
-        return (workload.identity.namespace, name) if name else self._by_owner.get(workload.owner.uid, ("", ""))
+    def _present(self, workload: observed_gangs.ObservedGang) -> kueue.Workload | None:
+        """Return the Workload that the pods name, as those of a group do, else one of their owner.
+
+        One that has not finished goes first: an elastic job gets a new one when it grows, and its pods name the old one.
+        """
+        namespace, store = workload.identity.namespace, self.known.store[kueue.WORKLOADS]
+        named = [(namespace, member.pod.annotations.get(marks.KUEUE_WORKLOAD, "")) for member in workload.members[:1]]
+        keys = (*named, *sorted(self._by_owner.get(workload.owner.uid, ())))
+        found: list[kueue.Workload] = [store[key] for key in keys if key in store]
+        return min(found, key=lambda each: "Finished" in each.true, default=None)

@@ -68,6 +68,18 @@ async def test_a_gang_follows_the_priority_of_its_workload(home: live.Cluster) -
         await until(lambda priority=priority: loop.machine.held["default/job-ring"].gang.priority == priority)
 
 
+async def test_a_job_that_has_grown_follows_the_priority_of_its_present_workload(home: live.Cluster) -> None:
+    """Kueue makes a new Workload for the larger job and ends the first one, which the pods still name."""
+    await home.start()
+    owner = await runs(home, "ring", 1)
+    await test_kueue_whole.job(home, "next", 1)
+    await home.api.patch(test_kueue_whole.workload_path("next"), {"metadata": {"ownerReferences": [owner]}})
+    ended = {"conditions": [{"type": "Finished", "status": "True"}]}
+    await home.api.patch(test_kueue_whole.workload_path("ring", "status"), {"status": ended})
+    await home.api.patch(test_kueue_whole.workload_path("next"), {"spec": {"priority": 7}})
+    await until(lambda: test_kueue_whole.shell(home).machine.held["default/job-ring"].gang.priority == 7)
+
+
 @pytest.mark.parametrize("preempt", ["offer", "execute"])
 async def test_the_room_of_a_job_that_kueue_has_evicted_is_waited_for(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch, preempt: str
