@@ -40,7 +40,8 @@ With Kueue they are a gang all the same: the admission check has their templates
 
 _NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*", re.ASCII)
 _OTHER = re.compile(r"[^a-z0-9]+", re.ASCII)
-_COPIED = re.compile(r"(?P<kind>jobset|job)-(?P<name>.+?)(-[0-9a-f]{5})?", re.ASCII)
+_COPIED = re.compile(r"(?P<kind>[a-z]+)-(?P<name>.+?)(-[0-9a-f]{5})?", re.ASCII)
+_COPIED_KINDS = {kind.lower(): kind for kind in ("JobSet", "Job", "TrainJob", *TOGETHER)}
 _DIGITS = re.compile(r"[0-9]{1,9}", re.ASCII)
 
 
@@ -85,7 +86,7 @@ def of_workload(item: JsonObject) -> observed_gangs.Identity | None:
         case "Pod":
             return lone(namespace, owner.name)
         case "":
-            return _of_pod_group(namespace, metadata) or _of_copy(namespace, metadata)
+            return _of_pod_group(namespace, metadata)
         case kind if kind in TOGETHER and not _grows(metadata):
             return _annotated_as(namespace, f"{kind.lower()}-{owner.name}")
     return None
@@ -171,8 +172,13 @@ def _wider_group(pod: pods.Pod) -> observed_gangs.Identity | None:
     return _sigs_group(pod) if pod.labels.get(marks.SIGS_GROUP) != pod.owner.name and _job(pod) else None
 
 
+def kueue_group_of(pod: pods.Pod) -> str:
+    """Return the name of the pod group in which Kueue counts a pod, whatever its gang is; "" for none."""
+    return pod.annotations.get(marks.KUEUE_GROUP) or pod.labels.get(marks.KUEUE_GROUP) or ""
+
+
 def _kueue_group(pod: pods.Pod) -> observed_gangs.Identity | None:
-    name = pod.annotations.get(marks.KUEUE_GROUP) or pod.labels.get(marks.KUEUE_GROUP)
+    name = kueue_group_of(pod)
     if not name or (pod.owner.kind == "StatefulSet" and not _admitted_whole(pod)):
         return None
     return _made(pod.namespace, "kueue-podgroup", "KueuePodGroup", name)
@@ -198,15 +204,18 @@ def _of_pod_group(namespace: str, metadata: JsonObject) -> observed_gangs.Identi
     return _made(namespace, "kueue-podgroup", "KueuePodGroup", metadata["name"])
 
 
-def _of_copy(namespace: str, metadata: JsonObject) -> observed_gangs.Identity | None:
-    """Return the identity of the Job or JobSet whose Workload MultiKueue has copied to this cluster, where it may never come.
+def _owner_of_copy(metadata: JsonObject) -> pods.Owner:
+    """Return kind and name of the job whose Workload MultiKueue has copied to this cluster, where the job may never come.
 
-    Kueue names a Workload after the kind and the name of its owner, with five digits of a hash.
+    Kueue names a Workload after the kind and the name of its owner, with five digits of a hash. That of a LeaderWorkerSet
+    has the replica in its name too, and its owner in annotations.
     """
-    copied = _COPIED.fullmatch(metadata["name"]) if _text(metadata.get("labels"), marks.KUEUE_ORIGIN) else None
-    if copied is None:
-        return None
-    return (jobset if copied["kind"] == "jobset" else job)(namespace, copied["name"])
+    notes = metadata.get("annotations")
+    if _text(notes, marks.KUEUE_OWNER_KIND).endswith(f"Kind={marks.LWS}"):
+        return pods.Owner(kind=marks.LWS, name=_text(notes, marks.KUEUE_OWNER_NAME))
+    copied = _COPIED.fullmatch(metadata["name"])
+    kind = _COPIED_KINDS.get(copied["kind"]) if copied else None
+    return pods.Owner(kind=kind, name=copied["name"]) if copied and kind else pods.Owner()
 
 
 def _gang_name(item: JsonObject) -> str:
@@ -226,7 +235,12 @@ def _grows(metadata: JsonObject) -> bool:
 
 
 def owner_of_workload(metadata: JsonObject) -> pods.Owner:
-    """Return the object that a Workload stands for; Kueue makes a LeaderWorkerSet its owner but not its controller."""
+    """Return the object that a Workload stands for; Kueue makes a LeaderWorkerSet its owner but not its controller.
+
+    The owner of a copy that MultiKueue has made has no UID until it has come too.
+    """
+    if not metadata.get("ownerReferences") and _text(metadata.get("labels"), marks.KUEUE_ORIGIN):
+        return _owner_of_copy(metadata)
     for owner in metadata.get("ownerReferences") or ():
         if owner.get("kind") == "LeaderWorkerSet":
             return pods.Owner(owner["apiVersion"], owner["kind"], owner["name"], owner["uid"])
