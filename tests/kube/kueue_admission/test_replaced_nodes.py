@@ -1,0 +1,44 @@
+"""Kueue's topology-aware scheduling replaces a failed node in the assignment of a Workload that stays admitted."""
+
+from scheduler.apiserver import client, paths
+from scheduler.kube.gangs import marks
+from tests.kube import live
+from tests.kube.kueue_admission.test_fewer_pods import JOB, assigned
+from tests.kube.kueue_admission.test_kueue_whole import HOST, admit, home, job, state, workload_path
+from tests.kube.objects.test_node_selection import nodes
+
+__all__ = ["home"]
+
+
+async def assign(home: live.Cluster, hosts: list[str]) -> None:
+    domains = [{"values": [host], "count": 1} for host in hosts]
+    podset = {"name": "main", "count": len(hosts), "topologyAssignment": {"levels": [HOST], "domains": domains}}
+    conditions = [{"type": kind, "status": "True"} for kind in ("QuotaReserved", "Admitted")]
+    status = {"conditions": conditions, "admission": {"podSetAssignments": [podset]}}
+    await home.api.patch(workload_path("ring", "status"), {"status": status}, client.MERGE)
+
+
+async def test_the_next_pod_goes_to_the_new_node_and_the_others_stay(home: live.Cluster) -> None:
+    """Also where that node is in another rack than the gang."""
+    *hosts, spare = sorted(await nodes(home))
+    labels = (await home.api.get(paths.of("v1", "nodes", "", spare)))["metadata"]["labels"]
+    moved = {key: "other" for key in labels if key.endswith("rack")}
+    assert moved
+    await home.api.patch(paths.of("v1", "nodes", "", spare), {"metadata": {"labels": moved}}, client.MERGE)
+    await home.start()
+    owner = await job(home, "ring", 3)
+    await admit(home, "ring", 3, dict.fromkeys(hosts, 1))
+    await state(home, "ring", "Ready")
+    await assign(home, hosts)
+    await home.api.patch(JOB, {"spec": {"suspend": False}}, client.MERGE)
+    members = [assigned(f"ring-{index}", owner, index, host) for index, host in enumerate(hosts)]
+    members.append(assigned("next", owner, 0, spare))
+    for pod in members:
+        pod["metadata"]["annotations"][marks.KUEUE_PREFERRED] = "rack"
+    await home.create(*members[:3])
+    await home.bound("ring-0", "ring-1", "ring-2")
+    await home.api.delete(paths.of("v1", "nodes", "", hosts[0]))
+    await home.api.delete(paths.of("v1", "pods", "default", "ring-0"), grace_s=0)
+    await assign(home, [*hosts[1:], spare])
+    await home.create(members[3])
+    assert await home.bound("next", "ring-1", "ring-2") == {"next": spare, "ring-1": hosts[1], "ring-2": hosts[2]}
