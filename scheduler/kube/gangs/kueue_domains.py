@@ -182,6 +182,13 @@ def levels_of(pod: pods.Pod, objects: outlines.Objects) -> frozenset[str]:
     )
 
 
+def count_of_places(pod: pods.Pod, objects: outlines.Objects) -> int:
+    """Return to how many pods of a pod's set Kueue has assigned a place; 0 without an assignment."""
+    own = (each for each in _pod_sets(pod, objects) if each["name"] == pod.labels.get(marks.KUEUE_POD_SET))
+    assignment = next(own, {}).get("topologyAssignment")
+    return kueue.read_assignment(assignment, f"the Workload of pod {pod.key}").count if assignment else 0
+
+
 def _pod_sets(pod: pods.Pod, objects: outlines.Objects) -> Sequence[JsonObject]:
     """Return what Kueue has assigned to each pod set of a pod's Workload."""
     name = pod.annotations.get(marks.KUEUE_WORKLOAD)

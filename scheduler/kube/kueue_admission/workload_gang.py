@@ -19,6 +19,7 @@ from scheduler.kube.gangs import (
     templates,
 )
 from scheduler.kube.gangs.owners import jobs, leader_worker_sets
+from scheduler.kube.kueue_admission import coming_pods
 from scheduler.kube.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.kube.views import gang_views
 from scheduler.model import annotations, gangs, names, requests
@@ -107,7 +108,10 @@ def _gang(
             f"the pods of {asked.owner.kind or 'Workload'} {asked.owner.name or asked.key} are placed as they come"
         )
     # The owner of a copy that MultiKueue has made comes when it is admitted, to one of its clusters.
-    first = _of_owner(identity, asked, view, compiled) if identity.kind in OWNERS and asked.owner.uid else None
+    first = None
+    if identity.kind in OWNERS and asked.owner.uid:
+        asked = coming_pods.of(asked, identity, view.object)
+        first = _of_owner(identity, asked, view, compiled)
     if first is not None and first.gang is not None:
         return _bound(replace(first, gang=replace(first.gang, priority=asked.priority)), asked, view, compiled)
     parts = tuple(_role(asked, podset, view, compiled) for podset in asked.podsets)
@@ -119,7 +123,8 @@ def _gang(
         min_member=min(_minimum(asked), sum(part.count for part in parts)),
         template=templates.of(identity),
     )
-    return _bound(observed_gangs.ObservedGang(identity, asked.owner, gang), asked, view, compiled)
+    owner = asked.owner if asked.owner.uid else pods.Owner()
+    return _bound(observed_gangs.ObservedGang(identity, owner, gang), asked, view, compiled)
 
 
 def _started_singly(asked: kueue.Workload, raw: JsonObject) -> bool:
@@ -232,7 +237,7 @@ def _bound(
 
 def _check_slices(podset: kueue.PodSet, assignment: kueue.Assignment, asked: kueue.Workload) -> None:
     """Raise Outdated where Kueue has left out the pods beyond the last whole slice: it keeps them gated."""
-    places = sum(domain.count for domain in assignment.domains)
+    places = assignment.count
     if places < podset.count and (podset.request.slice_size or podset.request.layers):
         raise Outdated(
             f"Workload {asked.key}, pod set {podset.name}: Kueue assigns places only to whole slices, for {places} of "
@@ -292,10 +297,7 @@ def _of_owner(
     counts = (
         min(podset.count, 1) if roles.shares_devices(podset.template) else podset.count for podset in asked.podsets
     )
-    admitted = sum(counts)
-    # Kueue counts the pods of a JobSet that have succeeded until their whole Job has. Assigned places are for all of them.
-    fewer = identity.kind == marks.JOBSET and size < admitted and not any(each.assignment for each in asked.podsets)
-    if not stages or (size != admitted and not fewer):
+    if not stages or size != sum(counts):
         return None
     first = stages[0].gang.roles if stages[0].gang else ()
     flavors, assignments = [each.flavors for each in asked.podsets], [each.assignment for each in asked.podsets]

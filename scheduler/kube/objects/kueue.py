@@ -62,6 +62,11 @@ class Assignment:
     levels: tuple[str, ...]
     domains: tuple[Domain, ...]
 
+    @property
+    def count(self) -> int:
+        """Return for how many pods it has places."""
+        return sum(domain.count for domain in self.domains)
+
 
 @dataclass(frozen=True, slots=True)
 class PodSet:

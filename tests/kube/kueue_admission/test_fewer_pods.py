@@ -56,8 +56,10 @@ async def test_a_job_with_segments_is_admitted_again_after_a_pod_has_finished(ho
     await state(home, "ring", "Ready")
 
 
-async def test_a_jobset_needs_no_room_for_pods_that_have_succeeded(home: live.Cluster) -> None:
-    """Kueue admits them again as long as their Job has not finished, but they never come."""
+@pytest.mark.parametrize("domains", [0, 4])
+async def test_a_jobset_needs_no_room_for_pods_that_have_succeeded(home: live.Cluster, domains: int) -> None:
+    """Kueue admits them again as long as their Job has not finished, and assigns them places, but they never come."""
+    hosts = sorted(await nodes(home))[:domains]
     version = "jobset.x-k8s.io/v1alpha2"
     await test_kinds_live.install(home, version, marks.JOBSET)
     work = {"parallelism": 4, "completions": 4, "completionMode": "Indexed", "template": template()}
@@ -71,10 +73,11 @@ async def test_a_jobset_needs_no_room_for_pods_that_have_succeeded(home: live.Cl
     await job(home, "ring", 4)
     await home.api.patch(workload_path("ring"), {"metadata": {"ownerReferences": [owner]}}, client.MERGE)
     await home.start()
-    await admit(home, "ring", 4)
+    await admit(home, "ring", 4, dict.fromkeys(hosts, 1))
     await state(home, "ring", "Ready")
     [holding] = shell(home).machine.held
     assert holding.gang.size == 2
+    assert [place.domain for place in holding.gang.roles[0].places] == hosts[2:]
 
 
 def assigned(name: str, owner: dict[str, Any], index: int, host: str) -> dict[str, Any]:
@@ -152,3 +155,27 @@ async def test_pods_that_are_left_beyond_the_last_slice_are_named(home: live.Clu
     await home.start()
     await admit(home, "ring", 3, dict.fromkeys(sorted(await nodes(home))[:hosts], 2 // hosts))
     assert "only to whole slices, for 2 of 3 pods" in (await state(home, "ring", "Retry"))["message"]
+
+
+async def test_what_is_left_of_a_job_runs_in_whole_slices_and_then_the_rest(home: live.Cluster) -> None:
+    """Kueue takes its gate off the pod beyond the last slice when another one has finished."""
+    owner = await job(home, "ring", 4)
+    await home.api.patch(f"{JOB}/status", {"status": {"completedIndexes": "0"}}, client.MERGE)
+    request = {"podSetSliceRequiredTopology": "rack", "podSetSliceSize": 2}
+    podset = {"name": "main", "count": 4, "template": template(), "topologyRequest": request}
+    await home.api.patch(workload_path("ring"), {"spec": {"podSets": [podset]}}, client.MERGE)
+    await home.start()
+    first, second, *_ = sorted(await nodes(home))
+    await admit(home, "ring", 3, {first: 1, second: 1})
+    assert "2 pods" in (await state(home, "ring", "Ready"))["message"]
+    await home.api.patch(JOB, {"spec": {"suspend": False}}, client.MERGE)
+    held = assigned("ring-1", owner, 1, "")
+    del held["spec"]["nodeSelector"]
+    held["spec"]["schedulingGates"].append({"name": marks.KUEUE_TOPOLOGY_GATE})
+    await home.create(held, assigned("ring-2", owner, 2, first), assigned("ring-3", owner, 3, second))
+    assert await home.bound("ring-2", "ring-3") == {"ring-2": first, "ring-3": second}
+    await home.api.patch(f"{JOB}/status", {"status": {"completedIndexes": "0,3"}}, client.MERGE)
+    await home.api.delete(paths.of("v1", "pods", "default", "ring-3"), grace_s=0)
+    let_in = {"spec": {"nodeSelector": {HOST: second}, "schedulingGates": [{"name": names.GATE}]}}
+    await home.api.patch(paths.of("v1", "pods", "default", "ring-1"), let_in, client.MERGE)
+    assert await home.bound("ring-1") == {"ring-1": second}

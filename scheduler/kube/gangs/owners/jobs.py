@@ -8,10 +8,10 @@ without a gang in it the Job is one all the same, since a pod that starts alone 
 import bisect
 import itertools
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from scheduler.apiserver.json_objects import JsonObject
-from scheduler.kube.gangs import marks, observed_gangs, outlines, ranks
+from scheduler.kube.gangs import kueue_domains, marks, observed_gangs, outlines, ranks
 from scheduler.kube.gangs.owners import disruptions
 from scheduler.kube.objects import pods
 
@@ -45,7 +45,11 @@ def read(
     where = f"Job {identity.namespace}/{identity.owner}"
     spec = item.get("spec") or {}
     uid = item["metadata"].get("uid", "")
-    left = work(spec, item.get("status") or {}, [member for member in members if member.owner.uid in (uid, "")], where)
+    status, own = item.get("status") or {}, [member for member in members if member.owner.uid in (uid, "")]
+    left = work(spec, status, own, where)
+    if 0 < (places := _places(left, objects)) < len(left.slots):
+        let_in = [member for member in own if marks.KUEUE_TOPOLOGY_GATE not in member.gates]
+        left = replace(work({**defaulted(spec), "parallelism": places}, status, let_in, where), full=left.full)
     part = outlines.RoleOutline(
         role="pods",
         where=f"{where}, spec.template",
@@ -75,6 +79,15 @@ def read(
             suspended=bool(spec.get("suspend")),
         ),
     )
+
+
+def _places(left: RemainingPods, objects: outlines.Objects) -> int:
+    """Return how many pods Kueue lets run at once of a Job of which some have finished; 0 where it does not say.
+
+    It assigns places only to whole slices. The pods beyond them stay gated until others have finished.
+    """
+    living = [seat.pod for seat in left.seated if not (seat.pod.gone or seat.pod.deleting)]
+    return kueue_domains.count_of_places(living[0], objects) if living and len(left.slots) < left.full else 0
 
 
 def work(spec: JsonObject, status: JsonObject, members: Sequence[pods.Pod], where: str) -> RemainingPods:
