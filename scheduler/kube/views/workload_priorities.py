@@ -47,5 +47,5 @@ class WorkloadPriorities:
         namespace, store = workload.identity.namespace, self.known.store[kueue.WORKLOADS]
         named = [(namespace, member.pod.annotations.get(marks.KUEUE_WORKLOAD, "")) for member in workload.members[:1]]
         keys = (*named, *sorted(self._by_owner.get(workload.owner.uid, ())))
-        found: list[kueue.Workload] = [store[key] for key in keys if key in store]
-        return min(found, key=lambda each: "Finished" in each.true, default=None)
+        theirs: list[kueue.Workload] = [store[key] for key in keys if key in store]
+        return min(theirs, key=lambda each: "Finished" in each.true, default=None)
