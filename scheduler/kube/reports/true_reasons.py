@@ -80,6 +80,8 @@ def _of_leaders(machine: decision_machine.Machine, gang: gangs.Gang, refusal: re
     if refusal.reason not in BY_LEADERS or role is None or role.followers is None or not role.followers.level:
         return refusal
     level, size = role.followers.level, role.followers.count + 1
+    if refusal.reason is Reason.SPREAD and (role.count == 1 or any(cap[0] != level for cap in role.request.caps)):
+        return refusal  # the pods have a rule of their own
     who = "the leader needs one" if role.count == 1 else f"each of {role.count} leaders needs another"
     detail = blocks.join(f"{who} {level} with room for all {size} pods of its group", refusal.detail)
     refusal = replace(refusal, reason=Reason.DOMAIN, detail=detail)

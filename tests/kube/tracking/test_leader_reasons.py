@@ -28,3 +28,12 @@ def test_leaders_lack_domains(leaders: int, followers: int, words: str) -> None:
     assert isinstance(said, effects.Wait | effects.Reject)
     assert said.rejection.reason is reasons.Reason.DOMAIN and words in str(said.rejection)
     assert true_reasons.why(machine, "g") in (said.rejection, None)
+
+
+def test_a_spread_that_the_pods_ask_for_stays_their_reason() -> None:
+    machine, asked = core(), gang("g", 1, 1)
+    request = replace(asked.roles[0].request, caps=(("node", 1),))
+    role = replace(asked.roles[0], request=request, followers=gangs.Followers("cluster", len(NAMES)))
+    [effect] = machine.handle(events.GangSubmitted(replace(asked, roles=(role,))), 1)
+    said = true_reasons.of_effect(machine, effect)
+    assert isinstance(said, effects.Reject) and said.rejection.reason is reasons.Reason.SPREAD
