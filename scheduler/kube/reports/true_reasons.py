@@ -11,7 +11,7 @@ import numpy as np
 from scheduler.gang import decision_machine, effects, events, queues, replacements
 from scheduler.gang.node_choice import closed_domains, followed_gangs, short_gangs
 from scheduler.model import gangs, reasons, requests
-from scheduler.placement import engine
+from scheduler.placement import alternatives, engine
 from scheduler.placement.feasibility import blocks, node_capacity, refusals, role_pools
 from scheduler.snapshot import trees
 
@@ -58,6 +58,8 @@ def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> r
     refusal = _with_usable_domain(machine, entry.gang, refusal)
     if refusal.reason is Reason.SEARCH_LIMIT:
         refusal = _on_usable_nodes(machine, entry, refusal)
+    elif refusal.reason is Reason.GPUS and entry.gang.size > 1 and alternatives.exist(entry.gang):
+        refusal = _by_any_alternative(machine, entry, refusal)
     return _by_rule(machine, entry, refusal) if refusal.reason in SHORTAGES else refusal
 
 
@@ -115,13 +117,29 @@ def _on_usable_nodes(
 ) -> reasons.Rejection:
     """Return what the roles of a gang lack together: the engine sums also over nodes that they may not use."""
     whole = machine.asked_whole(entry)
-    if any(role.request.alternatives for role in whole.roles):
-        return refusal
-    wanted = [machine.scoring.demand(role.request) for role in whole.roles]
-    block = role_pools.short(machine.open_to(entry.gang), whole, wanted)
+    block = _short(machine, entry, whole)
+    if block is None and alternatives.exist(whole):
+        block = _short(machine, entry, next(alternatives.alike(whole)).gang)
+        block = block and replace(block, detail=f"with their first alternatives, {block.detail}")
     if block is None:
         return refusal
     return replace(block, detail=refusal.detail.replace(refusals.UNPROVEN, block.detail)).of(entry.gang)
+
+
+def _by_any_alternative(
+    machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection
+) -> reasons.Rejection:
+    """Return how many GPUs a gang lacks whichever alternatives its pods get: the engine speaks of one combination."""
+    block = _short(machine, entry, machine.asked_whole(entry))
+    if block is None or (block.reason, block.level) != (refusal.reason, refusal.level):
+        return refusal
+    return replace(refusal, nearest=block.nearest, missing=block.missing, resource=block.resource)
+
+
+def _short(machine: decision_machine.Machine, entry: queues.Waiting, asked: gangs.Gang) -> blocks.Block | None:
+    """Return what a way to ask for a waiting gang provably lacks on the nodes that it may use."""
+    wanted = [role_pools.least(role.request, machine.scoring.demand) for role in asked.roles]
+    return role_pools.short(machine.open_to(entry.gang), asked, wanted)
 
 
 def _with_usable_domain(

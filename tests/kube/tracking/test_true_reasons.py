@@ -341,3 +341,17 @@ def test_roles_tolerate_a_device_taint_however_each_says_so() -> None:
     asked = (requests.PodRequest(gpus=1, device_tolerations=(each,)) for each in (wide, narrow))
     both = gangs.Gang("g", tuple(gangs.Role(name, 1, each) for name, each in zip("ab", asked, strict=True)))
     assert (machine_state.tolerated_by_all(both), machine_state.tolerated_by_all(both, edition=9)) == ((narrow,), ())
+
+
+def _either(name: str, count: int, first: gangs.Role, second: gangs.Role) -> gangs.Role:
+    return gangs.Role(name, count, replace(first.request, alternatives=(second.request,), mixes=True))
+
+
+@pytest.mark.parametrize(("counts", "busy", "lacks"), [((4,), 4, 16), ((4,), 1, 4), ((1, 3), 1, 4), ((1, 1), 3, 4)])
+def test_pods_with_alternatives_lack_what_all_of_these_lack(counts: tuple[int, ...], busy: int, lacks: int) -> None:
+    machine, ways = core(), (_role("", 4, slice(2)), _role("", 4, slice(2, 4)))
+    machine.handle(events.GangSubmitted(gangs.Gang("busy", (_role("a", 4, slice(busy), count=busy),))), 0)
+    roles = tuple(_either(f"r{row}", count, *ways) for row, count in enumerate(counts))
+    machine.handle(events.GangSubmitted(gangs.Gang("g", roles)), 0)
+    text = str(true_reasons.why(machine, "g"))
+    assert text.startswith("InsufficientGPUs") and f"lacks {lacks} GPUs" in text
