@@ -120,6 +120,8 @@ class ObservedGang:
     unbindable : bool
         Whether all its pods are there, and those that wait could not start, whatever they got: kube-scheduler would not
         bind them, or an earlier stage has to start first.
+    of_jobs : frozenset of str
+        Roles of several Jobs, each of which has its own affinity or spread by ``matchLabelKeys``.
     """
 
     identity: Identity
@@ -132,6 +134,7 @@ class ObservedGang:
     within: tuple[AssignedDomain, ...] = ()
     min_member: int = 0
     unbindable: bool = False
+    of_jobs: frozenset[str] = frozenset()
 
     @property
     def lone(self) -> bool:

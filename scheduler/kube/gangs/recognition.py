@@ -178,6 +178,7 @@ def _workload(
             missing=size - len(members),
             waiting_for=waits or lacks,
             unbindable=bool(lacks),
+            of_jobs=frozenset(role.name for role in gang_roles if role.of_jobs),
         )
     except outlines.NotYet as missing:
         return replace(bare, waiting_for=str(missing))

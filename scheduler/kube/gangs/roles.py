@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler import bad_input
-from scheduler.kube.gangs import marks, observed_gangs, outlines, ranks, topology_requests
+from scheduler.kube.gangs import observed_gangs, outlines, ranks, topology_requests
 from scheduler.kube.objects import pod_spreading, pods
 from scheduler.model import gangs, names, node_admission, requests
 
@@ -23,16 +23,6 @@ MOST_RUNS = 64
 
 RUNS = "the parts of "
 """Before the name of a role that is parted for its rules: the group in which its parts share the domain that it asks for."""
-
-_KUEUE_LEVELS = marks.KUEUE_REQUIRED, marks.KUEUE_PREFERRED, marks.KUEUE_SLICE_LEVEL, marks.KUEUE_SLICE_LAYERS
-
-_TOPOLOGY = (
-    names.REQUIRED_LEVEL,
-    names.PREFERRED_LEVEL,
-    names.SEGMENT_LEVEL,
-    names.SPREAD_LEVEL,
-    *topology_requests.KUEUE,
-)
 
 ANYWHERE = "cluster"
 """The level of a segment that only keeps its pods from starting one by one."""
@@ -56,6 +46,8 @@ class Role:
         So many of its last pods may be left out where room is short, by the role's own minimum.
     group : str
         What it shares its domain with as a part of a role, see `RUNS`; "" for nothing.
+    of_jobs : bool
+        Whether it has several `runs` of pods, and could not be parted into them.
     """
 
     name: str
@@ -67,6 +59,7 @@ class Role:
     numbers: tuple[int, ...] = ()
     spare: int = 0
     group: str = ""
+    of_jobs: bool = False
 
 
 def of(outline: outlines.GangOutline, request_of: RequestOf, hopeless: Hopeless | None = None) -> tuple[Role, ...]:
@@ -153,20 +146,24 @@ def _by_rules(role: Role, owner: topology_requests.Notes) -> Iterator[Role]:
     if not written or role.part.segment or len(role.seats) < role.count:
         yield role
         return
-    rules = ((role.seats[position].affinity, role.seats[position].spread) for position in range(role.count))
-    sizes = [len(tuple(run)) for _, run in itertools.groupby(rules)]
+    sizes = [len(run) for run in runs(role.seats[position] for position in range(role.count))]
     if not 1 < len(sizes) <= MOST_RUNS or not _can_be_parted(role, sizes, owner):
-        yield role
+        yield replace(role, of_jobs=len(sizes) > 1)
         return
     for start, count in zip(itertools.accumulate(sizes, initial=0), sizes, strict=False):
         yield replace(
             role,
-            name=f"{role.name}-from-{start}" if start else role.name,
+            name=_part_name(role.name, start),
             count=count,
             seats={position: role.seats[start + position] for position in range(count)},
             numbers=role.numbers[start : start + count],
             spare=max(0, min(count, start + count - role.count + role.spare)),
         )
+
+
+def runs(members: Iterable[pods.Pod]) -> list[list[pods.Pod]]:
+    """Return the runs of consecutive pods whose affinity and spread select the same pods."""
+    return [list(run) for _, run in itertools.groupby(members, key=lambda pod: (pod.affinity, pod.spread))]
 
 
 def _grouped(several: Sequence[Role], outline: outlines.GangOutline) -> Sequence[Role]:
@@ -190,7 +187,7 @@ def _grouped(several: Sequence[Role], outline: outlines.GangOutline) -> Sequence
 def _can_be_parted(role: Role, sizes: Sequence[int], owner: topology_requests.Notes) -> bool:
     """Return whether parts of some sizes can keep the topology of a role; Kueue assigns domains to whole roles."""
     asked = _asked(role, owner)
-    by_kueue = any(key in pod.annotations for pod in role.seats.values() for key in _KUEUE_LEVELS)
+    by_kueue = any(key in pod.annotations for pod in role.seats.values() for key in topology_requests.KUEUE_LEVELS)
     if by_kueue or asked.spread or asked.together or role.part.followers:
         return False
     return asked.segment is None or not any(size % asked.segment.size for size in sizes)
@@ -223,9 +220,7 @@ def _spare_last(several: Sequence[Role], owner: topology_requests.Notes) -> tupl
 
 def _has_topology(role: Role, owner: topology_requests.Notes) -> bool:
     """Return whether a rule says where the pods of a role are to each other."""
-    asked = _asked(role, owner)
-    rules = asked.segment, asked.spread, asked.together, role.part.followers
-    return asked.constraint != gangs.TopologyConstraint() or any(rules)
+    return _asked(role, owner).binds or role.part.followers is not None
 
 
 def _asked(role: Role, owner: topology_requests.Notes) -> topology_requests.TopologyRequest:
@@ -239,7 +234,7 @@ def _parted(role: Role, count: int) -> tuple[Role, Role]:
     rest = {position - count: pod for position, pod in role.seats.items() if position >= count}
     return (
         replace(role, count=count, seats=first, numbers=role.numbers[:count], spare=0),
-        replace(role, name=f"{role.name}{PARTED}{count}", count=role.spare, seats=rest, numbers=role.numbers[count:]),
+        replace(role, name=_part_name(role.name, count), count=role.spare, seats=rest, numbers=role.numbers[count:]),
     )
 
 
@@ -274,7 +269,7 @@ def _uniform(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> I
     for request, run in itertools.groupby(every):
         count = len(tuple(run))
         seats = {position - start: chosen[position] for position in range(start, start + count) if position in chosen}
-        name = f"{part.role}-from-{start}" if start else part.role
+        name = _part_name(part.role, start)
         above = max(0, min(count, start + count - len(part.slots) + spare))
         yield Role(name, count, part, seats, request, unread, numbers[start : start + count], above)
         start += count
@@ -318,6 +313,11 @@ def in_order(foreseen: Sequence[Role], owner: topology_requests.Notes) -> tuple[
     """Return the roles of templates as their pods will be ordered and parted; each part has the pod of its template."""
     templates = {role.part.role: role.seats for role in foreseen}
     return tuple(replace(role, seats=role.seats or templates[role.part.role]) for role in _spare_last(foreseen, owner))
+
+
+def _part_name(name: str, start: int) -> str:
+    """Return the name of the part of a role that begins at an index; the first keeps the name."""
+    return f"{name}{PARTED}{start}" if start else name
 
 
 def origin(name: str) -> str:
@@ -410,7 +410,7 @@ def _called(kinds: dict[Kind, list[outlines.IndexedPod]], where: str) -> dict[Ki
 
 def _check_free(kinds: Sequence[Sequence[outlines.IndexedPod]], role: str) -> None:
     """Refuse several kinds of pods in a role that has a topology: each kind would keep it only among its own."""
-    if any(key in seat.pod.annotations for seats in kinds for seat in seats for key in _TOPOLOGY):
+    if any(key in seat.pod.annotations for seats in kinds for seat in seats for key in topology_requests.KEYS):
         raise bad_input.BadInput(
             f"is also that of pod {kinds[0][0].pod.key}, which asks for something else, and the role has a topology",
             file=f"pod {kinds[1][0].pod.key}",

@@ -24,15 +24,13 @@ _LABEL = re.compile(r"([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0
 MAX_LAYERS = 3
 """Layers of slices that Kueue allows."""
 
-KUEUE = (
-    marks.KUEUE_REQUIRED,
-    marks.KUEUE_PREFERRED,
-    marks.KUEUE_UNCONSTRAINED,
-    marks.KUEUE_SLICE_LEVEL,
-    marks.KUEUE_SLICE_SIZE,
-    marks.KUEUE_SLICE_LAYERS,
-    marks.KUEUE_SET_GROUP,
-)
+KUEUE_LEVELS = marks.KUEUE_REQUIRED, marks.KUEUE_PREFERRED, marks.KUEUE_SLICE_LEVEL, marks.KUEUE_SLICE_LAYERS
+"""Annotations of Kueue that name a level."""
+
+KUEUE = (*KUEUE_LEVELS, marks.KUEUE_UNCONSTRAINED, marks.KUEUE_SLICE_SIZE, marks.KUEUE_SET_GROUP)
+
+KEYS = (names.REQUIRED_LEVEL, names.PREFERRED_LEVEL, names.SEGMENT_LEVEL, names.SPREAD_LEVEL, *KUEUE)
+"""Annotations by which pods ask for a topology."""
 
 SHARED = (*(key for key in annotations.READ if key not in OWN), *KUEUE)
 
@@ -49,6 +47,11 @@ class TopologyRequest:
     spread: gangs.Spread | None
     together: str
     wishes: annotations.GangAnnotations
+
+    @property
+    def binds(self) -> bool:
+        """Return whether it says anything of where the pods are to each other."""
+        return self.constraint != gangs.TopologyConstraint() or any((self.segment, self.spread, self.together))
 
 
 def notes(part: outlines.RoleOutline, members: Sequence[pods.Pod]) -> Notes:

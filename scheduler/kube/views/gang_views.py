@@ -11,6 +11,7 @@ from scheduler.kube.cluster.node_choice import (
     allocated_claims,
     attached_volumes,
     declared_features,
+    job_rules,
     label_rules,
     local_disks,
     member_affinity,
@@ -82,6 +83,7 @@ class GangView:
                     known = spread_counts.counted(known, self.known, compiled)
                     known = member_affinity.separated(known, self.known, compiled)
                     known = member_affinity.gathered(known, self.known, compiled)
+                    known = job_rules.kept(known, self.known, compiled)
                     known = local_disks.limited(known, self.known)
                     known = attached_volumes.limited(known, self.known)
                     known = shared_claims.kept(known, self.known)

@@ -21,7 +21,8 @@ def separated(
 ) -> observed_gangs.ObservedGang:
     """Return a gang whose roles, and pods of one role, share no domain that their anti-affinity forbids them to share.
 
-    The pods of a role are alike: the first one speaks for them, unless a subgroup runs across two roles.
+    The pods of a role are alike: the first one speaks for them, unless a subgroup runs across two roles. Of a role
+    with several Jobs the last one does, whose Job may go on in the next role while a pod is replaced.
     """
     gang = seen.gang
     if gang is None or not any(term.apart for member in seen.members for term in member.pod.affinity):
@@ -30,7 +31,7 @@ def separated(
     rules = {
         gangs.RolesApart(level, (first, second))
         for first, second in separable(by_role)
-        for level in _levels(by_role[first][0], by_role[second][:1], known, compiled)
+        for level in _levels(by_role[first][-1 if first in seen.of_jobs else 0], by_role[second][:1], known, compiled)
     }
     roles = tuple(_capped(role, by_role.get(role.name, ()), known, compiled) for role in gang.roles)
     return replace(seen, gang=replace(gang, roles=roles, roles_apart=tuple(sorted(rules))))
@@ -109,11 +110,14 @@ def pods_by_role(
 def _capped(role: gangs.Role, members: Sequence[pods.Pod], known: world.World, compiled: fleet.Compiled) -> gangs.Role:
     """Return a role with one pod to a domain where its first pod keeps off all others."""
     levels = _levels(members[0], members[1:], known, compiled) if len(members) > 1 else set()
-    if not levels:
-        return role
+    return with_caps(role, dict.fromkeys(levels, 1)) if levels else role
+
+
+def with_caps(role: gangs.Role, most: Mapping[str, int]) -> gangs.Role:
+    """Return a role with at most so many pods to a domain of some levels."""
 
     def cap(caps: tuple[tuple[str, int], ...]) -> tuple[tuple[str, int], ...]:
-        return tuple(sorted({**dict(caps), **dict.fromkeys(levels, 1)}.items()))
+        return tuple(sorted(dict(sorted((*caps, *most.items()), reverse=True)).items()))
 
     request = role.request
     others = tuple(replace(choice, caps=cap(choice.caps)) for choice in request.alternatives)
