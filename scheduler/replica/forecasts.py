@@ -2,7 +2,7 @@
 
 import asyncio
 import math
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
 import structlog
@@ -11,6 +11,7 @@ from scheduler.gang import effects, events
 from scheduler.gang.forecasts import past_forecasts, past_gangs, start_times
 from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.loop import control_loop
+from scheduler.kube.objects import pods
 from scheduler.kube.tracking import observers
 from scheduler.kube.views import remade_gangs
 from scheduler.kube.writer import devices_free
@@ -86,13 +87,11 @@ class Forecasts(observers.Listener):
             if name not in self.loop.machine.held:
                 continue
             alive = [member.pod for member in gang.workload.members if not member.pod.gone]
-            left_s = max(map(devices_free.left_s, alive), default=math.inf)
-            if left_s == math.inf and any(pod.owner.kind in marks.SERVICES for pod in alive):
+            if any(pod.owner.kind in marks.SERVICES for pod in alive) and not all(pod.ends for pod in alive):
                 ending[name] = math.inf
                 continue
-            if not 0 < left_s < math.inf or any(pod.owner.kind in observed_gangs.NAMING for pod in alive):
-                continue
-            if not remade_gangs.comes_back(self.loop.view, gang.workload.identity):
+            left_s, named = _gone_in_s(alive), any(pod.owner.kind in observed_gangs.NAMING for pod in alive)
+            if left_s and not (named or remade_gangs.comes_back(self.loop.view, gang.workload.identity)):
                 ending[name] = left_s
         return ending
 
@@ -101,8 +100,7 @@ class Forecasts(observers.Listener):
         foreign, leaving = self.loop.foreign, {}
         for holder in foreign.ending:
             users = filter(None, map(self.loop.known.pod_of, foreign.users_of(holder)))
-            left_s = max((devices_free.left_s(pod) for pod in users if not pod.finished), default=0.0)
-            if 0 < left_s < math.inf:
+            if left_s := _gone_in_s(pod for pod in users if not pod.finished):
                 leaving[holder] = left_s
         return leaving
 
@@ -115,6 +113,12 @@ class Forecasts(observers.Listener):
             if gang is not None and _is_news(start, self._said.get(name), now):
                 self._said[name] = start
                 self.loop.executor.say_expected(gang, start, now)
+
+
+def _gone_in_s(members: Iterable[pods.Pod]) -> float:
+    """Return in how many seconds some pods are all gone; 0 where one is not being deleted, or all are overdue."""
+    left_s = max(map(devices_free.left_s, members), default=0.0)
+    return left_s if 0 < left_s < math.inf else 0.0
 
 
 def _is_news(start: start_times.Expected, said: start_times.Expected | None, now: float) -> bool:
