@@ -150,6 +150,7 @@ def _workload(
     hopeless: roles.Hopeless | None,
 ) -> observed_gangs.ObservedGang:
     """Recognise one stage; a fault in it is reported with it and does not affect the others."""
+    outline = roles.without_refused(outline, request_of)
     seated = [seat.pod for part in outline.parts for seat in part.seated]
     bare = observed_gangs.ObservedGang(
         outline.identity, outline.owner, None, _present(seated), min_member=outline.min_member

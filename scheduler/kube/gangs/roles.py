@@ -91,6 +91,31 @@ def of(outline: outlines.GangOutline, request_of: RequestOf, hopeless: Hopeless 
     return (*_spare_last(needed, owner), *_whole_or_not(extra.values(), owner))
 
 
+def without_refused(outline: outlines.GangOutline, request_of: RequestOf) -> outlines.GangOutline:
+    """Return an outline without the optional parts of which a pod can't be planned, if the gang can spare all of them."""
+
+    def is_refused(part: outlines.RoleOutline) -> bool:
+        return any(problem(seat.pod, request_of) for seat in part.seated if not seat.pod.gone)
+
+    optional = (part for part in outline.parts if outline.spare_parts and part.optional and part.slots)
+    refused = {part.role for part in optional if is_refused(part)}
+    if not 0 < len(refused) <= outline.spare_parts:
+        return outline
+    parts = (replace(part, slots=(), least=0) if part.role in refused else part for part in outline.parts)
+    return replace(outline, parts=tuple(parts), spare_parts=outline.spare_parts - len(refused))
+
+
+def problem(pod: pods.Pod, request_of: RequestOf) -> str:
+    """Say why a pod can't be planned; "" if it can, or if that is not known yet."""
+    try:
+        request_of(pod)
+    except outlines.NotYet:
+        return ""
+    except ValueError as error:
+        return str(error)
+    return ""
+
+
 def _left_out(several: Sequence[Role], outline: outlines.GangOutline, hopeless: Hopeless | None) -> dict[str, Role]:
     """Return by name the roles without which a gang may start: the largest of the optional parts, the smallest of them first.
 

@@ -41,7 +41,7 @@ class Adoptions:
             self._is_not_hidden(gang, now)
             running = view.remaining(workload, compiled) or workload
             grants = view.grants(running, compiled) if running is not workload else None
-        if grants is None or running.gang is None:
+        if grants is None or running.gang is None or self._has_left(running):
             return False
         gated = self.leads and any(names.GATE in member.pod.gates for member in running.members)
         plan = view.standing(running, compiled)
@@ -59,6 +59,13 @@ class Adoptions:
         elif any(not member.pod.node for member in workload.members):
             self.core.registry.look_at(gang, now)  # from then on it is watched whether they are bound
         return True
+
+    def _has_left(self, running: observed_gangs.ObservedGang) -> bool:
+        """Return whether all pods count as ending already: others may have been given their devices."""
+        if not all(member.pod.deleting for member in running.members):
+            return False
+        ending = {uid for holder in self.foreign.ending for uid in self.foreign.users_of(holder)}
+        return all(member.pod.uid in ending for member in running.members)
 
     def _is_not_hidden(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Count a gang no more of which no pod runs on such devices by now."""

@@ -34,7 +34,7 @@ class Bindings:
         if gang.plan is None or not gang.settled:
             return
         if gang.released_at is None:
-            if not gang.said or gang.said.startswith(messages.RUNS_WITHOUT):
+            if not gang.said or gang.said.startswith((messages.RUNS_WITHOUT, messages.LOST_NODE)):
                 self._say_bound(gang)
             return
         released = {pod.uid: pod.node for pod in gang.plan.pods}
@@ -53,12 +53,15 @@ class Bindings:
             self._wait(gang, waiting, now)
 
     def _say_bound(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Say that all pods with devices are bound, and which of the others kube-scheduler refuses."""
+        """Say that all pods with devices are bound, unless their node is gone, and which of the others kube-scheduler refuses."""
         if gang.key in self.core.registry.short:  # it was just said what the rest waits for
             return
         members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
         refused = [pod for pod in members if messages.is_refused(pod) and not (pod.claims or pod.gone or pod.deleting)]
-        if refused:
+        nodes = filter(None, (self.core.known.live.node(member.pod.node) for member in gang.workload.members))
+        if absent := sorted({node.name for node in nodes if node.absent}):
+            self.core.executor.say_short(gang, messages.absent(absent, self.core.known.store.missing_s))
+        elif refused:
             self.core.executor.say_not_bound_yet(gang, messages.runs_without(refused))
         else:
             self.core.executor.say_bound(gang)

@@ -17,6 +17,7 @@ class ClosedNodes:
     core: decisions.Decisions
     _compiled: fleet.Compiled | None = None
     _closed: Mapping[str, str] = field(default_factory=dict)
+    _absent: frozenset[str] = frozenset()
 
     def update(self, now: float) -> None:
         """Look at the gangs whose pods are not bound, if other nodes or devices are closed than before."""
@@ -26,6 +27,7 @@ class ClosedNodes:
         for gang in list(self.core.registry.gangs.values()):
             if gang.task in self.core.executor.unbegun and self._spoilt(gang):
                 self.core.place_again(gang, now)
+        self._update_absent()
         closed = self.core.compiled.closed
         if closed == self._closed:
             return
@@ -37,6 +39,14 @@ class ClosedNodes:
             elif gang.state is tracked_gangs.State.RESERVED and (node := self._lost(gang)):
                 gang.waits()
                 self.core.decide(events.BindFailed(gang.key, f"node {node} {closed[node]}"), now)
+
+    def _update_absent(self) -> None:
+        """Look at the gangs on nodes whose objects were deleted, or have come back: their status says so."""
+        before, self._absent = self._absent, frozenset(self.core.known.live.absent())
+        changed = before ^ self._absent
+        for gang in self.core.registry.gangs.values() if changed else ():
+            if gang.plan is not None and any(pod.node in changed for pod in gang.plan.pods):
+                self.core.registry.look_again(gang)
 
     def _lost(self, gang: tracked_gangs.TrackedGang) -> str:
         """Return a closed node on which devices are kept for a gang, "" for none."""

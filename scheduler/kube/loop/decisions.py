@@ -15,7 +15,7 @@ from scheduler.kube.loop import executors
 from scheduler.kube.objects import pods
 from scheduler.kube.reports import device_holders, empty_domains, reservation_answer, true_reasons
 from scheduler.kube.tracking import gang_registry, messages, overdue_pods, tracked_gangs
-from scheduler.kube.views import gang_views, node_demand, plan_builder
+from scheduler.kube.views import gang_views, node_demand, plan_builder, remade_gangs
 from scheduler.model import names, reasons
 from scheduler.record import journals
 
@@ -251,6 +251,10 @@ class Decisions:
             case effects.Evict() if gang.plan is None:
                 gang.waits()  # its pods have nothing yet, and go on waiting
                 self.registry.look_again(gang)
+            case effects.Evict() if self._ends_anyway(gang):
+                self._dropped(gang.evicted(now))
+                self.executor.reword(gang.promised, reservation_answer.EVICTED)
+                self.registry.look_again(gang)
             case effects.Evict(_, _, reason, _, lost_gpu_s, spared):
                 self._dropped(gang.evicted(now))
                 self.evicted += (member.pod for member in gang.workload.members)
@@ -264,6 +268,10 @@ class Decisions:
                 self.drop_plan(gang)
                 self.known.wake.set()
                 self.executor.say_conflict(gang, detail)
+
+    def _ends_anyway(self, gang: tracked_gangs.TrackedGang) -> bool:
+        """Return whether others are deleting all pods of a gang, and nothing says that more will come."""
+        return remade_gangs.successors_of_ending(self.view, gang.workload) is remade_gangs.Successors.UNKNOWN
 
     def _start(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Write the plan if the pods are there; else keep the devices for them."""

@@ -86,6 +86,7 @@ class Executor(gang_reports.GangReports):
 
     async def close(self) -> None:
         """Stop all writing; the next leader finishes or undoes it."""
+        self._quiet.clear()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -220,8 +221,15 @@ class Executor(gang_reports.GangReports):
 
         self._later(f"release {pod.key}", release())
 
-    def say_unranked(self, pod: pods.Pod, identity: observed_gangs.Identity) -> None:
-        """The pod is in no plan, whatever room there is. Its gang is not affected, so only the pod gets an Event."""
+    def say_unranked(self, pod: pods.Pod, identity: observed_gangs.Identity, problem: str = "") -> None:
+        """The pod is in no plan, whatever room there is. Its gang is not affected, so only the pod gets an Event.
+
+        `problem` says why its PodGroup can't be planned.
+        """
+        if identity.kind == marks.COMPOSITE_POD_GROUP and problem:
+            text = f"the other groups go on without PodGroup {pod.namespace}/{pod.group}: {problem}"
+            self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INVALID, text)
+            return
         if identity.kind == marks.COMPOSITE_POD_GROUP:
             text = f"PodGroup {pod.namespace}/{pod.group} has fewer pods than its minCount; the other groups go on without it"
             self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INCOMPLETE, text)

@@ -132,7 +132,7 @@ class GangUpdates:
         for pod in self.core.view.unranked(identity, seen):
             due = before.get(pod.uid, now + patience.SAY_S)
             if now >= due:
-                self.core.executor.say_unranked(pod, identity)
+                self.core.executor.say_unranked(pod, identity, self.core.view.group_problem(pod, self.core.compiled))
                 due = math.inf
             self._unranked.setdefault(identity.key, {})[pod.uid] = due
             for gang in filter(None, (self.core.registry.gangs.get(stage.identity.key) for stage in seen)):
@@ -220,8 +220,14 @@ class GangUpdates:
         if before is not None and renewed and not before.runs_in(workload):
             self.end(before, now)  # other work under the same name, which has to wait for its turn
             before, renewed = None, False
-        leaves = self._missing.leaves(workload)
-        if leaves and before is not None and before.plan is not None and before.settled and not before.reserver:
+        leaves = self._missing.leaves(workload, displaced=before is None or before.plan is None)
+        if (
+            leaves
+            and before is not None
+            and (before.plan is not None or before.has_old_pods)
+            and before.settled
+            and not before.reserver
+        ):
             self.end(before, now, keep_record=True)
             before, renewed = None, False
         if not alive and before is None:
@@ -249,8 +255,8 @@ class GangUpdates:
         elif leaves and gang.plan is None:
             self._missing.say_leaving(gang, now)
         elif workload.problem:
-            self._incomplete.refuse(gang, workload.problem, now)
-            self._missing.check_refused(gang, now)
+            self._missing.check_places(gang, now)
+            self._incomplete.refuse(gang, workload.problem + self._missing.kept_places(gang), now)
             if gang.plan is not None:
                 self._running.grow_beside(gang, now)
         elif not workload.complete or workload.gang is None:
@@ -290,7 +296,7 @@ class GangUpdates:
             return
         if gang.state is not tracked_gangs.State.REJECTED:
             if gang.completed(time.time()):
-                self.core.executor.say_unread(gang)
+                self.core.executor.say_unread(gang, self.core.compiled)
             created = pods.newest_created(member.pod for member in workload.members)
             earlier_s = time.time() - timestamps.seconds(created) if created and created < self.began else 0.0
             self.core.decide(events.GangSubmitted(asked, max(0.0, earlier_s, self._ends.resume(gang, now))), now)

@@ -14,8 +14,6 @@ from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.views import remade_gangs
 from scheduler.model import reasons
 
-GROUPS = (*pod_groups.KINDS, marks.COMPOSITE_POD_GROUP)
-
 
 @dataclass(slots=True, eq=False)
 class MissingPods:
@@ -68,10 +66,12 @@ class MissingPods:
             self.core.registry.look_at(gang, kept_until)
 
     def check_places(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
-        """Give the devices of lost pods back when their successors could not have them for long: their node is closed, say."""
-        there = {member.pod.uid for member in gang.workload.members if not (member.pod.gone or member.pod.deleting)}
-        kept_s = self._kept_s(gang) if self._any_left(gang) else patience.REMAKE_S
-        if gang.plan is None or not gang.settled or not kept_s or {pod.uid for pod in gang.plan.pods} <= there:
+        """Give the devices of lost pods back when their successors could not have them for long.
+
+        Their node is closed, say, or the gang contradicts itself.
+        """
+        kept_s = self._places_kept_s(gang)
+        if not (gang.settled and kept_s and _lost(gang)):
             return
         kept_until = gang.misses_places(now) + kept_s
         if now < kept_until:
@@ -81,10 +81,11 @@ class MissingPods:
         else:
             self.hold_only(gang, part, now)
 
-    def check_refused(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
-        """Give the devices of a gang back of which no pod is left, and whose next pods can't be planned."""
-        if gang.plan is not None and not self._any_left(gang):
-            self.check_places(gang, now)
+    def kept_places(self, gang: tracked_gangs.TrackedGang) -> str:
+        """Say for how long `check_places` keeps the devices of pods that are gone; "" for none."""
+        there = {member.pod.uid for member in gang.workload.members}
+        gone = [pod.name for pod in (gang.plan.pods if gang.plan else ()) if pod.uid not in there]
+        return messages.kept(gone, self._places_kept_s(gang))
 
     def keeps_lost(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
         """Return whether a PodGroup that runs below its minimum still keeps the devices of lost pods; say so after a while.
@@ -130,35 +131,17 @@ class MissingPods:
             gang.runs_short()
             self.core.executor.say_short(gang, text)
 
-    def leaves(self, workload: observed_gangs.ObservedGang) -> bool:
+    def leaves(self, workload: observed_gangs.ObservedGang, displaced: bool = False) -> bool:
         """Return whether all pods of a gang that ran are being deleted, and no others are about to be made.
 
-        Its devices then count as those of any pod that ends: others wait for them, and evict nobody meanwhile.
+        Its devices then count as those of any pod that ends: others wait for them, and evict nobody meanwhile. A gang of
+        which nothing tells that keeps its place for a restart, until it is `displaced`: its devices were taken from it.
         """
-        left = [member.pod for member in workload.members if not member.pod.gone]
-        if workload.evicted or not any(pod.node for pod in left) or not all(pod.deleting for pod in left):
+        successors = remade_gangs.successors_of_ending(self.core.view, workload)
+        if successors is None:
             return False
-        return self._has_no_successors(workload) or self._ends(workload.identity) or self._has_lost_quota(workload)
-
-    def _has_no_successors(self, workload: observed_gangs.ObservedGang) -> bool:
-        """Return whether no pods will come in the place of those of a lone pod's gang, an annotated one or a group."""
-        identity, owners = workload.identity, {member.pod.owner for member in workload.members}
-        if identity.kind == "Pod":
-            return workload.renamed or not any(owner.uid for owner in owners)
-        if identity.kind == "Annotated":
-            jobs = (identities.job(identity.namespace, owner.name) for owner in owners if owner.kind == marks.JOB)
-            replaced = any(owner.uid and owner.kind != marks.JOB for owner in owners)  # it may restart all of them
-            return not (replaced or any(remade_gangs.comes_back(self.core.view, job) for job in jobs))
-        return identity.kind in GROUPS and not self.has_group(identity)
-
-    def has_group(self, identity: observed_gangs.Identity) -> bool:
-        """Return whether a gang is a PodGroup, or a group of these, that nobody has deleted, nor the group above it."""
-        is_group = identity.kind in GROUPS
-        item = self.core.view.object(identity.kind, identity.namespace, identity.owner) if is_group else None
-        if item is None or "deletionTimestamp" in item["metadata"]:
-            return False
-        parent = (item.get("spec") or {}).get("parentCompositePodGroupName")
-        return not parent or self.core.view.object(marks.COMPOSITE_POD_GROUP, identity.namespace, parent) is not None
+        unknown = successors is remade_gangs.Successors.UNKNOWN
+        return successors is remade_gangs.Successors.NONE or (unknown and displaced) or self._has_lost_quota(workload)
 
     def say_leaving(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Say after a while what is left of such a gang, unless its status answers a new question of Kueue."""
@@ -266,6 +249,9 @@ class MissingPods:
         asked = (stored.get((workload.identity.namespace, group)) for group in groups)
         return any(each is not None and "Evicted" in each.true for each in asked)
 
+    def _places_kept_s(self, gang: tracked_gangs.TrackedGang) -> float:
+        return self._kept_s(gang) if self._any_left(gang) else patience.REMAKE_S
+
     def _kept_s(self, gang: tracked_gangs.TrackedGang) -> float:
         """Return for how long; a Job pauses before it makes a pod again, and other owners do not."""
         if gang.placement is None or not gang.placement.gang.movable:
@@ -277,8 +263,17 @@ class MissingPods:
         return patience.OWNER_S if pauses else min(patience.OWNER_S, self.patience.missing_s or patience.OWNER_S)
 
 
+def _lost(gang: tracked_gangs.TrackedGang) -> bool:
+    """Return whether a pod of the plan is gone, or about to be."""
+    there = {member.pod.uid for member in gang.workload.members if not (member.pod.gone or member.pod.deleting)}
+    return gang.plan is not None and any(pod.uid not in there for pod in gang.plan.pods)
+
+
 def _planned(gang: tracked_gangs.TrackedGang) -> observed_gangs.ObservedGang:
-    """Return a gang without pods that are in no plan: one that never ends has its own devices, which count as foreign."""
+    """Return a gang without pods that are in no plan: one that never ends has its own devices, which count as foreign.
+
+    What the gang contradicts does not concern the pods that have their devices.
+    """
     planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
     members = tuple(member for member in gang.workload.members if member.pod.uid in planned)
-    return replace(gang.workload, members=members)
+    return replace(gang.workload, members=members, problem="")

@@ -13,7 +13,7 @@ from scheduler.apiserver import errors
 from scheduler.apiserver.json_objects import JsonDict
 from scheduler.gang import room_search
 from scheduler.gang.forecasts import start_times
-from scheduler.kube.cluster import world
+from scheduler.kube.cluster import fleet, world
 from scheduler.kube.reports import annotation_advice, gang_statuses, inference_pools, level_advice
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.writer import event_recorder, fenced_client, gang_placement, kubernetes_events, plan_writer
@@ -24,6 +24,9 @@ PODS_WITH_EVENTS = 8
 
 AGAIN_S = 5.0
 """Pause before what a busy API server did not take is written again."""
+
+QUIET_S = 60.0
+"""Pause between two Events about the pods that a gang lacks: a restart changes that with every pod."""
 
 NUMBERS = re.compile(r"\d+( \w+)?")
 """A number with the word that it counts, which may be a singular or a plural."""
@@ -41,12 +44,15 @@ class GangReports:
     ----------
     retold : set of key
         Gangs of which something else is said than before: the conditions of their pods may have to follow.
+    _quiet : dict of key to (TrackedGang, str) or None
+        Gangs that had an Event about missing pods within `QUIET_S`, with what only their status has said since.
     """
 
     known: world.World
     writer: plan_writer.PlanWriter
     recorder: event_recorder.EventRecorder
     retold: set[str] = field(default_factory=set, kw_only=True)
+    _quiet: dict[str, tuple[tracked_gangs.TrackedGang, str] | None] = field(default_factory=dict, kw_only=True)
     _tasks: set[asyncio.Task[None]] = field(default_factory=set, kw_only=True)
 
     def say_incomplete(self, gang: tracked_gangs.TrackedGang) -> None:
@@ -55,13 +61,13 @@ class GangReports:
 
     def say_lacks(self, gang: tracked_gangs.TrackedGang, why: str = "") -> None:
         """The gang has waited for pods or claims for long, or has lost some."""
-        self._say(gang, kubernetes_events.Reason.GANG_INCOMPLETE, INCOMPLETE, messages.incomplete(gang, why))
+        self.say_short(gang, messages.incomplete(gang, why))
 
-    def say_unread(self, gang: tracked_gangs.TrackedGang) -> None:
+    def say_unread(self, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled) -> None:
         """Annotations of the gang do nothing, or rules of its pods."""
         for text in annotation_advice.unread(self.known, gang.workload):
             self._record(gang, kubernetes_events.Reason.ANNOTATION_NOT_READ, text)
-        for text in level_advice.needed(self.known.live, gang.workload):
+        for text in level_advice.needed(self.known.live, compiled, gang.workload):
             self._record(gang, kubernetes_events.Reason.LEVEL_MISSING, text)
 
     def say_no_time(self, gang: tracked_gangs.TrackedGang, key: str, text: str) -> None:
@@ -142,8 +148,25 @@ class GangReports:
             self._until_written(f"record {gang.key}", lambda: self._restore(gang), lambda: gang.plan is plan)
 
     def say_short(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
-        """The gang runs without some of its pods."""
-        self._say(gang, kubernetes_events.Reason.GANG_INCOMPLETE, INCOMPLETE, text)
+        """The gang lacks some of its pods. Its status follows at once, its Events after `QUIET_S`."""
+        if not gang.says(text):
+            return
+        if gang.key in self._quiet:
+            self._quiet[gang.key] = gang, text
+        else:
+            self._record_short(gang, text)
+        self._write_status(gang, INCOMPLETE, text)
+
+    def _record_short(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
+        self._record(gang, kubernetes_events.Reason.GANG_INCOMPLETE, text)
+        self._quiet[gang.key] = None
+        asyncio.get_running_loop().call_later(QUIET_S, self._end_quiet, gang.key)
+
+    def _end_quiet(self, key: str) -> None:
+        """Record what the status has said meanwhile, if it still holds."""
+        untold = self._quiet.pop(key, None)
+        if untold is not None and untold[0].said == untold[1]:
+            self._record_short(*untold)
 
     def say_growth(self, gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None) -> None:
         """Kueue asked whether a gang that runs has room for more pods."""

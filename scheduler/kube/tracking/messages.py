@@ -39,6 +39,9 @@ NOT_REMADE = "no controller makes them anew: apply them again, or run them by a 
 RUNS_WITHOUT = "the gang runs without"
 """Begins what is said of its pods without devices that have no node."""
 
+LOST_NODE = "the gang has lost node"
+"""Begins what is said while a deleted node may come back."""
+
 OFFERED = "it would start in"
 """Begins what others could do for a gang."""
 
@@ -294,10 +297,19 @@ def short(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float) -> st
         text = "all pods that are left of the gang are being deleted"
     elif workload.missing and any(run) and all(beside) and not lost:  # maybe for good: it was made smaller
         text = f"the gang runs with {len(run)} of {len(run) + workload.missing} pods; more join it when they are made"
-    if not lost:
-        return text
+    return text + kept(lost, kept_s)
+
+
+def kept(lost: list[str], kept_s: float) -> str:
+    """Say after a semicolon for how long the devices of lost pods are kept; "" for no pods."""
     limit = f"for up to {kept_s:.0f} s" if kept_s else "until the gang ends"
-    return f"{text}; the devices of {_some(lost)} are kept for the next pod {limit}"
+    return f"; the devices of {_some(lost)} are kept for the next pod {limit}" if lost else ""
+
+
+def absent(nodes: list[str], kept_s: float) -> str:
+    """Say that the Node objects under some pods of a gang were deleted, whose machines may still run."""
+    waits = f"its pods there keep their devices for up to {kept_s:.0f} s, in case the node registers again"
+    return f"{LOST_NODE} {_some(nodes)}, which was deleted while it was ready; {waits}"
 
 
 def vanished(kept_s: float) -> str:

@@ -98,6 +98,14 @@ class GangView:
         seen = self.see(first, compiled, unable) if unable else ()
         return next((each for each in seen if each.identity == identity and each.gang is not None), None)
 
+    def group_problem(self, pod: pods.Pod, compiled: fleet.Compiled) -> str:
+        """Say why a pod of the PodGroup of a pod can't be planned; "" where all can."""
+        identity = self.known.gangs.gang_of((pod.namespace, pod.name)) if pod.group else None
+        members = self.known.gangs.members(identity.key) if identity is not None else []
+        asked = functools.partial(self._asked, compiled=compiled)
+        own = (other for other in members if other.group == pod.group and not other.gone)
+        return next(filter(None, (roles.problem(other, asked) for other in own)), "")
+
     def _is_plannable(self, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
         """Return whether what a pod asks for is there and can be read."""
         try:

@@ -1,12 +1,83 @@
 """Whether an owner makes the pods of a gang anew, of which for a moment there may be none."""
 
 import math
+from collections.abc import Collection
+from enum import Enum, auto
 
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs
-from scheduler.kube.gangs.owners import jobs, jobsets
+from scheduler.kube.gangs.owners import jobs, jobsets, pod_groups
 from scheduler.kube.views import gang_views
 from scheduler.model import annotations
+
+GROUPS = (*pod_groups.KINDS, marks.COMPOSITE_POD_GROUP)
+
+
+class Successors(Enum):
+    """Whether pods come in the place of all those of a gang.
+
+    ``UNKNOWN``: an operator may restart them or be done with them; its objects are not watched. ``AT_ONCE``: a controller
+    replaces each pod, if it is still there. ``SOON``: the owner is there and still has the gang.
+    """
+
+    NONE = auto()
+    UNKNOWN = auto()
+    AT_ONCE = auto()
+    SOON = auto()
+
+
+def successors(
+    view: gang_views.GangView,
+    identity: observed_gangs.Identity,
+    owners: Collection[tuple[str, str]],
+    owned: bool,
+    renamed: bool,
+) -> Successors:
+    """Return whether a gang gets other pods when its present ones are gone.
+
+    Parameters
+    ----------
+    owners : collection of (str, str)
+        Kinds and names of the controllers of its pods.
+    owned : bool
+        Whether each pod has one.
+    renamed : bool
+        As `ObservedGang.renamed`.
+    """
+    if identity.kind == "Pod":  # a StatefulSet makes the next pod under the same name
+        return Successors.AT_ONCE if owned and not renamed else Successors.NONE
+    if identity.kind in model_gangs.REMADE:
+        return Successors.SOON if comes_back(view, identity) else Successors.NONE
+    if identity.kind in GROUPS:
+        if not _has_group(view, identity):
+            return Successors.NONE
+        return Successors.SOON if owned else Successors.UNKNOWN
+    if identity.kind != "Annotated":
+        return Successors.UNKNOWN
+    if any(kind in marks.REPLACING for kind, _ in owners):
+        return Successors.AT_ONCE
+    if any(comes_back(view, identities.job(identity.namespace, name)) for kind, name in owners if kind == marks.JOB):
+        return Successors.SOON
+    return Successors.UNKNOWN if any(kind != marks.JOB for kind, _ in owners) else Successors.NONE
+
+
+def successors_of_ending(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> Successors | None:
+    """Return the successors of a gang that ran, and all of whose pods others have deleted; None for another gang."""
+    left = [member.pod for member in workload.members if not member.pod.gone]
+    if workload.evicted or not any(pod.node for pod in left) or not all(pod.deleting for pod in left):
+        return None
+    owners = [member.pod.owner for member in workload.members]
+    named = {(owner.kind, owner.name) for owner in owners if owner.uid}
+    return successors(view, workload.identity, named, all(owner.uid for owner in owners), workload.renamed)
+
+
+def _has_group(view: gang_views.GangView, identity: observed_gangs.Identity) -> bool:
+    """Return whether nobody has deleted a PodGroup, or a group of these, nor the group above it."""
+    item = view.object(identity.kind, identity.namespace, identity.owner)
+    if item is None or "deletionTimestamp" in item["metadata"]:
+        return False
+    parent = (item.get("spec") or {}).get("parentCompositePodGroupName")
+    return not parent or view.object(marks.COMPOSITE_POD_GROUP, identity.namespace, parent) is not None
 
 
 def comes_back(view: gang_views.GangView, identity: observed_gangs.Identity) -> bool:

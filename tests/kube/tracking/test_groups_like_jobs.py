@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.kube import live
 from tests.kube.days import towns
 from tests.kube.tracking import groups
 from tests.kube.tracking.groups import Group, job, running
@@ -64,16 +65,46 @@ def test_a_pod_above_the_minimum_leaves_its_devices_to_its_successor(
     groups.run(tmp_path, monkeypatch, play, 2)
 
 
-def test_deleted_pods_without_a_controller_are_not_evicted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("kind", ["bare", "owned"])
+def test_deleted_pods_without_a_known_controller_are_not_evicted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
     async def play(town: towns.Town) -> None:
         monkeypatch.setattr(towns, "END_S", 25.0)
-        town.submit(towns.Gang("g", "bare", 2, 8))
+        town.submit(towns.Gang("g", kind, 2, 8))
         await asyncio.sleep(5)
         town.end("g")
         await job(town, "urgent", 2, priority=9)
+        await asyncio.sleep(12)
+        assert any("the gang ends" in record["status"]["message"] for record in town.of(towns.RECORDS))
         await asyncio.sleep(25)
         assert running(town, "urgent") == 2
         assert "GangEvicted" not in {event["reason"] for event in town.of("events")}
+
+    groups.run(tmp_path, monkeypatch, play, 2)
+
+
+@pytest.mark.parametrize("urgent", [False, True])
+def test_pods_that_an_operator_restarts_keep_their_place_unless_it_is_taken(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, urgent: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        monkeypatch.setattr(towns, "END_S", 25.0)
+        group = Group(town, "annotated", (2,))
+        first, second = group.make(0, 0)
+        await asyncio.sleep(5)
+        group.delete(first, second)
+        await job(town, "next", 2, priority=9 if urgent else 0)
+        town.delete("pods", first, 0)
+        group.make(0)
+        await asyncio.sleep(16)
+        group.make(0)
+        await asyncio.sleep(5)
+        assert (running(town), running(town, "next")) == ((0, 2) if urgent else (2, 0))
+        assert not {"GangEvicted", "DeviceConflict"} & {event["reason"] for event in town.of("events")}
+        town.end("next")
+        await asyncio.sleep(40)
+        assert running(town) == 2
 
     groups.run(tmp_path, monkeypatch, play, 2)
 
@@ -253,6 +284,27 @@ def test_a_group_that_can_never_fit_holds_up_no_others(
             town.patch("nodes", node["metadata"]["name"], {"metadata": {"labels": {"pool": "x"}}})
         await asyncio.sleep(15)
         assert running(town) == (3 if hopeless == "selector" else 2)
+
+    groups.run(tmp_path, monkeypatch, play, 3)
+
+
+@pytest.mark.parametrize("needed", [1, 2])
+def test_a_group_whose_claim_suits_no_device_holds_up_no_others(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, needed: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        town.create(towns.TEMPLATES, live.template("odd", 8, "later.example"))
+        group = Group(town, "composite", (1, 2), groups=needed)
+        group.make(0, more={"resourceClaims": [{"name": "devices", "resourceClaimTemplateName": "odd"}]})
+        group.make(1, 1)
+        for _ in range(2):
+            await asyncio.sleep(15)
+            assert running(town) == (2 if needed == 1 else 0)
+            assert any(each["reason"] == "GangInvalid" and "later.example" in str(each) for each in town.of("events"))
+            await town.restart()
+        town.create("deviceclasses.resource.k8s.io", live.device_class("later.example"))
+        await asyncio.sleep(15)
+        assert running(town) == 3
 
     groups.run(tmp_path, monkeypatch, play, 3)
 

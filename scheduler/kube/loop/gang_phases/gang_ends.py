@@ -94,18 +94,13 @@ class GangEnds:
     def _kept_s(self, gang: tracked_gangs.TrackedGang) -> float:
         """Return for how long the next pods of a gang are waited for when none is left; 0 where none will come."""
         identity, owned = gang.workload.identity, gang.placement is not None and gang.placement.gang.movable
-        if identity.kind == "Pod":  # a StatefulSet makes the next pod under the same name
-            return patience.BEHIND_S if owned and not gang.renamed else 0.0
-        if owned and self.missing.has_group(identity):
-            return patience.REMAKE_S
-        if identity.kind == "Annotated":
-            if any(kind in marks.REPLACING for kind, _ in gang.owners):  # whether they are still there is not watched
+        match remade_gangs.successors(self.core.view, identity, gang.owners, owned, gang.renamed):
+            case remade_gangs.Successors.AT_ONCE:
                 return patience.BEHIND_S
-            jobs = (identities.job(identity.namespace, name) for kind, name in gang.owners if kind == marks.JOB)
-            return patience.REMAKE_S if any(remade_gangs.comes_back(self.core.view, job) for job in jobs) else 0.0
-        if not remade_gangs.comes_back(self.core.view, identity):
-            return 0.0
-        return self._kept_for_followers_s(gang)
+            case remade_gangs.Successors.SOON:
+                return self._kept_for_followers_s(gang)
+            case _:
+                return 0.0
 
     def _kept_for_followers_s(self, gang: tracked_gangs.TrackedGang) -> float:
         """Return for how long a stage keeps its devices: new leaders count on them, and the next pods come when those run."""
