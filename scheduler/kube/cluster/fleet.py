@@ -57,6 +57,9 @@ PLUGGED = resource_slices.DeviceTaint("muster.dev/device-plugin", "", "NoSchedul
 RENAMED = resource_slices.DeviceTaint("muster.dev/renamed", "", "NoSchedule")
 """On GPUs that a claim has by the name that they had before: its pod goes on using the same hardware."""
 
+CONTESTED = resource_slices.DeviceTaint("muster.dev/other-driver", "", "NoSchedule")
+"""On the GPUs of a node while a claim has some by another driver: the names of two drivers need not mean the same GPUs."""
+
 SHAPES = 1000
 """Contents of slices that are kept decoded, beyond as many as there are nodes."""
 
@@ -158,6 +161,8 @@ class Fleet:
         Returns the devices of a node that claims have, as UID of the claim and name of the device.
     renamed : dict of node to dict of (claim, device) to UUID
         Which GPUs claims have whose names have come to mean other ones.
+    in_use : Counter of (node, driver)
+        GPUs and partitions that claims have, of the drivers whose devices are planned.
     """
 
     options: Options = field(default_factory=Options)
@@ -189,6 +194,7 @@ class Fleet:
     _device_taints: dict[tuple[str, str], tuple[node_admission.Taint, ...]] = field(default_factory=dict)
     allocated: Callable[[str], Iterable[tuple[str, str]]] = _unused
     renamed: dict[str, dict[tuple[str, str], str]] = field(default_factory=dict)
+    in_use: Counter[tuple[str, str]] = field(default_factory=Counter)
 
     def __post_init__(self) -> None:
         self._reorder()
@@ -254,7 +260,7 @@ class Fleet:
         tainted = tuple(self._tainted())
         self._device_taints = {}
         for name, device, taint in tainted:
-            if taint not in (UNPUBLISHED, PLUGGED, RENAMED):  # which nobody can tolerate
+            if taint not in (UNPUBLISHED, PLUGGED, RENAMED, CONTESTED):  # which nobody can tolerate
                 before = self._device_taints.get((name, device), ())
                 self._device_taints[name, device] = (*before, (taint.key, taint.value, taint.effect))
         closed = self._closed()
@@ -321,6 +327,19 @@ class Fleet:
             if uuid := former or (machine and machine.uuid_of(row.device)):
                 entries.append(f"{row.pool}/{row.device}={uuid}")
         return ",".join(entries)
+
+    def count_use(self, rows: Iterable[claims.Allocation], step: int) -> bool:
+        """Take that a claim has devices (1), or had them (-1); return whether that may close or open the GPUs of a node."""
+        gpus = [
+            (row.pool, row.driver)
+            for row in rows
+            if row.driver in self.options.drivers and row.device.startswith("gpu-")
+        ]
+        for key in gpus:
+            self.in_use[key] += step
+            if not self.in_use[key]:
+                del self.in_use[key]
+        return any(node in self._machines and self._machines[node].driver not in ("", driver) for node, driver in gpus)
 
     def note_gpu(self, claim: str, row: claims.Allocation, uuid: str) -> None:
         """Take which GPU a device was when a claim got it, unless its node is known to call it so still."""
@@ -539,6 +558,10 @@ class Fleet:
             offered = self._nodes[name].extended
             if machine.driver and any(count and extended_resources.of_gpus(resource) for resource, count in offered):
                 yield from ((name, gpu.name, PLUGGED) for gpu in machine.topology.gpus)
+            if machine.driver and any(
+                (name, other) in self.in_use for other in self.options.drivers if other != machine.driver
+            ):
+                yield from ((name, gpu.name, CONTESTED) for gpu in machine.topology.gpus)
             for rule, taint in rules:
                 if rule.driver in ("", machine.driver) and rule.pool in ("", name):
                     named = (device for device in machine.devices() if rule.device in ("", device))
@@ -587,6 +610,8 @@ def _in_words(taint: resource_slices.DeviceTaint) -> str:
         return "published no more"
     if taint == RENAMED:
         return "in use under a former name"
+    if taint == CONTESTED:
+        return "a claim has GPUs of their node by another driver"
     if taint == PLUGGED:
         return "a device plugin gives them out too"
     return f"has taint {node_admission.spelled((taint.key, taint.value, taint.effect))}"

@@ -368,6 +368,8 @@ class World:
         for row, uuid in change.after.planned_gpus() if change.after else ():
             self.live.note_gpu(change.after.uid, row, uuid)
             self.fleet_changed |= row.pool in self.live.renamed
+        for claim, step in ((change.after, 1), (change.before, -1)):
+            self.fleet_changed |= bool(claim and claim.rows and self.live.count_use(claim.rows, step))
         self.standalone.pop(change.key, None)
         held = change.after and any("/" in user for user in change.after.reserved)
         if change.after and change.after.rows and (held or change.after.owner.kind != "Pod"):
