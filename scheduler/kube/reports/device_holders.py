@@ -1,11 +1,15 @@
 """Who has the GPUs that a gang lacks, where no list of gangs shows it: a claim may ask for one GPU, or have no gang."""
 
+from dataclasses import replace
+
 import numpy as np
 
 from scheduler.gang import decision_machine
 from scheduler.kube.cluster import world
 from scheduler.kube.objects import claims
 from scheduler.model import gangs, reasons, requests
+from scheduler.placement import alternatives
+from scheduler.placement.feasibility import node_capacity, refusals
 
 FEW = 4
 """So many are named; a gang for which more GPUs suit waits for any of them."""
@@ -35,6 +39,24 @@ def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang
         ]
     only = f"only {count} of {fleet.total_gpus} GPUs {'suits' if count == 1 else 'suit'} what it asks for"
     return f"; {only}: {', '.join(said)}" if said else ""
+
+
+def too_few(machine: decision_machine.Machine, gang: gangs.Gang) -> str:
+    """Say that the devices which the claims of a gang select could never hold it; "" else.
+
+    The machine takes them for closed domains, which come and go, and so lets the gang wait.
+    """
+    selects = any(role.request.nodes.closed for role in gang.roles)
+    if not selects or alternatives.exist(gang) or gang.name in machine.held:
+        return ""
+    asked = (
+        replace(role.request, nodes=replace(role.request.nodes.lasting, closed=role.request.nodes.closed))
+        for role in gang.roles
+    )
+    empty = node_capacity.empty_fleet(machine.scoring.topology)
+    refusal = refusals.refuse(empty, gang, [machine.scoring.demand(each) for each in asked])
+    proven = refusal.reason is not reasons.Reason.SEARCH_LIMIT
+    return "; it can never run on these nodes: too few of their devices suit its claims" if proven else ""
 
 
 def claims_text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang) -> str:

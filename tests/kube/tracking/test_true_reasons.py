@@ -355,3 +355,35 @@ def test_pods_with_alternatives_lack_what_all_of_these_lack(counts: tuple[int, .
     machine.handle(events.GangSubmitted(gangs.Gang("g", roles)), 0)
     text = str(true_reasons.why(machine, "g"))
     assert text.startswith("InsufficientGPUs") and f"lacks {lacks} GPUs" in text
+
+
+def test_gpus_are_closed_while_a_claim_has_one_by_the_driver_before(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        town.create(towns.CLAIMS, {"metadata": {"name": "old"}, "spec": live.template("", 1)["spec"]["spec"]})
+        row = {"request": "gpus", "driver": "gpu.nvidia.com", "pool": nodes(town)[0], "device": "gpu-9"}
+        user = {"apiGroup": "example.com", "resource": "leases", "name": "kept", "uid": "1"}
+        status = {"allocation": {"devices": {"results": [row]}}, "reservedFor": [user]}
+        town.patch(towns.CLAIMS, "old", {"status": status}, "status")
+        await asyncio.sleep(5)
+        town.submit(Gang("train", "job", 3, 8))
+        await asyncio.sleep(20)
+        assert "8 (a claim has GPUs of their node by another driver)" in truths.records(town)["job-train"][2]
+        town.patch(towns.CLAIMS, "old", {"status": {"allocation": None, "reservedFor": None}}, "status")
+        await asyncio.sleep(20)
+        assert len(truths.given(town)) == 3
+
+    lived(play)
+
+
+@pytest.mark.parametrize(("size", "never"), [(3, False), (4, True)])
+def test_a_gang_hears_that_its_claims_select_too_few_devices(lived: Live, size: int, never: bool) -> None:
+    async def play(town: towns.Town) -> None:
+        selectors = [{"cel": {"expression": "device.attributes['gpu.muster.dev'].index < 3"}}]
+        town.create(towns.TEMPLATES, live.template("gpus-3", 3, selectors=selectors))
+        town.submit(Gang("full", "job", 1, 8))
+        await asyncio.sleep(5)
+        town.submit(Gang("train", "job", size, 3))
+        await asyncio.sleep(20)
+        assert ("it can never run on these nodes" in truths.records(town)["job-train"][2]) is never
+
+    lived(play)
