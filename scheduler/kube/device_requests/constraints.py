@@ -90,11 +90,11 @@ def with_attributes(
             if attribute in request.derived:
                 problem = f"derivedAttributes {attribute}: can't be planned by Muster; use a published attribute"
                 raise needs.RequestError(where, problem)
-            found = _published((*own.selectors, *request.selectors), attribute, catalog) if own else set()
-            if only and found == {False}:
+            has_it = _published((*own.selectors, *request.selectors), attribute, catalog) if own else set()
+            if only and has_it == {False}:
                 problem = f"none of the devices that suit has {attribute}, which a constraint needs"
                 raise needs.RequestError(where, problem, passing=True)
-            if False in found:
+            if False in has_it:
                 domain, _, short = attribute.rpartition("/")
                 request = replace(
                     request, selectors=(*request.selectors, f"{short!r} in device.attributes[{domain!r}]")
