@@ -19,7 +19,7 @@ from scheduler.kube.loop import (
     patience,
     usage_updates,
 )
-from scheduler.kube.loop.gang_phases import gang_ends, incomplete_gangs, running_gangs
+from scheduler.kube.loop.gang_phases import gang_ends, incomplete_gangs, running_gangs, unplaced_members
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.kube.views import (
@@ -241,6 +241,7 @@ class GangUpdates:
         gang = self.track(workload)
         if gang.plan is None and workload.gang is not None:
             self.core.registry.look_at(gang, self.refused.opens_at(workload))
+        workload = unplaced_members.awaited(self.core, gang, workload, now)
         gang.see(workload)
         gang.avoids(*self.refused.avoided(workload, now))
         if renewed:

@@ -13,6 +13,7 @@ import yaml
 from scheduler.apiserver import client, errors, paths
 from scheduler.kube.gangs import plans
 from scheduler.kube.loop import patience, usage_updates
+from scheduler.kube.loop.gang_phases import unplaced_members
 from scheduler.kube.views import refused_nodes
 from scheduler.kube.writer import devices_free, pod_writer
 from scheduler.model import names
@@ -108,19 +109,17 @@ async def test_a_driver_without_devices_never_holds_the_workers_up(home: live.Cl
     assert free_gpus(home) == 8
 
 
-@pytest.mark.parametrize("first", [True, False], ids=["refused-first", "refused-last"])
-async def test_the_status_names_a_driver_that_has_no_room(home: live.Cluster, first: bool) -> None:
+async def test_the_status_names_a_driver_that_is_refused_late(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The workers hold their devices meanwhile, and do nothing."""
+    monkeypatch.setattr(unplaced_members, "VERDICT_S", 0.0)
     await home.start()
     lead = driver("lead", "train", 2)
     lead["spec"]["schedulerName"] = "nobody"
-    await home.create(lead)
-    if first:
-        await home.refuse("lead", "Insufficient cpu")
-    await home.create(live.pod("w", "train", 2))
+    await home.create(lead, live.pod("w", "train", 2))
     await home.bound("w")
-    if not first:
-        await home.refuse("lead", "Insufficient cpu")
+    await home.refuse("lead", "Insufficient cpu")
     said = await home.until(status(home, "gang-train", "runs without lead"))
     assert said["message"].endswith("Insufficient cpu")
     await bind(home, "lead", (await nodes(home))[3])

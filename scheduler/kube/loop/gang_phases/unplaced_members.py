@@ -1,0 +1,63 @@
+"""Keeps a gang from starting while kube-scheduler has no room for a member without devices, such as the head of Ray."""
+
+import time
+from dataclasses import replace
+
+from scheduler.apiserver import timestamps
+from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.loop import decisions
+from scheduler.kube.objects import pods
+from scheduler.kube.tracking import tracked_gangs
+from scheduler.model import names
+
+VERDICT_S = 2.0
+"""kube-scheduler binds or refuses a new pod within milliseconds, and the time of its creation is in whole seconds."""
+
+NO_ROOM = ("Insufficient ", "Too many pods", "node affinity/selector", "untolerated taint", "were unschedulable")
+"""Words of kube-scheduler's node filters. Other refusals, as those of its gang plugins, may wait for the gang itself."""
+
+
+def awaited(
+    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, now: float
+) -> observed_gangs.ObservedGang:
+    """Return a gang that has not started as one that still waits, if its devices would stand idle for lack of a member."""
+    if gang.plan is not None or not workload.complete or any(member.pod.place for member in workload.members):
+        return workload
+    living = [pod for pod in core.known.gangs.members(gang.key) if not pod.gone]
+    unplaced = [pod for pod in living if _waits_alone(pod)]
+    spare = max(0, len(living) - _least(workload, living)) if unplaced else 0
+    if len(unplaced) <= spare or _may_evict(core, workload):
+        return workload
+    refused = [pod for pod in unplaced if any(words in pod.unbound for words in NO_ROOM)]
+    if len(refused) > spare:
+        why = f"room for pod {refused[0].name}, which needs no devices; kube-scheduler says: {refused[0].unbound}"
+        return replace(workload, waiting_for=why, unbindable=True)
+    newest = pods.newest_created(pod for pod in unplaced if not pod.unbound)
+    left_s = timestamps.seconds(newest) + VERDICT_S - time.time() if newest else 0.0
+    if left_s <= 0 or core.machine.knows(gang.key):
+        return workload
+    core.registry.look_at(gang, now + left_s)
+    return replace(workload, waiting_for="nodes for its pods without devices")
+
+
+def _may_evict(core: decisions.Decisions, workload: observed_gangs.ObservedGang) -> bool:
+    """Return whether a gang may make others leave, whose CPUs may be what its member lacks."""
+    machine, gang = core.machine, workload.gang
+    assert gang is not None
+    return machine.config.preempt and any(held.gang.priority < gang.priority for held in machine.held)
+
+
+def _waits_alone(pod: pods.Pod) -> bool:
+    """Return whether a pod without devices lacks a node, and can get one before the rest of its gang does."""
+    beside_others = pod.group or pod.spread or any(not term.apart for term in pod.affinity)
+    return not (pod.claims or pod.node or pod.gates or beside_others)
+
+
+def _least(workload: observed_gangs.ObservedGang, living: list[pods.Pod]) -> int:
+    """Return how many pods a gang needs, those without devices included."""
+    gang = workload.gang
+    assert gang is not None
+    if workload.min_member or gang.minimum < gang.size:
+        return workload.min_member or gang.minimum
+    size = workload.members[0].pod.annotations.get(names.GANG_SIZE, "")
+    return int(size) if size.isdecimal() else len(living)
