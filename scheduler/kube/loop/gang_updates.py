@@ -101,9 +101,9 @@ class GangUpdates:
         changed, self.core.known.gangs.dirty = self.core.known.gangs.dirty, {}
         held = self.core.machine.held
         # Gangs that run come first: what is free may be what one of them has lacked since before this leader. The others come
-        # in the order of their creation, which the first list of a new leader does not have.
+        # in the order of the queue, which the first list of a new leader does not have: each may start before the next is seen.
         members = self.core.known.gangs.members
-        turn = {key: (key not in held, pods.newest_created(members(key))) for key in changed}
+        turn = {key: (key not in held, *_turn(members(key))) for key in changed}
         for identity in sorted(changed.values(), key=lambda identity: turn[identity.key]):
             self.budgets.update(now)  # the gang before may have made others leave
             self._look(identity, now)
@@ -335,3 +335,8 @@ class GangUpdates:
             self.core.decide(events.GangCancelled(gang.key), now)
             self.core.room_appeared = True
             self._submit(gang, asked, now)
+
+
+def _turn(members: list[pods.Pod]) -> tuple[int, str]:
+    """Return what orders gangs by their pods alone: the more important first, then the older."""
+    return -min((pod.priority for pod in members if pod.claims), default=0), pods.newest_created(members)

@@ -9,6 +9,12 @@ N0, N1, N2 = (f"sim-b00-r00-n0{number}" for number in range(3))
 FULL = ("submit", Gang("full", "bare", 2, 8)), ("pause", 30)
 
 KNOWN = {
+    "an-older-gang-behind-a-more-important-one": days.Day(
+        "hgx-h100=3",
+        [*FULL, ("submit", Gang("next", "bare", 2, 8)), ("pause", 30), ("submit", Gang("small", "bare", 1, 2))]
+        + [("pause", 30), ("submit", Gang("vip", "bare", 2, 8, 1000)), ("pause", 30), ("end", "next"), ("settle",)],
+        {"queue": "fifo"},
+    ),
     "devices-that-were-kept-for-successors-of-pods-that-hang": days.Day(
         "hgx-h100=3,dgx-a100=3",
         [("submit", Gang("gone", "owned", 2, 2, level="rack")), ("pause", 5), ("end", "gone"), ("ready", N0, False)]
