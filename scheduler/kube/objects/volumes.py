@@ -1,6 +1,6 @@
 """PersistentVolumes, their claims and StorageClasses: on which nodes a volume can be used."""
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.apiserver.json_objects import JsonObject
@@ -163,7 +163,7 @@ class Volume:
     @property
     def zones(self) -> dict[str, tuple[str, ...]]:
         """Return those of the `ZONE_LABELS` that it has, each with its values."""
-        return {key: tuple(sorted(value.split("__"))) for key, value in self.labels if key in ZONE_LABELS}
+        return _zones(self.labels)
 
     def among(self, labelled: Collection[frozenset[str]]) -> Terms:
         """Return its `nodes` in a cluster whose nodes have these sets of the `ZONE_LABELS`."""
@@ -264,6 +264,12 @@ def read_volume(item: JsonObject) -> Volume:
     )
 
 
+def _zones(labels: Iterable[tuple[str, str]]) -> dict[str, tuple[str, ...]]:
+    """Return the values of a volume's `ZONE_LABELS`; kube-scheduler ignores a label of which one is empty."""
+    split = ((key, tuple(sorted(value.split("__")))) for key, value in labels if key in ZONE_LABELS)
+    return {key: values for key, values in split if all(values)}
+
+
 def _in_zones(
     zones: Mapping[str, tuple[str, ...]], keys: frozenset[str], used: frozenset[str]
 ) -> Iterator[node_admission.Requirement]:
@@ -294,11 +300,9 @@ def _affinity(item: JsonObject) -> Terms:
 
 
 def _nodes(item: JsonObject) -> Terms:
-    labels = item["metadata"].get("labels") or {}
+    labels = _zones((item["metadata"].get("labels") or {}).items())
     labels = {key: labels[old] for key, old in zip(ZONES, FORMER_ZONES, strict=True) if old in labels} | labels
-    zones = tuple(
-        node_admission.Requirement(key, "In", tuple(sorted(labels[key].split("__")))) for key in ZONES if key in labels
-    )
+    zones = tuple(node_admission.Requirement(key, "In", labels[key]) for key in ZONES if key in labels)
     terms = _affinity(item)
     return tuple((*term, *zones) for term in terms or ((),)) if terms or zones else ()
 

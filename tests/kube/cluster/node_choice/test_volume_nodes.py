@@ -41,14 +41,17 @@ OLD = "failure-domain.beta.kubernetes.io/zone"
 LABELS = {"new": {ZONE: "b"}, "old": {OLD: "b"}, "bare": {}, "far": {ZONE: "a"}, "mixed": {ZONE: "b", OLD: "a"}}
 
 
-@pytest.mark.parametrize(("label", "able"), [(OLD, {"new", "old", "bare"}), (ZONE, {"new", "mixed", "bare"})])
+@pytest.mark.parametrize(
+    ("label", "value", "able"),
+    [(OLD, "b", {"new", "old", "bare"}), (ZONE, "b", {"new", "mixed", "bare"}), (ZONE, "", set(LABELS))],
+)
 @pytest.mark.parametrize("present", [list(LABELS), ["old"], ["bare"], ["new", "far"]])
 def test_the_zone_label_of_a_volume_is_compared_as_kube_scheduler_does(
-    label: str, able: set[str], present: list[str]
+    label: str, value: str, able: set[str], present: list[str]
 ) -> None:
     there = known(
         volumeclaims={"metadata": {"namespace": "ml", "name": "home"}, "spec": {"volumeName": "v"}},
-        volumes={"metadata": {"name": "v", "labels": {label: "b"}}},
+        volumes={"metadata": {"name": "v", "labels": {label: value}}},
     )
     [kind] = (kind for kind in world.KINDS if kind.name == "nodes")
     for name in present:
