@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from scheduler.kube.cluster import mirror
 from scheduler.kube.gangs import identities, marks, observed_gangs, outlines
-from scheduler.kube.gangs.owners import composite_pod_groups
+from scheduler.kube.gangs.owners import group_rules
 from scheduler.kube.objects import claims, kueue, pods
 from scheduler.model import names
 
@@ -16,7 +16,7 @@ Entry = TypeVar("Entry")
 OWNERS = ("jobsets", "jobs", "leaderworkersets", "podgroups.x-k8s.io", "workloads.raw")
 """Kinds that describe gangs; a change of one concerns the gangs that name it."""
 
-GROUPS = {marks.POD_GROUP: "podgroups", marks.COMPOSITE_POD_GROUP: "compositepodgroups"}
+GROUPS = {marks.POD_GROUP: "podgroups", marks.COMPOSITE_POD_GROUP: "compositepodgroups", marks.JOB: "jobs"}
 """Kinds that say of which gang the pods of a PodGroup are, with their stores."""
 
 
@@ -72,6 +72,9 @@ class GangIndex:
             case "compositepodgroups":
                 grouped = [keys for group, keys in self._grouped.items() if group[0] == change.key[0]]
                 self._regroup({key for keys in grouped for key in keys})
+            case "jobs" if (own := group_rules.share(change.after))[0] and own != group_rules.share(change.before):
+                self._regroup(self._grouped.get((change.key[0], own[0]), ()))
+                self._mark(self._named.get(change.key, ()))
             case kind if kind in OWNERS:
                 self._mark(self._named.get(change.key, ()))
 
@@ -123,12 +126,11 @@ class GangIndex:
     def _pod(self, key: mirror.Key, before: pods.Pod | None, after: pods.Pod | None) -> None:
         old, new = self._identity.pop(key, None), None
         if after is not None:  # it exists, so its set has numbered it or never will
-            new = identities.of(after) or identities.lone(*key)
+            new = group_rules.gang_of(after, self.objects) or identities.lone(*key)
         if after is not None and after.group:
             self._grouped[key[0], after.group].add(key)
         elif before is not None and before.group:
             _discard(self._grouped, (key[0], before.group), key)
-        new = composite_pod_groups.joined(new, self.objects) if new is not None else None
         if old is not None and old != new:
             self._members[old.key].pop(key, None)
             self.dirty[old.key] = old

@@ -156,7 +156,7 @@ class Mirror:
 
     def _may_have(self, kind: Kind) -> bool:
         """Return whether the server has an API version of a kind, as far as is known."""
-        versions = (path.rpartition("/")[0].removeprefix("/apis/").removeprefix("/api/") for path in kind.paths)
+        versions = map(_version, kind.paths)
         return kind.required or self._versions.may_have(versions)
 
     async def _watched(self, kind: Kind) -> bool:
@@ -182,6 +182,9 @@ class Mirror:
         self.heard(kind.name, event)
         match event:
             case watch.Listed(items):
+                version = _version(self.served[kind.name])
+                for item in items:  # a list says it once, an event of each object
+                    item.setdefault("apiVersion", version)
                 self._replace(kind, items)
                 self._note_synced(kind)
             case watch.Changed(item):
@@ -262,6 +265,10 @@ def raw(item: dict[str, Any]) -> dict[str, Any]:
     """Keep an object as it is, less its field managers."""
     item.get("metadata", {}).pop("managedFields", None)
     return item
+
+
+def _version(path: str) -> str:
+    return path.rpartition("/")[0].removeprefix("/apis/").removeprefix("/api/")
 
 
 def _key(item: Mapping[str, Any]) -> Key:

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from scheduler.apiserver.json_objects import JsonObject
-from scheduler.kube.cluster import ownership, world
-from scheduler.kube.gangs import identities, marks
-from scheduler.kube.gangs.owners import composite_pod_groups
+from scheduler.kube.cluster import gang_index, ownership, world
+from scheduler.kube.gangs import marks
+from scheduler.kube.gangs.owners import group_rules
 from scheduler.kube.objects import claims, pods
 from scheduler.model import names
 
@@ -60,10 +60,9 @@ class WebhookLookup:
 
     def gang(self, pod: Mapping[str, Any]) -> str:
         """Return the name of the pod's GangPlacement, "" while that is not known."""
-        identity = identities.of(pods.read(pod)) if pod["metadata"].get("name") is not None else None
         known = self.known()
-        if identity is not None and known is not None:
-            identity = composite_pod_groups.joined(identity, known.gangs.objects)
+        objects = gang_index.nothing if known is None else known.gangs.objects
+        identity = group_rules.gang_of(pods.read(pod), objects) if pod["metadata"].get("name") is not None else None
         return identity.name if identity is not None and identity.kind != "Pod" else ""
 
     def tenant(self, namespace: str, named: str = "") -> str:

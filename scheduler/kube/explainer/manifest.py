@@ -14,7 +14,7 @@ from scheduler.kube.cluster import fleet, mirror, served_pools, world
 from scheduler.kube.device_requests import pod_requests
 from scheduler.kube.explainer import manifest_fields
 from scheduler.kube.gangs import assigned_domains, identities, marks, observed_gangs, outlines, recognition
-from scheduler.kube.gangs.owners import composite_pod_groups
+from scheduler.kube.gangs.owners import group_rules
 from scheduler.kube.objects import claims, pods
 from scheduler.kube.views import gang_views
 from scheduler.model import requests
@@ -175,10 +175,10 @@ class _Reader:
                 yield f"{kind} {namespace}/{name}", partial(recognition.expected, own, self.object, self.asked)
         grouped: dict[observed_gangs.Identity, list[pods.Pod]] = {}
         for pod in self.manifest.members:
-            identity = identities.of(pod)
+            identity = group_rules.gang_of(pod, self.object)
             if identity is None:
                 raise bad_input.BadInput("has no gang yet", file=f"pod {pod.key}", remedy="ask with its owner")
-            grouped.setdefault(composite_pod_groups.joined(identity, self.object), []).append(pod)
+            grouped.setdefault(identity, []).append(pod)
         for own, members in grouped.items():
             yield f"pod {members[0].key}", partial(recognition.recognize, own, members, self.object, self.asked)
 

@@ -6,6 +6,7 @@ from dataclasses import replace
 from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import marks, outlines, roles, templates, topology_requests
+from scheduler.kube.gangs.owners import group_rules
 from scheduler.kube.objects import pods
 from scheduler.model import annotations, gangs, names, reasons
 
@@ -80,7 +81,7 @@ def with_standing(gang: gangs.Gang, owner: JsonObject, members: Sequence[pods.Po
         An annotation of the owner can't be read.
     """
     living = [pod for pod in members if not pod.gone]
-    own = (owner.get("spec") or {}).get("priority")
+    own = group_rules.priority(owner)
     most = max((pod.priority for pod in living), default=gang.priority)
     above = annotations.read(outlines.annotations(owner), gang.name, whole=False)
     return replace(

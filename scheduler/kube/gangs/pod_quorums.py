@@ -7,7 +7,7 @@ the minimum is lowered.
 from collections.abc import Iterable
 
 from scheduler.kube.gangs import marks, outlines
-from scheduler.kube.gangs.owners import composite_pod_groups
+from scheduler.kube.gangs.owners import group_rules
 from scheduler.kube.objects import pods
 
 
@@ -38,17 +38,6 @@ def gated(waiting: Iterable[pods.Pod], others: Iterable[pods.Pod], objects: outl
 
     Its queue has one entry for all pods below a topmost group, whatever the policies are. One gate holds that entry back.
     """
-    tops = {_top(pod, objects) for pod in waiting if pod.group}
+    tops = {group_rules.top(pod, objects) for pod in waiting if pod.group}
     held = (pod for pod in others if pod.group and pod.gates and not (pod.gone or pod.deleting)) if tops else ()
-    return sorted((pod for pod in held if _top(pod, objects) in tops), key=lambda pod: pod.name)
-
-
-def _top(pod: pods.Pod, objects: outlines.Objects) -> tuple[str, str, str]:
-    """Return kind, namespace and name of the topmost group of a pod."""
-    top = (marks.POD_GROUP, pod.namespace, pod.group)
-    for _ in range(composite_pod_groups.DEEPEST):
-        parent = ((objects(*top) or {}).get("spec") or {}).get("parentCompositePodGroupName")
-        if not parent:
-            break
-        top = (marks.COMPOSITE_POD_GROUP, pod.namespace, parent)
-    return top
+    return sorted((pod for pod in held if group_rules.top(pod, objects) in tops), key=lambda pod: pod.name)

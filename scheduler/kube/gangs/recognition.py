@@ -24,7 +24,7 @@ from scheduler.kube.gangs import (
     roles,
     unlike_followers,
 )
-from scheduler.kube.gangs.owners import composite_pod_groups, jobs, jobsets, leader_worker_sets, pod_groups
+from scheduler.kube.gangs.owners import composite_pod_groups, group_rules, jobs, jobsets, leader_worker_sets, pod_groups
 from scheduler.kube.objects import pods
 from scheduler.model import names, requests
 
@@ -79,7 +79,7 @@ def recognize(
     identity = identities.base(identity)
     ordered = sorted(members, key=lambda pod: (pod.name, pod.uid))
     try:
-        stages = READERS[identity.kind](identity, ordered, objects)
+        stages = _outlined(identity, ordered, objects)
     except outlines.NotYet as missing:
         return (observed_gangs.ObservedGang(identity, pods.Owner(), None, _present(ordered), waiting_for=str(missing)),)
     except ValueError as problem:
@@ -90,7 +90,9 @@ def recognize(
     if not any(part.slots for stage in stages for part in stage.parts):
         left = _present(ordered)
         return (observed_gangs.ObservedGang(identity, stages[0].owner, None, left, waiting_for=NOTHING_LEFT),)
-    seen = _with_kept_ranks(stages, [_workload(stage, objects, request_of, foresee, hopeless) for stage in stages])
+    everyone = [seat.pod for stage in stages for part in stage.parts for seat in part.seated]
+    seen = [_workload(stage, everyone, objects, request_of, foresee, hopeless) for stage in stages]
+    seen = _with_kept_ranks(stages, seen)
     behind = jobsets.behind_first(stages) if identity.kind == "JobSet" else []
     start = f"the start of the first stage, {identity.name}"
     return tuple(
@@ -114,7 +116,7 @@ def expected(
         The owner is not there (`NotYet`), contradicts itself, or has no templates.
     """
     stages = []
-    for outline in READERS[identity.kind](identities.base(identity), (), objects):
+    for outline in _outlined(identities.base(identity), (), objects):
         several = [roles.expected(part, outline.identity, request_of) for part in outline.parts if part.slots]
         several = [role for role in several if role.request and roles.has_devices(role.request)] or several
         several = [unlike_followers.foreseen(role, outline.identity, request_of) for role in several]
@@ -125,6 +127,12 @@ def expected(
             gang = gang and replace(gang, roles_apart=apart)
             stages.append(observed_gangs.ObservedGang(outline.identity, outline.owner, gang, within=outline.within))
     return tuple(stages)
+
+
+def _outlined(
+    identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
+) -> list[outlines.GangOutline]:
+    return [group_rules.with_topology(stage, objects) for stage in READERS[identity.kind](identity, members, objects)]
 
 
 def _with_kept_ranks(
@@ -144,18 +152,23 @@ def _present(members: Sequence[pods.Pod]) -> tuple[observed_gangs.Member, ...]:
 
 def _workload(
     outline: outlines.GangOutline,
+    everyone: Sequence[pods.Pod],
     objects: outlines.Objects,
     request_of: RequestOf,
     foresee: unlike_followers.Foresee | None,
     hopeless: roles.Hopeless | None,
 ) -> observed_gangs.ObservedGang:
-    """Recognise one stage; a fault in it is reported with it and does not affect the others."""
+    """Recognise one stage; a fault in it is reported with it and does not affect the others.
+
+    `everyone` are the pods of all stages: a PodGroup may span these.
+    """
     outline = roles.without_refused(outline, request_of)
     seated = [seat.pod for part in outline.parts for seat in part.seated]
     bare = observed_gangs.ObservedGang(
         outline.identity, outline.owner, None, _present(seated), min_member=outline.min_member
     )
     try:
+        group_rules.check_alike(seated, objects)
         foreseen = [
             unlike_followers.foreseen(role, outline.identity, foresee)
             for role in roles.of(outline, request_of, hopeless)
@@ -169,7 +182,7 @@ def _workload(
         size = sum(role.count for role in gang_roles)
         waits = "; ".join(dict.fromkeys(_waiting(outline, gang_roles, size, len(members))))
         gated = (member.pod for member in members if names.GATE in member.pod.gates)
-        lacks = pod_quorums.lacking(gated, seated, objects)
+        lacks = pod_quorums.lacking(gated, everyone, objects)
         if waits and lacks and outline.identity.kind != marks.JOB and any(map(outlines.has_succeeded, seated)):
             waits = lacks  # nobody makes those again that are missing
         lacks = "" if waits else lacks

@@ -18,7 +18,7 @@ from scheduler.kube.gangs import (
     roles,
     templates,
 )
-from scheduler.kube.gangs.owners import jobs, leader_worker_sets
+from scheduler.kube.gangs.owners import group_rules, jobs, leader_worker_sets
 from scheduler.kube.kueue_admission import coming_pods
 from scheduler.kube.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.kube.views import gang_views
@@ -103,7 +103,7 @@ def _gang(
     asked = replace(asked, podsets=tuple(podset for podset in podsets if _has_devices(podset, asked, view, compiled)))
     if not asked.podsets:
         raise NoGang(f"the pods of Workload {asked.key} ask for no devices that Muster plans")
-    if identity is None or _started_singly(asked, raw) or _of_other_gangs(identity, raw, view):
+    if identity is None or _started_singly(asked, raw) or _of_other_gangs(identity, asked, raw, view):
         raise NoGang(
             f"the pods of {asked.owner.kind or 'Workload'} {asked.owner.name or asked.key} are placed as they come"
         )
@@ -137,11 +137,16 @@ def _started_singly(asked: kueue.Workload, raw: JsonObject) -> bool:
     return not any(names.GANG_NAME in each for each in notes)
 
 
-def _of_other_gangs(identity: observed_gangs.Identity, raw: JsonObject, view: gang_views.GangView) -> bool:
-    """Return whether the pods that own a Workload are not of its gang: they would not get what is kept for it.
+def _of_other_gangs(
+    identity: observed_gangs.Identity, asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView
+) -> bool:
+    """Return whether the pods of a Workload are not of its gang: they would not get what is kept for it.
 
     Kueue copies neither the labels and annotations nor the owners of plain pods into their Workload.
     """
+    if identity.kind == marks.JOB:
+        pod = replace(asked.podsets[0].template, namespace=asked.namespace, owner=asked.owner)
+        return group_rules.is_part(pod, view.object)
     if identity.kind not in ("KueuePodGroup", "Pod"):
         return False
     owners = (owner["name"] for owner in raw["metadata"].get("ownerReferences") or () if owner.get("kind") == "Pod")

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from scheduler.apiserver.json_objects import JsonDict
-from scheduler.kube.gangs import identities, observed_gangs, outlines, recognition
-from scheduler.kube.gangs.owners import composite_pod_groups
+from scheduler.kube.gangs import observed_gangs, outlines, recognition
+from scheduler.kube.gangs.owners import group_rules
 from scheduler.kube.objects import pods
 from scheduler.model import names, requests
 
@@ -34,8 +34,7 @@ class Cluster:
 
     def gangs(self, *members: pods.Pod) -> tuple[observed_gangs.ObservedGang, ...]:
         """Recognise pods that share an identity."""
-        own = {identity for member in members if (identity := identities.of(member)) is not None}
-        [identity] = {composite_pod_groups.joined(identity, self.find) for identity in own}
+        [identity] = {own for member in members if (own := group_rules.gang_of(member, self.find)) is not None}
         return recognition.recognize(identity, members, self.find, self.request_of)
 
     def gang(self, *members: pods.Pod) -> observed_gangs.ObservedGang:

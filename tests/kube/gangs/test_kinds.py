@@ -317,12 +317,49 @@ def test_a_pod_group_is_what_exists_from_its_minimum_on() -> None:
         "priority": 7,
     }
     cluster = bodies.Cluster({"kind": "PodGroup", "metadata": {"namespace": "ml", "name": "g"}, "spec": spec})
-    pods = [bodies.pod(name, group="g") for name in "abc"]
+    pods = [bodies.pod(name, group="g", priority=7) for name in "abc"]
     assert cluster.gang(pods[0]).waiting_for == "1 of 2 pods"
     for count in (2, 3):
         gang = cluster.gang(*pods[:count])
         assert gang.complete and gang.gang and (gang.gang.size, gang.gang.min_member) == (count, 2)
         assert gang.gang.constraint.required == RACK and gang.gang.priority == 7
+
+
+def pod_group(name: str, least: int, **spec: object) -> JsonDict:
+    rule = {"schedulingPolicy": {"gang": {"minCount": least}}}
+    return {"kind": "PodGroup", "metadata": {"namespace": "ml", "name": name}, "spec": rule | spec}
+
+
+IN_RACK = {"topology": [{"key": RACK}]}
+
+
+def test_pods_of_kubernetes_1_36_may_have_another_priority_than_their_group() -> None:
+    item, pod = pod_group("g", 1, priority=7), bodies.pod("a", group="g")
+    assert "spec.priority" in bodies.Cluster(item).gang(pod).problem
+    assert bodies.Cluster({**item, "apiVersion": "scheduling.k8s.io/v1alpha2"}).gang(pod).complete
+
+
+def test_a_job_that_names_a_pod_group_stays_a_job_and_keeps_its_topology() -> None:
+    spec = bodies.job_spec(2)
+    spec["template"]["spec"]["schedulingGroup"] = {"podGroupName": "g"}
+    cluster = bodies.Cluster(bodies.job("j", spec), pod_group("g", 2, schedulingConstraints=IN_RACK))
+    seen = cluster.gang(*bodies.job_pods("j", range(2), group="g"))
+    assert seen.identity.name == "job-j" and seen.gang and seen.gang.constraint.required == RACK
+
+
+def test_a_role_of_a_jobset_keeps_the_topology_of_its_own_pod_group() -> None:
+    jobset = bodies.jobset({"a": bodies.role(1, 2), "b": bodies.role(1, 2)})
+    cluster = bodies.Cluster(jobset, pod_group("a", 2, schedulingConstraints=IN_RACK), pod_group("b", 2))
+    gang = cluster.gang(*(pod for name in "ab" for pod in bodies.jobset_pods(name, [0], 2, group=name))).gang
+    assert gang and [each.constraint.required for each in (gang, *gang.roles)] == ["", RACK, ""]
+
+
+def test_pods_of_an_earlier_stage_count_for_the_minimum_of_their_pod_group() -> None:
+    later = bodies.role(1, 1, dependsOn=[{"name": "a", "status": "Ready"}])
+    cluster = bodies.Cluster(bodies.jobset({"a": bodies.role(1, 2), "b": later}), pod_group("g", 2))
+    first = bodies.jobset_pods("a", [0], 2, group="g", node="n1", gates=())
+    _, second = cluster.gangs(*first, *bodies.jobset_pods("b", [0], 1, group="g"))
+    assert second.complete
 
 
 NATIVE = {"kind": "PodGroup", "spec": {"schedulingPolicy": {"gang": {"minCount": 3}}}}

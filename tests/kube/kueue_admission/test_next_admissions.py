@@ -9,6 +9,7 @@ from tests.kube import live
 from tests.kube.gangs.test_unranked_pods import indexed
 from tests.kube.kueue_admission import test_kueue_whole
 from tests.kube.kueue_admission.test_kueue_whole import home
+from tests.kube.loop import test_kinds_live
 from tests.kube.loop.test_members_and_bindings import nodes, status
 
 __all__ = ["home"]
@@ -83,6 +84,17 @@ async def test_nothing_is_kept_for_pods_that_are_of_another_gang(home: live.Clus
     answer = await test_kueue_whole.state(home, "group", "Ready")
     assert "are placed as they come" in answer["message"]
     assert not any(gang.placement for gang in test_kueue_whole.shell(home).tracked.values())
+
+
+async def test_nothing_is_kept_for_a_job_that_is_part_of_a_pod_group(home: live.Cluster) -> None:
+    await test_kinds_live.install(home, test_kinds_live.NATIVE, "PodGroup")
+    group = {"apiVersion": test_kinds_live.NATIVE, "kind": "PodGroup", "metadata": {"name": "g"}}
+    spec = {"schedulingPolicy": {"gang": {"minCount": 3}}}
+    await home.api.create(paths.of(test_kinds_live.NATIVE, "podgroups", "default"), group | {"spec": spec})
+    await test_kueue_whole.job(home, "part", 2, schedulingGroup={"podGroupName": "g"})
+    await home.start()
+    await test_kueue_whole.admit(home, "part", 2)
+    assert "are placed as they come" in (await test_kueue_whole.state(home, "part", "Ready"))["message"]
 
 
 @pytest.mark.parametrize(("pods", "answer"), [(4, "Ready"), (5, "Retry")])

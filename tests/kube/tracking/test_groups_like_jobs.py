@@ -184,7 +184,8 @@ def test_the_disruption_mode_says_whether_single_pods_leave(
 def test_a_group_that_never_preempts_evicts_nobody(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
     async def play(town: towns.Town) -> None:
         await job(town, "low")
-        Group(town, kind, (1,), {"preemptionPolicy": "Never", "priority": 9}).make(0, priority=9)
+        never = {"preemptionPolicy": "Never", "priority": 9}
+        Group(town, kind, (1,), never).make(0, more=never)
         await asyncio.sleep(10)
         assert (running(town), running(town, "low")) == (0, 1)
 
@@ -226,9 +227,11 @@ def test_a_gang_that_lacks_pods_stays_protected(
 ) -> None:
     async def play(town: towns.Town) -> None:
         annotations = {"muster.dev/preemptible": "false"} if protection == "annotation" else {}
-        group = Group(town, "composite", (1, 1, 1), {"priority": 50} if protection == "priority" else {}, annotations)
-        lost, _ = group.make(0, 1)
-        group.make(2, priority=50 if protection == "driver" else 0, devices=False)
+        priority = 50 if protection == "priority" else 0
+        kind = "sigs" if protection == "driver" else "composite"  # kube-scheduler wants one priority in its own groups
+        group = Group(town, kind, (1, 1, 1), {"priority": priority}, annotations)
+        lost, _ = group.make(0, 1, priority=priority)
+        group.make(2, priority=50 if protection == "driver" else priority, devices=False)
         await job(town, "urgent", 2, priority=9)
         group.delete(lost)
         for _ in range(2):

@@ -55,6 +55,13 @@ async def test_members_that_have_ended_do_not_count(here: world.World) -> None:
     await here.bound("again", 30)
 
 
+async def test_no_member_binds_that_has_another_priority_than_its_group(here: world.World) -> None:
+    """So Muster refuses such a gang, and evicts nobody for it."""
+    await group(here, 1)
+    await here.create(member("a", priorityClassName="system-cluster-critical"))
+    await here.never_bound("a")
+
+
 async def test_a_gated_member_holds_the_group(here: world.World) -> None:
     await group(here, 2)
     await here.create(member("a"))
