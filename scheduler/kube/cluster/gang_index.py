@@ -45,6 +45,7 @@ class GangIndex:
     by_node: set[str] = field(default_factory=set)
     objects: outlines.Objects = nothing
     _grouped: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
+    _single: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
     _identity: dict[mirror.Key, observed_gangs.Identity] = field(default_factory=dict)
     _members: dict[str, dict[mirror.Key, pods.Pod]] = field(default_factory=dict)
     _known: dict[str, observed_gangs.Identity] = field(default_factory=dict)
@@ -113,6 +114,10 @@ class GangIndex:
         """Return the gang of a pod by the pod's key."""
         return self._identity.get(key)
 
+    def single(self, namespace: str, group: str) -> str:
+        """Return the name of a pod that Kueue counts in a pod group, and that is placed alone; "" for none."""
+        return min(self._single.get((namespace, group), ()), default="")
+
     def users(self, claim: claims.Claim) -> list[mirror.Key]:
         """Return the pods that name a claim, and the one that it was made for."""
         users = {*self._users.get((claim.namespace, claim.name), ())}
@@ -135,6 +140,8 @@ class GangIndex:
             self._members[old.key].pop(key, None)
             self.dirty[old.key] = old
             self._forget_empty(old)
+        self._count_single(before if old is not None and old.kind == "Pod" else None, False)
+        self._count_single(after if new is not None and new.kind == "Pod" else None, True)
         for ref in before.claims if before else ():
             _discard(self._users, (key[0], ref.claim), key)
         if before is None or after is None or (before.gone, before.annotations) != (after.gone, after.annotations):
@@ -150,6 +157,19 @@ class GangIndex:
                 self._users[key[0], ref.claim].add(key)
         if old != new or not _alike(before, after, "version"):
             self.dirty[new.key] = new
+
+    def _count_single(self, pod: pods.Pod | None, exists: bool) -> None:
+        """Take note of a lone pod of a pod group of Kueue; the gang of the others depends on whether there is any."""
+        name = identities.kueue_group_of(pod) if pod is not None else ""
+        if pod is None or not name:
+            return
+        group = pod.namespace, name
+        if exists:
+            self._single[group].add(pod.name)
+        else:
+            _discard(self._single, group, pod.name)
+        if group not in self._single or len(self._single[group]) == 1:
+            self._mark(self._named.get(group, ()))
 
     def _regroup(self, keys: Collection[mirror.Key]) -> None:
         """Find out anew of which gangs some pods are, and have these looked at again."""

@@ -503,6 +503,9 @@ class GangView:
         if kind == marks.NAMESPACE:
             labels = self.known.store["namespaces"].get(("", name))
             return None if labels is None else {"metadata": {"name": name, "labels": labels}}
+        if kind == marks.SINGLE_POD:
+            single = self.known.gangs.single(namespace, name)
+            return {"metadata": {"namespace": namespace, "name": single}} if single else None
         item: Mapping[str, Any] | None = self.known.store[PLURALS[kind]].get((namespace, name))
         return item
 

@@ -179,3 +179,22 @@ async def test_what_is_left_of_a_job_runs_in_whole_slices_and_then_the_rest(home
     let_in = {"spec": {"nodeSelector": {HOST: second}, "schedulingGates": [{"name": names.GATE}]}}
     await home.api.patch(paths.of("v1", "pods", "default", "ring-1"), let_in, client.MERGE)
     assert await home.bound("ring-1") == {"ring-1": second}
+
+
+@pytest.mark.parametrize("first", ["head", "web-0"])
+async def test_a_group_with_fast_admission_does_not_wait_for_its_stateful_set(home: live.Cluster, first: str) -> None:
+    """Kueue admits the whole count for the first pod that it sees, and the set makes its pods one after the other."""
+    maker = await job(home, "group", 4)
+    group = {name: live.pod(name) for name in ("head", "web-0")}
+    for pod in group.values():
+        pod["metadata"]["labels"] = {marks.KUEUE_GROUP: "job-group"}
+        pod["metadata"]["annotations"] = {marks.KUEUE_TOTAL: "4", marks.KUEUE_FAST: "true"}
+    group["web-0"]["metadata"]["ownerReferences"] = [maker | {"apiVersion": "apps/v1", "kind": "StatefulSet"}]
+    await home.create(group.pop(first))
+    owners = [{"apiVersion": "v1", "kind": "Pod", "name": first, "uid": first}]
+    await home.api.patch(workload_path("group"), {"metadata": {"ownerReferences": owners}})
+    await home.start()
+    await admit(home, "group", 4)
+    await state(home, "group", "Ready")
+    await home.create(*group.values())
+    await home.bound("head", "web-0")

@@ -69,9 +69,17 @@ def lacking(identity: observed_gangs.Identity, members: Sequence[pods.Pod], obje
 def kueue(
     identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
 ) -> tuple[outlines.GangOutline, ...]:
-    """Outline a plain pod group of Kueue, whose pods carry its size."""
+    """Outline a plain pod group of Kueue, whose pods carry its size.
+
+    Where pods of a StatefulSet count in that size and are placed alone, the gang is the other pods that exist: the set
+    may make its next pod only when these run.
+    """
     where = f"pod group {identity.namespace}/{identity.owner}"
     size = _size(members, marks.KUEUE_TOTAL, where)
+    if objects(marks.SINGLE_POD, identity.namespace, identity.owner) is not None:
+        living = sum(not (member.gone or member.deleting) for member in members)
+        ending = sum(not member.gone for member in members)
+        size = min(size, max(1, (living or ending) + sum(member.phase == "Succeeded" for member in members)))
     seated = tuple(outlines.IndexedPod(_kueue_index(member), member) for member in members)
     return (_sized(identity, seated, where, size, marks.KUEUE_TOTAL),)
 
