@@ -339,6 +339,13 @@ def test_pods_of_kubernetes_1_36_may_have_another_priority_than_their_group() ->
     assert bodies.Cluster({**item, "apiVersion": "scheduling.k8s.io/v1alpha2"}).gang(pod).complete
 
 
+def test_a_pod_group_has_the_priority_of_the_topmost_group() -> None:
+    above = {"kind": "CompositePodGroup", "metadata": {"namespace": "ml", "name": "all"}, "spec": {"priority": 7}}
+    cluster = bodies.Cluster(above, pod_group("g", 1, priority=0, parentCompositePodGroupName="all"))
+    gang = cluster.gang(bodies.pod("a", group="g", priority=7)).gang
+    assert gang and gang.priority == 7
+
+
 def test_a_job_that_names_a_pod_group_stays_a_job_and_keeps_its_topology() -> None:
     spec = bodies.job_spec(2)
     spec["template"]["spec"]["schedulingGroup"] = {"podGroupName": "g"}

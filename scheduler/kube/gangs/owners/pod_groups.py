@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from scheduler import bad_input
 from scheduler.kube.gangs import marks, observed_gangs, outlines, ranks
-from scheduler.kube.gangs.owners import composite_pod_groups, disruptions, namesakes
+from scheduler.kube.gangs.owners import composite_pod_groups, disruptions, group_rules, namesakes
 from scheduler.kube.objects import pods
 from scheduler.model import names, reasons
 
@@ -38,7 +38,7 @@ def native(
             owner=outlines.owner_of(item, "scheduling.k8s.io/v1beta1", "PodGroup"),
             item=item,
             required=outlines.topology(spec, where),
-            priority=spec.get("priority"),
+            priority=group_rules.priority(item),
         ),
     )
 
