@@ -114,9 +114,8 @@ class Cluster:
     async def kubelet(self) -> None:
         """End pods that are being deleted, as their kubelets would, until cancelled; one that is given long needs it all."""
         while True:
-            spaces, _ = await self.api.list("/api/v1/pods")
-            for namespace in spaces:
-                metadata = namespace["metadata"]
+            for item in list(self.server.store.of("pods").values()):  # a request for each look is too much work
+                metadata = item["metadata"]
                 if "deletionTimestamp" in metadata and metadata.get("deletionGracePeriodSeconds", 0) < LONG_S:
                     with contextlib.suppress(errors.ApiError):
                         path = paths.of("v1", "pods", metadata["namespace"], metadata["name"])

@@ -5,12 +5,12 @@ Each is a function of the changed object; `Controllers` feeds them all changes o
 
 from __future__ import annotations
 
-import copy
 from typing import Any
 
 from scheduler.apiserver.json_objects import JsonDict
 from tests.testbed.embedded import claims, failure
 from tests.testbed.embedded.objects import FOREGROUND, Objects
+from tests.testbed.embedded.requests import copies
 from tests.testbed.embedded.requests.paths import Target
 from tests.testbed.embedded.store import Change
 
@@ -282,7 +282,7 @@ class Controllers:
                 and meta.get("deletionTimestamp")
                 and not self.owned.get(meta["uid"])
             ):
-                after = copy.deepcopy(candidate)
+                after = copies.deep(candidate)
                 kept = [name for name in meta["finalizers"] if name != FOREGROUND]
                 storage = next(
                     s

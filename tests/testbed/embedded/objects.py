@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import random
 import time
 import uuid
@@ -13,7 +12,7 @@ from typing import Any
 from scheduler.apiserver.json_objects import JsonDict
 from tests.testbed.embedded import failure, gates, kinds, owners, pods, validation
 from tests.testbed.embedded.kinds import Kind
-from tests.testbed.embedded.requests import patches
+from tests.testbed.embedded.requests import copies, patches
 from tests.testbed.embedded.requests.paths import Target
 from tests.testbed.embedded.store import Store
 
@@ -49,7 +48,7 @@ class Objects:
     def create(self, target: Target, obj: JsonDict, manager: str, *, trial: bool = False) -> JsonDict:
         """Store a new object; on trial it is only answered as it would be stored."""
         kind = target.kind
-        obj = stored(kind, copy.deepcopy(obj))
+        obj = stored(kind, copies.deep(obj))
         meta = self._named(target, obj)
         if meta.get("resourceVersion"):
             raise failure.Failure(500, "", "resourceVersion should not be set on objects to be created")
@@ -159,7 +158,7 @@ class Objects:
         if not version and not kind.unconditional:
             field = failure.wrong("metadata.resourceVersion", "0: must be specified for an update")
             raise failure.invalid(kind, target.name, [field])
-        after = stored(kind, copy.deepcopy(obj))
+        after = stored(kind, copies.deep(obj))
         return self._update(target, before, after, lambda: owners.note(kind, before, after, manager, target.sub, now()))
 
     def patch(self, target: Target, change: Any, content: str, manager: str) -> JsonDict:
@@ -177,9 +176,9 @@ class Objects:
         if content.startswith("application/json-patch"):
             after = patches.apply_operations(old, change)
         elif content.startswith("application/strategic"):
-            after = patches.strategic(copy.deepcopy(old), change)
+            after = patches.strategic(copies.deep(old), change)
         else:
-            after = patches.merge(copy.deepcopy(old), change)
+            after = patches.merge(copies.deep(old), change)
         check_type(kind, after)
         if after["metadata"].get("name") != target.name:
             text = f"the name of the object ({after['metadata'].get('name')}) does not match the name on the URL ({target.name})"
@@ -187,7 +186,7 @@ class Objects:
         if after["metadata"].get("uid") != before["metadata"]["uid"]:
             text = f'"{after["metadata"].get("uid")}": field is immutable'
             raise failure.invalid(kind, target.name, [failure.wrong("metadata.uid", text)])
-        after = stored(kind, copy.deepcopy(after))
+        after = stored(kind, copies.deep(after))
         return self._update(target, before, after, lambda: owners.note(kind, before, after, manager, target.sub, now()))
 
     def apply(self, target: Target, config: JsonDict, manager: str, force: bool) -> tuple[JsonDict, bool]:
@@ -255,7 +254,7 @@ class Objects:
         for name in KEPT:
             meta.pop(name, None)
             if name in was:
-                meta[name] = copy.deepcopy(was[name])
+                meta[name] = copies.deep(was[name])
         meta["resourceVersion"] = was["resourceVersion"]
         if "generateName" in was:
             meta["generateName"] = was["generateName"]
@@ -276,7 +275,7 @@ class Objects:
         if before is None:
             raise failure.missing(kind, target.name)
         self._check_preconditions(kind, before, options.get("preconditions") or {})
-        after = copy.deepcopy(before)
+        after = copies.deep(before)
         meta = after["metadata"]
         if options.get("propagationPolicy") == "Foreground" and FOREGROUND not in meta.get("finalizers", []):
             meta.setdefault("finalizers", []).append(FOREGROUND)
@@ -319,7 +318,7 @@ class Objects:
 
     def finish(self, kind: Kind, obj: JsonDict) -> None:
         """Take away a namespace or pod whose deletion nothing holds up any more."""
-        self.store.remove(kind.storage, copy.deepcopy(obj))
+        self.store.remove(kind.storage, copies.deep(obj))
 
     def bind(self, target: Target, binding: JsonDict, manager: str) -> JsonDict:
         pod = self.store.get("pods", target.namespace, target.name)
@@ -367,7 +366,7 @@ def removable(kind: Kind, obj: JsonDict) -> bool:
 
 def _writable(kind: Kind, config: JsonDict, sub: str) -> JsonDict:
     """Leave out what this endpoint does not write: status at the object, all but status at the status."""
-    config = copy.deepcopy(config)
+    config = copies.deep(config)
     if sub == "status":
         meta = {
             name: value
@@ -386,7 +385,7 @@ def _keep_other_half(kind: Kind, before: JsonDict, after: JsonDict, sub: str) ->
         version = after["metadata"]["resourceVersion"]
         status = after.get("status")
         fields = after["metadata"].get("managedFields")
-        meta = copy.deepcopy(before["metadata"])
+        meta = copies.deep(before["metadata"])
         if not kind.custom:  # labels, annotations and finalizers may be written with the status of most kinds
             for name in ("labels", "annotations", "finalizers"):
                 meta.pop(name, None)
@@ -395,7 +394,7 @@ def _keep_other_half(kind: Kind, before: JsonDict, after: JsonDict, sub: str) ->
         meta |= {"resourceVersion": version} | ({"managedFields": fields} if fields else {})
         for name in [field for field in after if field not in ("kind", "apiVersion")]:
             del after[name]
-        after |= {name: copy.deepcopy(value) for name, value in before.items() if name not in ("metadata", "status")}
+        after |= {name: copies.deep(value) for name, value in before.items() if name not in ("metadata", "status")}
         after["metadata"] = meta
         if status is not None:
             after["status"] = status
@@ -404,9 +403,9 @@ def _keep_other_half(kind: Kind, before: JsonDict, after: JsonDict, sub: str) ->
     elif "status" in kind.subresources:
         after.pop("status", None)
         if "status" in before:
-            after["status"] = copy.deepcopy(before["status"])
+            after["status"] = copies.deep(before["status"])
     if kind.plural == "namespaces" and "spec" in before:
-        after["spec"] = copy.deepcopy(before["spec"])
+        after["spec"] = copies.deep(before["spec"])
 
 
 def _spec(obj: JsonDict) -> JsonDict:

@@ -6,7 +6,6 @@ by keys, ``v:...`` for an item of a set. Lists of other kinds are owned as a who
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Iterable
 from typing import Any
 
@@ -14,6 +13,7 @@ import orjson
 
 from tests.testbed.embedded import failure
 from tests.testbed.embedded.kinds import Keys, Kind
+from tests.testbed.embedded.requests import copies
 
 Path = tuple[str, ...]
 Fields = set[Path]
@@ -162,7 +162,7 @@ def apply(
     dropped = entries.get(own, (set(), now))[0] - wanted.keys() - others
     # an item of a list stays for as long as anybody owns anything in it
     kept = {path for path in dropped if any(path_owned[: len(path)] == path for path_owned in others | wanted.keys())}
-    merged = _prune(kind, copy.deepcopy(live), (), (), dropped - kept)
+    merged = _prune(kind, copies.deep(live), (), (), dropped - kept)
     merged = _merge(kind, merged, config, ())
     if own not in entries or entries[own][0] != wanted.keys():
         entries[own] = set(wanted), now
@@ -224,13 +224,13 @@ def _merge(kind: Kind, value: Any, config: Any, place: Keys) -> Any:
         return merged
     keys = keys_of(kind, place) if isinstance(config, list) and place else None
     if keys is None or not isinstance(value, list):
-        return copy.deepcopy(config)
+        return copies.deep(config)
     merged_list = list(value)
     places = {_item_step(keys, item): index for index, item in enumerate(value)}
     for item in config:
         at = places.get(_item_step(keys, item))
         if at is None:
-            merged_list.append(copy.deepcopy(item))
+            merged_list.append(copies.deep(item))
         else:
             merged_list[at] = _merge(kind, merged_list[at], item, place)
     return merged_list

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import copy
 from typing import Any
 
 from tests.testbed.embedded import failure
 from tests.testbed.embedded.failure import Cause, barred, required, wrong
+from tests.testbed.embedded.requests import copies
 
 GATED = {
     "type": "PodScheduled",
@@ -41,7 +41,7 @@ def prepare(pod: dict[str, Any]) -> None:
     """Fill in the defaults of a new pod. The volume of the service account's token is not added."""
     spec = pod["spec"]
     for name, value in DEFAULTS.items():
-        spec.setdefault(name, copy.deepcopy(value))
+        spec.setdefault(name, copies.deep(value))
     held = spec.setdefault("tolerations", [])
     held += [dict(toleration) for toleration in TOLERATED if all(old.get("key") != toleration["key"] for old in held)]
     for container in spec.get("containers", []) + spec.get("initContainers", []):
@@ -87,7 +87,7 @@ def check_new(pod: dict[str, Any]) -> list[Cause]:
 
 def check_update(before: dict[str, Any], after: dict[str, Any]) -> list[Cause]:
     """Gates may only go; while there are gates the choice of nodes may be narrowed; images and tolerations may change."""
-    old, new = before["spec"], copy.deepcopy(after["spec"])
+    old, new = before["spec"], copies.deep(after["spec"])
     wrongs: list[Cause] = []
     gates = [gate["name"] for gate in old.get("schedulingGates") or []]
     for gate in new.get("schedulingGates") or []:
@@ -172,7 +172,7 @@ def bound(kind: Any, pod: dict[str, Any], binding: dict[str, Any], now: str) -> 
         raise failure.conflict(kind, name, f'pod {name} is already assigned to node "{pod["spec"]["nodeName"]}"')
     if pod["spec"].get("schedulingGates"):
         raise failure.conflict(kind, name, f"pod {name} has non-empty .spec.schedulingGates")
-    after = copy.deepcopy(pod)
+    after = copies.deep(pod)
     after["spec"]["nodeName"] = node
     conditions = [
         condition for condition in after["status"].get("conditions") or [] if condition["type"] != "PodScheduled"

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import copy
 from typing import Any
 
 from tests.testbed.embedded import failure
+from tests.testbed.embedded.requests import copies
 
 KEYS = {  # list field -> key by which a strategic merge patch joins its items (patchMergeKey in the API types)
     "containers": "name",
@@ -30,7 +30,7 @@ SETS = {"finalizers"}  # lists of plain values that a strategic merge patch adds
 def merge(value: Any, change: Any) -> Any:
     """RFC 7386."""
     if not isinstance(change, dict):
-        return copy.deepcopy(change)
+        return copies.deep(change)
     merged = dict(value) if isinstance(value, dict) else {}
     for name, inner in change.items():
         if inner is None:
@@ -90,7 +90,7 @@ def apply_operations(value: Any, operations: Any) -> Any:
     """RFC 6902."""
     if not isinstance(operations, list):
         raise failure.bad_request("json: cannot unmarshal object into Go value of type jsonpatch.Patch")
-    value = copy.deepcopy(value)
+    value = copies.deep(value)
     for operation in operations:
         value = _operate(value, operation)
     return value
@@ -100,7 +100,7 @@ def _operate(value: Any, operation: dict[str, Any]) -> Any:
     word, path = operation.get("op"), operation.get("path", "")
     steps = _steps(path)
     if word in ("move", "copy"):
-        source = copy.deepcopy(_find(value, _steps(operation["from"]), operation["from"]))
+        source = copies.deep(_find(value, _steps(operation["from"]), operation["from"]))
         if word == "move":
             value = _set(value, _steps(operation["from"]), operation["from"], "remove", None)
         return _set(value, steps, path, "add", source)
@@ -110,7 +110,7 @@ def _operate(value: Any, operation: dict[str, Any]) -> Any:
         return value
     if word not in ("add", "replace", "remove"):
         raise failure.bad_request(f"unexpected kind of operation: {word}")
-    return _set(value, steps, path, word, copy.deepcopy(operation.get("value")))
+    return _set(value, steps, path, word, copies.deep(operation.get("value")))
 
 
 def _refused() -> failure.Failure:
