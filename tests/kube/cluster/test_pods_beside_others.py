@@ -12,6 +12,8 @@ from scheduler.kube.cluster import mirror
 from scheduler.kube.objects import volumes
 from tests.kube import live
 
+pytestmark = pytest.mark.usefixtures("virtual_time")
+
 EXAMPLE = Path(__file__).parents[3] / "deploy/driver/examples/gpu-and-nic.yaml"
 ZONE = "topology.kubernetes.io/zone"
 SLICES = paths.of(paths.RESOURCE, "resourceslices")

@@ -11,6 +11,8 @@ from tests.kube import live
 from tests.kube.cluster.test_pods_beside_others import ZONE, nodes, notes, storage
 from tests.kube.loop import test_kinds_live
 
+pytestmark = pytest.mark.usefixtures("virtual_time")
+
 HOSTNAME = "kubernetes.io/hostname"
 SPECIAL = {"key": "example.com/special", "value": "true", "effect": "NoSchedule"}
 SIZE, MODES = {"storage": "1Gi"}, ["ReadWriteOnce"]

@@ -10,6 +10,8 @@ from scheduler.model import names
 from tests.kube import live
 from tests.kube.cluster.test_pods_beside_others import SLICES, nodes, notes
 
+pytestmark = pytest.mark.usefixtures("virtual_time")
+
 DRIVER = "gpu.nvidia.com"
 PROFILES = {"1g.10gb": (19, 1), "2g.20gb": (14, 2)}
 

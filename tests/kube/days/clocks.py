@@ -1,13 +1,15 @@
 """An event loop whose time passes only while nothing happens: a day on a cluster lasts seconds, on a busy machine too.
 
-Everything runs on this loop, the API server as well. As long as a request is on its way, no time passes.
+Everything runs on this loop, the API server as well. As long as a request is on its way, or a thread works for the
+loop, no time passes.
 """
 
 import asyncio
+import contextlib
 import functools
 import selectors
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, TypeVar
 
 import pytest
@@ -47,11 +49,9 @@ class Clock(selectors.DefaultSelector):
         return ready
 
 
-def run(job: Coroutine[Any, Any, Result], monkeypatch: pytest.MonkeyPatch) -> Result:
-    """Run something in this time."""
-    clock = Clock()
-    loop = asyncio.SelectorEventLoop(clock)
-    loop.time = clock.monotonic  # type: ignore[method-assign]
+@contextlib.contextmanager
+def _kept(clock: Clock, loop: asyncio.BaseEventLoop, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Let the loop, and everybody who asks for the time, go by a clock."""
     asked = client.Client.request
 
     async def request(self: client.Client, *args: Any, **options: Any) -> bytes:
@@ -61,16 +61,32 @@ def run(job: Coroutine[Any, Any, Result], monkeypatch: pytest.MonkeyPatch) -> Re
         finally:
             clock.requests -= 1
 
+    def run_in_executor(*args: Any) -> asyncio.Future[Any]:
+        future: asyncio.Future[Any] = asyncio.BaseEventLoop.run_in_executor(loop, *args)
+        clock.requests += 1
+        future.add_done_callback(lambda _: setattr(clock, "requests", clock.requests - 1))
+        return future
+
     plain = control_loop.ControlLoop
 
     def control(*args: Any, **options: Any) -> control_loop.ControlLoop:
         return plain(*args, clock=clock.monotonic, **options)
 
     with monkeypatch.context() as patched:
+        patched.setattr(loop, "time", clock.monotonic)
+        patched.setattr(loop, "run_in_executor", run_in_executor)
         patched.setattr(time, "monotonic", clock.monotonic)
         patched.setattr(time, "time", clock.time)
         patched.setattr(client.Client, "request", request)
         patched.setattr(control_loop, "ControlLoop", control)
+        yield
+
+
+def run(job: Coroutine[Any, Any, Result], monkeypatch: pytest.MonkeyPatch) -> Result:
+    """Run something in this time."""
+    clock = Clock()
+    loop = asyncio.SelectorEventLoop(clock)
+    with _kept(clock, loop, monkeypatch):
         try:
             return loop.run_until_complete(job)
         finally:
@@ -78,8 +94,21 @@ def run(job: Coroutine[Any, Any, Result], monkeypatch: pytest.MonkeyPatch) -> Re
             loop.close()
 
 
+@contextlib.contextmanager
+def taking_over(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Let the running loop go on in this time. It must have no timers yet."""
+    loop: Any = asyncio.get_running_loop()
+    clock = Clock()
+    with loop._selector as former:  # asyncio takes a selector only for a new loop
+        for key in former.get_map().values():
+            clock.register(key.fileobj, key.events, key.data)
+    loop._selector = clock
+    with _kept(clock, loop, monkeypatch):
+        yield
+
+
 def virtual(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
-    """Let a test run in this time. It makes its cluster itself: a fixture would be of another loop."""
+    """Let a test run in this time. It makes its cluster itself; one with asynchronous fixtures uses `virtual_time`."""
 
     @functools.wraps(test)
     def plain(*args: Any, **fixtures: Any) -> None:

@@ -16,6 +16,8 @@ from tests.kube.kueue_admission import test_kueue_whole
 from tests.kube.loop.test_members_and_bindings import status
 from tests.patience import until
 
+pytestmark = pytest.mark.usefixtures("virtual_time")
+
 PODS = paths.of("v1", "pods", "default")
 
 

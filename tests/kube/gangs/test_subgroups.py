@@ -17,6 +17,8 @@ from tests.kube.kueue_admission import test_kueue_whole
 from tests.kube.objects.test_node_selection import change, nodes
 from tests.patience import until
 
+pytestmark = pytest.mark.usefixtures("virtual_time")
+
 POOL, KEY = "example.com/pool", marks.LWS_SUBGROUP
 
 

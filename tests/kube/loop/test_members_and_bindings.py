@@ -21,6 +21,8 @@ from tests.kube import live
 from tests.kube.loop import test_kinds_live
 from tests.testbed.embedded import controllers
 
+pytestmark = pytest.mark.usefixtures("virtual_time")
+
 BROKEN = "ops.example/broken"
 OWNERS = paths.of("v1", "configmaps", "default")
 

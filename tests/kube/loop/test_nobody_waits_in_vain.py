@@ -18,6 +18,8 @@ from tests.kube.days import clocks
 from tests.kube.loop.test_members_and_bindings import owned
 from tests.patience import patient, until
 
+pytestmark = pytest.mark.usefixtures("virtual_time")
+
 PODS = "/api/v1/namespaces/default/pods"
 
 

@@ -14,6 +14,8 @@ from scheduler.model import names
 from tests.kube import live
 from tests.testbed.fleet import nodes, presets
 
+pytestmark = pytest.mark.usefixtures("virtual_time")
+
 QUOTAS = """
 apiVersion: muster.dev/v1alpha1
 kind: Quotas

@@ -3,6 +3,8 @@
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from scheduler.apiserver import paths
 from scheduler.kube.gangs import marks
 from scheduler.kube.gangs.owners import jobsets
@@ -12,6 +14,8 @@ from tests.kube import live
 from tests.kube.kueue_admission import test_kueue_whole
 from tests.kube.loop.test_verifier import told
 from tests.patience import until
+
+pytestmark = pytest.mark.usefixtures("virtual_time")
 
 POOL = "example.com/pool"
 JOBSETS = paths.of(jobsets.API, "jobsets", "default")

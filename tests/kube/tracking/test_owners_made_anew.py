@@ -13,6 +13,8 @@ from scheduler.kube.loop import patience
 from tests.kube import live
 from tests.kube.loop.test_kinds_live import SIGS, install
 
+pytestmark = pytest.mark.usefixtures("virtual_time")
+
 GROUPS, JOBS = paths.of(SIGS, "podgroups", "default"), paths.of("batch/v1", "jobs", "default")
 OPERATED, PODS = paths.of("kubeflow.org/v1", "pytorchjobs", "default"), paths.of("v1", "pods", "default")
 COLLECTIONS = {"PodGroup": GROUPS, "Job": JOBS, "PyTorchJob": OPERATED}
