@@ -21,6 +21,7 @@ LOCKS := requirements/dev.txt $(shell command -v gcc cc clang >/dev/null 2>&1 ||
 UV := $(shell uv --version >/dev/null 2>&1 && command -v uv)
 
 .PHONY: help setup demo test test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-gateway gateway-demo test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock images manifests clean
+.PHONY: stage-types stage-computing stage-waiting stage-installation stage-testbed
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-17s %s\n", $$1, $$2}'
@@ -46,12 +47,32 @@ demo: $(STAMP) ## a gang on exact devices, a refusal explained, then three polic
 	$(BIN)/python -m tests.demo
 	$(BIN)/muster-sim demo --out build/demo
 
-# Half of their time tests wait for sockets, timers and clusters: more workers than cores keep two cores busy.
-test: $(STAMP) ## everything that CI runs; the end of each run lists what was skipped, and why
-	$(MAKE) -j 2 lint types modules kernels parts
-	$(BIN)/python -m pytest -n 4 --dist worksteal -q -rs -m "not testbed and not installation" scheduler simulator dra_driver muster_gateway tests
+test: $(STAMP) ## everything that CI runs; the end of each stage lists what was skipped, and why
+	$(MAKE) -j 2 lint modules kernels parts
+	$(MAKE) -j 3 stage-computing stage-waiting stage-installation stage-testbed
+
+EVERY_TEST := scheduler simulator dra_driver muster_gateway tests
+INSTALLATION := $(BIN)/python -m pytest -q -rs -s -m installation tests/installation tests/installation_on_nodes
+# A stage that runs beside others prints its output in one piece, when it ends.
+aside = mkdir -p build; $(1) >build/$@.log 2>&1; code=$$?; printf '\n== $@: %d s\n' $$SECONDS; cat build/$@.log; exit $$code
+
+# What only computes takes the processor time that the other stages leave while they wait.
+stage-types: $(STAMP)
+	@$(call aside,nice $(BIN)/mypy)
+
+stage-computing: stage-types
+	@$(call aside,nice $(BIN)/python -m pytest -n 2 --dist worksteal -q -rs --timeout 1800 -m computing tests)
+
+# Half of their time these tests wait for sockets, timers and programs: more workers than cores keep two cores busy.
+stage-waiting: $(STAMP)
+	$(BIN)/python -m pytest -n 4 --dist worksteal -q -rs -m "not computing and not testbed and not installation" $(EVERY_TEST)
+
+stage-installation: $(STAMP)
+	@$(call aside,$(INSTALLATION))
+
+# Real clusters have leases and time limits of their own: only what gives way to them runs beside them.
+stage-testbed: stage-waiting stage-installation
 	$(BIN)/python -m pytest -n 3 --dist loadgroup -q -rs -m "testbed and not installation" tests
-	$(MAKE) test-install
 
 test-assumptions: $(STAMP) ## what Muster assumes of Kubernetes, on the newest version and on the floor
 	$(BIN)/python -m pytest -n 2 --dist loadgroup -q tests/testbed/assumptions tests/testbed/test_controllers.py
@@ -68,7 +89,7 @@ test-live: $(STAMP) ## the end-to-end tests alone, on the newest Kubernetes and 
 	MUSTER_TESTBED_REQUIRED=1 MUSTER_FLOOR=1 MUSTER_ROUNDS=200 MUSTER_KILLS=all $(BIN)/python -m pytest -n 2 --dist loadgroup -q tests/live tests/driver/publish/test_first_fit_live.py tests/driver/on_nodes/test_limits.py tests/driver/on_nodes/test_every_branch.py
 
 test-install: $(STAMP) ## images, chart and first gang on real kubelets, then upgrade, rollback and uninstall; needs buildah and mmdebstrap
-	$(BIN)/python -m pytest -q -rs -s -m installation tests/installation tests/installation_on_nodes
+	$(INSTALLATION)
 
 test-console: $(STAMP) ## the console in a real Chromium (on PATH, or MUSTER_CHROMIUM); writes pictures of it into build/console
 	$(BIN)/python -m pytest -q -rs tests/console
@@ -77,7 +98,7 @@ ai-evidence: $(STAMP) ## self-test evidence for CNCF's AI conformance; CHECKLIST
 	$(BIN)/python -m tests.evidence $(CHECKLIST)
 
 test-fast: $(STAMP) ## the quick tests
-	$(BIN)/python -m pytest -n 2 --dist worksteal -q -m "not slow and not testbed" scheduler simulator dra_driver muster_gateway tests
+	$(BIN)/python -m pytest -n 2 --dist worksteal -q -m "not slow and not testbed" $(EVERY_TEST)
 
 cluster: $(STAMP) ## a real Kubernetes cluster on this machine, left running; UP="--nodes 0 --fleet fleet_500" changes it
 	$(BIN)/python -m tests.testbed up $(UP)

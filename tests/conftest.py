@@ -17,6 +17,8 @@ import hypothesis
 import pytest
 
 from scheduler import heap
+from tests import stages
+from tests.testbed import fixtures
 from tests.testbed.fixtures import (  # noqa: F401  fixtures and hooks of the testbed
     api,
     cluster,
@@ -24,7 +26,6 @@ from tests.testbed.fixtures import (  # noqa: F401  fixtures and hooks of the te
     fleet_500,
     fleet_500_session,
     kubernetes_version,
-    pytest_collection_modifyitems,
     pytest_runtest_makereport,
     pytest_runtest_teardown,
     real_nodes,
@@ -66,6 +67,14 @@ def traces() -> Path:
         end = pytest.fail if "MUSTER_TRACES" in os.environ else pytest.skip
         end(f"no published traces at {folder}; set MUSTER_TRACES to their folder")
     return folder
+
+
+@pytest.hookimpl(tryfirst=True)  # before marks select tests, and groups distribute them
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Mark each test for its stage and its worker."""
+    fixtures.pytest_collection_modifyitems(items)
+    for item in items:
+        stages.assign(item)
 
 
 def pytest_make_parametrize_id(val: object, argname: str) -> str | None:

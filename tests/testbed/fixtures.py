@@ -147,7 +147,6 @@ def command_lines() -> Iterator[tuple[int, str]]:
                 yield int(entry.name), line
 
 
-@pytest.hookimpl(tryfirst=True)  # before the groups are read by the distribution of tests over workers
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Mark what needs a cluster, so that `make test-fast` leaves it out, and keep the tests of one cluster on one worker."""
     for item in items:
