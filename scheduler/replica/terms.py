@@ -115,7 +115,7 @@ class Term:
             self.known,
             writer,
             recorder,
-            evictors.Evictor(writer.fenced),
+            evictors.Evictor(writer.fenced, record=recorder.record),
             check.answer,
             check.pods_came,
             self.observer,

@@ -6,7 +6,7 @@ deletes the rest of a gang of which a pod bears one (ADR 0008).
 
 import asyncio
 import itertools
-from collections.abc import Awaitable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -14,8 +14,9 @@ import structlog
 
 from scheduler import faultpoint
 from scheduler.apiserver import backoffs, client, errors, paths, timestamps
+from scheduler.gang import effects
 from scheduler.kube.objects import pods
-from scheduler.kube.writer import fenced_client
+from scheduler.kube.writer import fenced_client, kubernetes_events
 from scheduler.model import names
 
 PAUSES = backoffs.Backoff(0.2, 30.0)
@@ -33,7 +34,11 @@ SPARE = "another gang needs the devices of this pod; its own gang runs on with f
 MISSED = "Muster's webhook was not asked when this pod was made; the next one gets its devices"
 """Takes the pod alone too."""
 
+FOR_OTHERS = (effects.Eviction.PREEMPTED.value, effects.Eviction.RECLAIMED.value)
+"""Reasons of evictions that make room for another gang."""
+
 Condition = dict[str, str]
+Record = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
 
 FAILED = (errors.ApiError, *fenced_client.UNANSWERED)
 
@@ -48,10 +53,12 @@ class Evictor:
 
     PodDisruptionBudgets are asked, as `kubectl drain` asks them. If one refuses, a gang that only moves waits for it. Others
     are deleted all the same, as the victims of kube-scheduler are: the machine has chosen those that break the fewest.
+    `record` tells the owner of such a pod, who does not read the scheduler's log.
     """
 
     api: fenced_client.FencedClient
     _going: set[str] = field(default_factory=set)
+    record: Record = field(default=lambda _subject, _reason, _note: None, kw_only=True)
 
     async def evict(self, members: Iterable[pods.Pod], reason: str, why: str = WHOLE, politely: bool = False) -> None:
         """Mark pods, then evict them; those that are gone, others by now, or on their way already are left alone.
@@ -107,6 +114,8 @@ class Evictor:
             log.warning(f"a pod leaves against {against}", pod=pod.key, problem=error.message)
             if await self._reaches(pod, self.api.delete(_path(pod), uid=pod.uid)):
                 faultpoint.reach("pod-deleted")
+                note = _forced(mark, against, error.message)
+                self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.EVICTION_FORCED, note)
 
     async def _evict(self, pod: pods.Pod, mark: Condition) -> None:
         """Evict a pod, and mark it again: the API server has written another reason over ours."""
@@ -143,6 +152,14 @@ class Evictor:
                 return True
             raise
         return bool(current["metadata"]["uid"] != pod.uid)
+
+
+def _forced(mark: Condition, against: str, refusal: str) -> str:
+    """Say that a pod was deleted although its eviction was refused, and what would have kept it."""
+    text = f"the pod is deleted against {against} ({refusal})"
+    if mark["reason"] not in FOR_OTHERS:
+        return text
+    return f'{text}; a gang with the annotation {names.PREEMPTIBLE}: "false" never leaves for another one'
 
 
 def _condition(reason: str, why: str) -> Condition:

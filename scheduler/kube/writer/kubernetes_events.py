@@ -42,6 +42,7 @@ class Reason(enum.Enum):
     GANG_ROLLED_BACK = ("GangRolledBack", "Warning", "Writing")
     GANG_NOT_BOUND = ("GangNotBound", "Warning", "Binding")
     GANG_EVICTED = ("GangEvicted", "Warning", "Preempting")
+    EVICTION_FORCED = ("EvictionForced", "Warning", "Preempting")
     GANG_SHRUNK = ("GangShrunk", "Warning", "Preempting")
     PODS_REPLACED = ("PodsReplaced", "Warning", "Following")
     ANNOTATION_NOT_READ = ("AnnotationNotRead", "Warning", "Reading")

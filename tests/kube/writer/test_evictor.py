@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from scheduler.apiserver import backoffs, client, errors, paths
+from scheduler.gang import effects
 from scheduler.kube.objects import pods
 from scheduler.kube.writer import evictors, fenced_client
 from scheduler.model import names
@@ -177,8 +178,12 @@ async def test_a_gang_that_only_moves_waits_for_a_disruption_budget(
                 raise errors.ApiError(429, "TooManyRequests", "Cannot evict pod", details=causes)
 
         api.before = refuse
-        await evictors.Evictor(fenced_client.FencedClient(api, 1)).evict(await members(home), REASON, politely=moves)
+        notes: list[str] = []
+        evictor = evictors.Evictor(fenced_client.FencedClient(api, 1), record=lambda _, __, note: notes.append(note))
+        await evictor.evict(await members(home), effects.Eviction.PREEMPTED.value, politely=moves)
     assert asked == (5 if moves else 3)
+    assert len(notes) == (0 if moves else 3)
+    assert all("against a PodDisruptionBudget" in note and names.PREEMPTIBLE in note for note in notes)
     await home.until(lambda: gone(home))
 
 
