@@ -13,7 +13,7 @@ from scheduler.gang.node_choice import closed_domains, followed_gangs, short_gan
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import alternatives, engine
 from scheduler.placement.feasibility import blocks, node_capacity, refusals, role_pools
-from scheduler.snapshot import trees
+from scheduler.snapshot import admissions, trees
 
 Reason = reasons.Reason
 
@@ -72,7 +72,17 @@ def kept_nodes(machine: decision_machine.Machine, refusal: reasons.Rejection) ->
         machine.is_kept_out(entry.gang, entry.key, entry.shape.lasts_s) if entry else refusal.reason is Reason.CLOSED
     ):
         return ""
+    if entry and not _selects_any(machine, entry.gang, drain.nodes):
+        return ""
     return f"; nodes are kept for gang {drain.gang}, which has waited too long: {drain}"
+
+
+def _selects_any(machine: decision_machine.Machine, gang: gangs.Gang, nodes: frozenset[str]) -> bool:
+    """Return whether the selectors and tolerations of a gang let a pod of it on one of some nodes."""
+    fleet = machine.scoring.topology
+    rows = [fleet.row[name] for name in nodes if name in fleet.row]
+    masks = (admissions.admitted(fleet, role.request.nodes) for role in gang.roles)
+    return any((mask.selected & mask.tolerated)[rows].any() for mask in masks)
 
 
 def _of_leaders(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> reasons.Rejection:

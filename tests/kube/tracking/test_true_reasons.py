@@ -387,3 +387,21 @@ def test_a_gang_hears_that_its_claims_select_too_few_devices(lived: Live, size: 
         assert ("it can never run on these nodes" in truths.records(town)["job-train"][2]) is never
 
     lived(play)
+
+
+def test_kept_nodes_are_not_named_to_a_gang_that_selects_others(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        first, second = nodes(town)
+        for name, gpus, node in (("runs", 4, first), ("fills", 8, second), ("large", 8, first)):
+            town.submit(Gang(name, "job", 1, gpus, node=node))
+            await asyncio.sleep(5)
+        await asyncio.sleep(200)
+        for name, node in (("small", first), ("elsewhere", second)):
+            town.submit(Gang(name, "job", 1, 1, node=node))
+            await asyncio.sleep(20)
+        assert "nodes are kept" in truths.records(town)["job-small"][2]
+        assert "nodes are kept" not in truths.records(town)["job-elsewhere"][2]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", queue="quick", patience_s=100.0)
