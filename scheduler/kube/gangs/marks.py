@@ -66,6 +66,20 @@ DO_NOT_DISRUPT = "karpenter.sh/do-not-disrupt"
 # scheduling.x-k8s.io (coscheduling of scheduler-plugins); label of pods.
 SIGS_GROUP = "scheduling.x-k8s.io/pod-group"
 
+# Other batch schedulers.
+LINKED_GROUPS = "gang.scheduling.koordinator.sh/groups"
+"""Annotation of PodGroups of scheduling.x-k8s.io: a JSON list of the groups that start together."""
+OTHER_GANGS = (
+    "scheduling.k8s.io/group-name",
+    "scheduling.volcano.sh/group-name",
+    "pod-group-name",
+    "yunikorn.apache.org/task-group-name",
+    "gang.scheduling.koordinator.sh/name",
+    "pod-group.scheduling.sigs.k8s.io",
+    "pod-group.scheduling.sigs.k8s.io/name",
+)
+"""Annotations and labels by which pods name a gang for Volcano, KAI, YuniKorn, Koordinator and early coscheduling."""
+
 # Kueue.
 KUEUE_GROUP = "kueue.x-k8s.io/pod-group-name"
 KUEUE_TOTAL = "kueue.x-k8s.io/pod-group-total-count"

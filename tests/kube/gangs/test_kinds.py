@@ -781,3 +781,18 @@ def _kueue(name: str, index: int) -> pods.Pod:
 
 def _annotated(name: str, size: int, **more: str) -> pods.Pod:
     return bodies.pod(name, annotations={names.GANG_NAME: "big", names.GANG_SIZE: str(size), **more})
+
+
+@pytest.mark.parametrize(
+    ("linked", "runs", "is_refused"),
+    [('["ml/a", "ml/b"]', False, True), ('["ml/a"]', False, False), ('["ml/a", "ml/b"]', True, False)],
+)
+def test_a_pod_group_does_not_start_without_those_that_it_is_linked_to(
+    linked: str, runs: bool, is_refused: bool
+) -> None:
+    metadata = {"namespace": "ml", "name": "a", "uid": "uid-a", "annotations": {marks.LINKED_GROUPS: linked}}
+    item = {"apiVersion": "scheduling.x-k8s.io/v1alpha1", "kind": "PodGroup", "metadata": metadata}
+    pod = bodies.pod("a-0", labels={marks.SIGS_GROUP: "a"})
+    pod = replace(pod, gates=(), node="n", annotations={names.PLANNED_RANK: "0"}) if runs else pod
+    seen = bodies.Cluster(item).gang(pod)
+    assert ("together with ml/b" in seen.problem, seen.complete) == (is_refused, not is_refused)

@@ -31,12 +31,16 @@ async def test_the_annotation_that_was_meant_is_named(tmp_path: Path) -> None:
                 "controller": True,
             }
         ]
-        await home.create(pod)
+        alone = live.pod("alone", claim="one")
+        alone["metadata"]["annotations"] = {"scheduling.k8s.io/group-name": "ring"}
+        await home.create(pod, alone)
 
         async def notes() -> dict[str, str] | None:
             events, _ = await home.api.list(paths.of("events.k8s.io/v1", "events", "default"))
             notes = {e["regarding"]["name"]: e["note"] for e in events if e["reason"] == "AnnotationNotRead"}
-            return notes if {"w-0", "train"} <= notes.keys() else None
+            return notes if {"w-0", "train", "alone"} <= notes.keys() else None
 
-        for note in (await home.until(notes)).values():
+        said = await home.until(notes)
+        assert said.pop("alone").startswith("scheduling.k8s.io/group-name makes no gang for Muster")
+        for note in said.values():
             assert f"did you mean {names.REQUIRED_LEVEL}?" in note

@@ -4,11 +4,13 @@ The pods of such a group may be of several kinds, and only two of the five say h
 size but a minimum. Its gang is what exists, from the minimum on, and grows with every pod that comes later.
 """
 
+import re
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from scheduler import bad_input
+from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import marks, observed_gangs, outlines, ranks
 from scheduler.kube.gangs.owners import composite_pod_groups, disruptions, group_rules, namesakes
 from scheduler.kube.objects import pods
@@ -49,10 +51,26 @@ def sigs(
     """Outline a PodGroup of scheduling.x-k8s.io."""
     item = outlines.required(objects, marks.SIGS_POD_GROUP, identity.namespace, identity.owner)
     where = f"PodGroup {identity.namespace}/{identity.owner}"
+    if not any(member.released for member in members if not member.gone):
+        _check_unlinked(identity, item, where)
     least = outlines.amount((item.get("spec") or {}).get("minMember"), 1, where, "spec.minMember") or 1
     owner = outlines.owner_of(item, "scheduling.x-k8s.io/v1alpha1", "PodGroup")
     edited, members = item["metadata"].get("generation") != 1, namesakes.without_former(members, item)
     return (replace(_grown(identity, members, where, least, edited=edited), owner=owner, item=item),)
+
+
+def _check_unlinked(identity: observed_gangs.Identity, item: JsonObject, where: str) -> None:
+    """Refuse a PodGroup that has to start with others: halves of two such sets would keep each other waiting for ever."""
+    linked = re.findall(r'"([^"]+)"', outlines.annotations(item).get(marks.LINKED_GROUPS, ""))
+    others = sorted(set(linked) - {identity.owner, f"{identity.namespace}/{identity.owner}"})
+    if others:
+        raise bad_input.BadInput(
+            f"has the group start together with {others[0]}, which Muster does not plan",
+            file=where,
+            field=f"metadata.annotations[{marks.LINKED_GROUPS}]",
+            remedy=f"give the pods of all these groups one {names.GANG_NAME} and {names.GANG_SIZE}, in one namespace, "
+            "or take the annotation away",
+        )
 
 
 def lacking(identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
