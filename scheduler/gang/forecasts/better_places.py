@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from scheduler.gang import machine_state, queue_config, queues
 from scheduler.gang.forecasts import due_times, run_times
+from scheduler.gang.node_choice import separate_roles
 from scheduler.placement import engine, placements
 from scheduler.snapshot import bulk
 
@@ -81,7 +82,11 @@ def _bandwidth_at(state: machine_state.MachineState, entry: queues.Waiting, time
     """Return the bandwidth that a gang would have once all have ended that are expected to end by a time."""
     room = state.open_to(entry.gang).copy()
     known = (holding for holding in state.held if state.runs.expected_s(holding.gang) is not None)
-    ended = (holding for holding in known if state.expected_end(holding) <= time)
-    bulk.release_all(room, [grant for holding in ended for grant in holding.placement.grants])
-    answer = engine.place(room, state.asked(entry.gang, entry.key), state.scoring, state.tiers)
+    ended = {holding.gang.name: holding for holding in known if state.expected_end(holding) <= time}
+    bulk.release_all(room, [grant for holding in ended.values() for grant in holding.placement.grants])
+    if state.config.edition > 9:  # the engine alone knows nothing of local disks, spreads and roles that keep apart
+        staying = (holding for holding in state.held if holding.gang.name not in ended)
+        answer = separate_roles.place(state.search.on(room), state.asked(entry.gang, entry.key, gone=ended), staying)
+    else:
+        answer = engine.place(room, state.asked(entry.gang, entry.key), state.scoring, state.tiers)
     return answer.bandwidth_mb_s if isinstance(answer, placements.Placement) else 0

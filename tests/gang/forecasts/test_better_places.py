@@ -1,12 +1,13 @@
 """A gang that would run much slower where there is room now waits for a better place, but not for ever."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from scheduler.gang import decision_machine, effects, events, queue_config
 from scheduler.gang.forecasts import due_times, run_times
-from scheduler.model import reasons
+from scheduler.model import gangs, reasons
 from scheduler.placement import bandwidths, scorings
 from tests.gang.test_machine_live import NAMES, core, gang
 from tests.placement import fleets
@@ -42,6 +43,13 @@ def test_it_waits_for_a_better_place_and_says_so(mode: str) -> None:
     assert "waits up to 79 min for 12 GB/s; 1 GB/s is free now" in wait.rejection.detail
     [start] = machine.handle(events.GangFinished(neighbour(machine)), 2)
     assert isinstance(start, effects.Start) and start.placement.level == "rack"
+
+
+@pytest.mark.parametrize(("edition", "effect"), [(queue_config.EDITION, effects.Start), (9, effects.Wait)])
+def test_it_does_not_wait_for_a_place_that_its_own_rules_forbid(edition: int, effect: type) -> None:
+    apart = replace(PAIR, balances=(gangs.Balance("rack", "pair", most=1),))
+    [answer] = scattered(edition=edition).handle(events.GangSubmitted(apart), 1)
+    assert isinstance(answer, effect)
 
 
 def test_it_starts_anywhere_once_it_is_due() -> None:
