@@ -505,7 +505,7 @@ async def test_a_gang_waits_for_the_pod_that_it_has_to_run_beside(home: live.Clu
     await home.create(*others, worker)
     [text] = await home.until(lambda: notes(home, "worker"))
     assert text.startswith("GangWaiting")
-    assert "its podAffinity to pods with app=cache and tier=fast, of which none runs" in text
+    assert "its podAffinity to pods with app=cache and tier=fast, of which none runs in namespace default" in text
     cache["metadata"]["labels"], cache["spec"]["nodeName"] = alike, (await nodes(home))[1]
     await home.create(cache)
     assert await home.bound("worker") == {"worker": (await nodes(home))[1]}

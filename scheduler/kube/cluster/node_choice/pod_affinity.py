@@ -58,13 +58,21 @@ def _near(
     if first and not any(there):
         return
     wanted = " and ".join(dict.fromkeys(map(_labels, terms)))
-    absent = "" if meant else ", of which none runs"
+    absent = "" if meant else f", of which none runs in {' and in '.join(dict.fromkeys(map(_namespaces, terms)))}"
     for term, values in zip(terms, there, strict=True):
         yield _requirement(term.topology, "In", tuple(values), f"its podAffinity to pods with {wanted}{absent}")
 
 
 def _labels(term: pod_spreading.AffinityTerm) -> str:
     return ", ".join(map(str, term.pods.labels)) or "any label"
+
+
+def _namespaces(term: pod_spreading.AffinityTerm) -> str:
+    """Say where a term looks for pods: those with its labels may well run elsewhere."""
+    among, named = term.pods.among, [f"namespace {name}" for name in term.pods.namespaces]
+    if among is None:
+        return " or ".join(named)
+    return " or ".join([*named, f"a namespace with {', '.join(map(str, among))}"]) if among else "any namespace"
 
 
 def _of_others(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
