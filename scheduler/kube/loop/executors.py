@@ -166,7 +166,8 @@ class Executor(gang_reports.GangReports):
         if gang.promised:
             self.reword(gang.promised, messages.promised(gang))
         if gang.announces():
-            self._record(gang, kubernetes_events.Reason.GANG_PLANNED, messages.where(gang))
+            sharing = sum(len(shared_claims.followers(member.pod, self.known)) for member in gang.workload.members)
+            self._record(gang, kubernetes_events.Reason.GANG_PLANNED, messages.where(gang, sharing))
             self._advise(gang)
 
     def adopted(self, gang: tracked_gangs.TrackedGang) -> None:

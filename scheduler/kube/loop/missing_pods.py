@@ -58,7 +58,7 @@ class MissingPods:
         if now >= said_at:
             gang.runs_short()
             overdue = self.core.overdue.text(member.pod for member in gang.workload.members)
-            text = self._end(gang) if ends else messages.short(gang, lost, kept_s)
+            text = self._end(gang) if ends else messages.short(gang, lost, kept_s, self._nodeless(gang))
             self.core.executor.say_short(gang, text + overdue)
         else:
             self.core.registry.look_at(gang, said_at)
@@ -85,7 +85,13 @@ class MissingPods:
         """Say for how long `check_places` keeps the devices of pods that are gone; "" for none."""
         there = {member.pod.uid for member in gang.workload.members}
         gone = [pod.name for pod in (gang.plan.pods if gang.plan else ()) if pod.uid not in there]
-        return messages.kept(gone, self._places_kept_s(gang))
+        nodeless = self._nodeless(gang)
+        return messages.kept([name for name in gone if name not in nodeless], self._places_kept_s(gang))
+
+    def _nodeless(self, gang: tracked_gangs.TrackedGang) -> set[str]:
+        """Return the names of the planned pods whose nodes have left the cluster."""
+        planned = gang.plan.pods if gang.plan else ()
+        return {pod.name for pod in planned if self.core.known.live.node(pod.node) is None}
 
     def keeps_lost(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
         """Return whether a PodGroup that runs below its minimum still keeps the devices of lost pods; say so after a while.
@@ -108,7 +114,7 @@ class MissingPods:
             gang.runs_short()
             self.core.registry.short.add(gang.key)
             with gang.seen_as(replace(gang.workload, waiting_for=reasons.counted(lacking, "more pod"))):
-                self.core.executor.say_short(gang, messages.short(gang, lost, kept_s))
+                self.core.executor.say_short(gang, messages.short(gang, lost, kept_s, self._nodeless(gang)))
         self.core.registry.look_at(gang, since + (patience.SAY_S if now < since + patience.SAY_S else kept_s))
         return True
 

@@ -1,7 +1,7 @@
 """What users read about a gang, in plain sentences."""
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 
 from scheduler.gang import effects, room_search
 from scheduler.kube.cluster import fleet
@@ -118,9 +118,10 @@ def planned(gang: tracked_gangs.TrackedGang) -> str:
     return gang.said or where(gang)
 
 
-def where(gang: tracked_gangs.TrackedGang) -> str:
-    """Say where a gang goes."""
-    return "placed" if gang.placement is None else placed(gang.placement)
+def where(gang: tracked_gangs.TrackedGang, sharing: int = 0) -> str:
+    """Say where a gang goes; `sharing` counts its pods that no plan names, since they use the devices of another."""
+    more = f"; {reasons.counted(sharing, 'more pod shares', 'more pods share')} the devices" if sharing else ""
+    return "placed" if gang.placement is None else placed(gang.placement) + more
 
 
 def promised(gang: tracked_gangs.TrackedGang) -> str:
@@ -281,8 +282,11 @@ def unbound_count(waiting: list[pods.Pod]) -> str:
     return f"{count}, {_some([pod.name for pod in waiting])}"
 
 
-def short(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float) -> str:
-    """Say which pods a gang lacks that has its devices, and for how long those of lost pods are kept."""
+def short(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float, nodeless: Container[str] = ()) -> str:
+    """Say which pods a gang lacks that has its devices, and for how long those of lost pods are kept.
+
+    The devices of the pods in `nodeless` have left the cluster with their nodes.
+    """
     workload = gang.workload
     planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
     run = [member.pod.uid in planned and not (member.pod.gone or member.pod.deleting) for member in workload.members]
@@ -297,7 +301,7 @@ def short(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float) -> st
         text = "all pods that are left of the gang are being deleted"
     elif workload.missing and any(run) and all(beside) and not lost:  # maybe for good: it was made smaller
         text = f"the gang runs with {len(run)} of {len(run) + workload.missing} pods; more join it when they are made"
-    return text + kept(lost, kept_s)
+    return text + kept([name for name in lost if name not in nodeless], kept_s)
 
 
 def kept(lost: list[str], kept_s: float) -> str:

@@ -85,3 +85,31 @@ def test_a_slow_restart_gets_an_event_a_minute(tmp_path: Path, monkeypatch: pyte
         assert notes(town, stays)[1:] == [said]
 
     groups.run(tmp_path, monkeypatch, play, 6)
+
+
+def test_devices_of_a_node_that_is_gone_are_not_said_to_be_kept(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        group = Group(town, "annotated", (2,), owner="StatefulSet")
+        *_, lost = group.make(0, 0)
+        await asyncio.sleep(5)
+        [node] = (pod["spec"]["nodeName"] for pod in town.of("pods") if pod["metadata"]["name"] == lost)
+        town.taint(node, towns.CORDONED, True)
+        town.delete("pods", lost, grace_s=0)
+        there = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
+        disk = {"nodeAffinity": {"required": {"nodeSelectorTerms": [there]}}}
+        town.create("persistentvolumes", {"metadata": {"name": "d"}, "spec": disk})
+        bound = {"annotations": {"pv.kubernetes.io/bind-completed": "yes"}, "name": "d"}
+        town.create("persistentvolumeclaims", {"metadata": bound, "spec": {"volumeName": "d"}})
+        group.make(
+            0, more={"volumes": [{"name": "d", "persistentVolumeClaim": {"claimName": "d"}}]}, above={"name": lost}
+        )
+        await asyncio.sleep(5)
+        town.delete("nodes", node)
+        await asyncio.sleep(5)
+        town.delete("persistentvolumeclaims", "d")
+        await asyncio.sleep(20)
+        assert "waits for" in group.status()["message"] and "are kept" not in group.status()["message"]
+
+    groups.run(tmp_path, monkeypatch, play, 3)

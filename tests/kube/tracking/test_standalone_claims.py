@@ -119,3 +119,16 @@ async def test_a_gang_hears_of_the_claim_that_outlives_the_pod_for_which_it_was_
         return f"ResourceClaim default/{name}, which no pod uses" in str(await home.placement("gang-g"))
 
     await home.until(said)
+
+
+async def test_the_event_of_a_plan_counts_the_pods_that_share_its_devices(home: live.Cluster) -> None:
+    pods = [sharing(name) for name in "abc"]
+    for pod in pods:
+        pod["metadata"]["annotations"] = {names.GANG_NAME: "g", names.GANG_SIZE: "3"}
+    await home.create(*pods)
+
+    async def planned() -> list[str]:
+        return [note for note in await notes(home, "a") if note.startswith("GangPlanned")]
+
+    [note] = await home.until(planned)
+    assert note.endswith("; 2 more pods share the devices")
