@@ -62,12 +62,21 @@ class Rejection:
     detail: str = ""
 
     def __str__(self) -> str:
+        words = self._of_quota() if self.reason is Reason.QUOTA else self._of_room()
+        return f"{self.reason.value}: {words}" + (f" ({self.detail})" if self.detail else "")
+
+    def _of_quota(self) -> str:
+        lacks = f"lacks {amount(self.missing, self.resource)}" if self.missing else "is too small"
+        when = "even when unused" if self.permanent else "now"
+        return f"the quota of {self.nearest or 'its tenant'} {lacks} for gang {self.gang} {when}"
+
+    def _of_room(self) -> str:
         place = f"no {self.level} can" if self.level else "the fleet cannot"
-        words = f"{self.reason.value}: {place} hold gang {self.gang} {'even when empty' if self.permanent else 'now'}"
+        words = f"{place} hold gang {self.gang} {'even when empty' if self.permanent else 'now'}"
         if self.nearest:
             room = "room for " if self.resource == "pods" else ""
             words += f"; nearest is {self.nearest}, which lacks {room}{amount(self.missing, self.resource)}"
-        return words + (f" ({self.detail})" if self.detail else "")
+        return words
 
 
 def amount(number: int, resource: str) -> str:

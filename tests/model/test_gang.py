@@ -98,3 +98,9 @@ def test_a_rejection_says_what_blocked_where_and_what_is_missing() -> None:
     )
     never = reasons.Rejection("g", reasons.Reason.TOO_LARGE, permanent=True, detail="9 pods of 8 GPUs")
     assert str(never) == "GangLargerThanCluster: the fleet cannot hold gang g even when empty (9 pods of 8 GPUs)"
+
+
+@pytest.mark.parametrize(("permanent", "when"), [(False, "now"), (True, "even when unused")])
+def test_a_rejection_for_a_quota_begins_with_the_quota(permanent: bool, when: str) -> None:
+    refused = reasons.Rejection("g", reasons.Reason.QUOTA, "", "tenant ml", 4, "GPUs", permanent)
+    assert str(refused) == f"TenantQuotaExceeded: the quota of tenant ml lacks 4 GPUs for gang g {when}"

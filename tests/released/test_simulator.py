@@ -43,8 +43,8 @@ class Edition4(queue_config.QueueConfig):
 
 
 def comparable(decisions: str) -> list[str]:
-    """Return decisions without the amounts in sentences about quotas: 0.1.0 counted a MIG partition as a whole GPU there."""
-    return [re.sub(r"lacks \d+ GPUs? \(uses [\d.]+ of", "(uses of", line) for line in decisions.splitlines()]
+    """Return decisions without the start of sentences about quotas: 0.1.0 had other words there, and other amounts for MIG."""
+    return re.sub(r"(TenantQuotaExceeded): [^(\n]*\(uses [\d.]+ of", r"\1 (uses of", decisions).splitlines()
 
 
 def test_a_replay_makes_the_same_decisions_and_the_same_tables(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
