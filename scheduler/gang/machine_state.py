@@ -495,7 +495,8 @@ class MachineState:
         if self.config.edition <= 9 or (refused and not (refused.resource == "GPUs" and alternatives.exist(gang))):
             return refused
         # Of alternatives the engine says only what the first one lacks.
-        return role_pools.never(self.scoring.topology, gang) or refused
+        fleet = self.scoring.topology
+        return role_pools.never(fleet, gang) or refused or followed_gangs.never(gang, fleet)
 
     def enqueue(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Queue a gang; its reason to wait is given at the end of the event."""

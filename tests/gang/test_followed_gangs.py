@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.gang import events, queue_config, serving
-from scheduler.model import gangs
+from scheduler.gang import effects, events, queue_config, serving
+from scheduler.model import gangs, node_admission
 from tests.gang.test_even_domains import where
-from tests.gang.test_machine_live import core, gang
+from tests.gang.test_machine_live import NAMES, core, gang, gpus
 
 
 def led(name: str, jobs: int, priority: int = 0) -> gangs.Gang:
@@ -156,3 +156,34 @@ def test_no_nodes_stay_kept_for_followers_that_have_moved_to_their_new_leader(ed
     assert where(machine, "first.0", "rack") == {"r1": 2}
     assert ("first" in machine.followed) is kept
     machine.check_invariants()
+
+
+@pytest.mark.parametrize("ending", [1, 2])
+def test_pods_that_end_are_enough_for_a_leader_only_with_room_for_its_followers(ending: int) -> None:
+    machine = core()
+    for node in ("r0n0", "r0n1", "r1n0"):
+        machine.handle(events.Occupied(f"claim/{node}", node, gpus(0b1111, pods=0)), 0)
+    for number in range(ending):
+        machine.handle(events.Ending(f"claim/r0n{number}"), 1)
+    machine.handle(events.GangSubmitted(led("first", 1)), 2)
+    assert (serving.ENDING in str(machine.why("first"))) is (ending == 2)
+
+
+def test_pods_that_end_are_not_enough_for_roles_that_lack_domains() -> None:
+    machine, asked = core(), gang("g", 1, within="b0/r0")
+    machine.handle(events.Occupied("claim/r1n0", "r1n0", gpus(0b1111, pods=0)), 0)
+    machine.handle(events.Ending("claim/r1n0"), 1)
+    roles = tuple(replace(asked.roles[0], name=name) for name in "ab")
+    machine.handle(
+        events.GangSubmitted(replace(asked, roles=roles, roles_apart=(gangs.RolesApart("rack", ("a", "b")),))), 2
+    )
+    assert "g" in machine.queue.waiting and serving.ENDING not in str(machine.why("g"))
+
+
+def test_leaders_of_several_roles_are_rejected_if_their_nodes_are_too_few_for_the_followers() -> None:
+    machine, asked = core(), led("g", 1)
+    near = node_admission.Requirement(node_admission.NAME, "In", tuple(NAMES[:3]), field=True)
+    request = replace(asked.roles[0].request, nodes=node_admission.Admission((near,)))
+    roles = tuple(replace(asked.roles[0], name=name, request=request) for name in "ab")
+    [effect] = machine.handle(events.GangSubmitted(replace(asked, roles=roles)), 0)
+    assert isinstance(effect, effects.Reject) and "with the pods that follow its leaders" in str(effect.rejection)

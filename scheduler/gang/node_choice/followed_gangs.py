@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from scheduler.model import gangs, reasons
 from scheduler.placement import bandwidths, engine, placements, scorings
-from scheduler.placement.feasibility import domain_capacity, refusals
+from scheduler.placement.feasibility import blocks, domain_capacity, refusals, role_pools
 from scheduler.placement.packing import role_choice
 from scheduler.snapshot import snapshots, topologies, trees
 
@@ -27,6 +27,13 @@ def beside_leaders(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
     if any(role.followers and role.followers.asks for role in gang.roles):
         return _with_unlike(gang, fleet) if gang.size == 1 else gang
     return replace(gang, roles=tuple(_whole(role) if _follows(role, fleet.tree) else role for role in gang.roles))
+
+
+def never(gang: gangs.Gang, fleet: topologies.Topology) -> reasons.Rejection | None:
+    """Return the permanent refusal of leaders of several roles whose nodes are too few for them and their followers."""
+    whole = beside_leaders(gang, fleet) if len(gang.roles) > 1 else gang
+    refused = None if whole is gang else role_pools.never(fleet, whole)
+    return refused and replace(refused, detail=blocks.join("with the pods that follow its leaders", refused.detail))
 
 
 def bound(

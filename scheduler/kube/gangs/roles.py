@@ -285,7 +285,7 @@ def _uniform(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> I
         except outlines.NotYet as missing:
             unread = unread or str(missing)
     if len(set(asked.values())) > 1:
-        asked = _alike(asked, chosen)
+        asked = _alike(_in_same_words(asked), chosen)
     if len(set(asked.values())) < 2:
         yield Role(part.role, len(part.slots), part, chosen, next(iter(asked.values()), None), unread, numbers, spare)
         return
@@ -298,6 +298,18 @@ def _uniform(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> I
         above = max(0, min(count, start + count - len(part.slots) + spare))
         yield Role(name, count, part, seats, request, unread, numbers[start : start + count], above)
         start += count
+
+
+def _in_same_words(asked: dict[int, requests.PodRequest]) -> dict[int, requests.PodRequest]:
+    """Return one request for all that differ only in how they say why nodes are closed: the words may name a pod's own Job."""
+    first: dict[requests.PodRequest, requests.PodRequest] = {}
+    return {position: first.setdefault(_without_words(request), request) for position, request in asked.items()}
+
+
+def _without_words(asked: requests.PodRequest) -> requests.PodRequest:
+    selector = tuple(replace(each, passing="closed") if each.passing else each for each in asked.nodes.selector)
+    alternatives = tuple(map(_without_words, asked.alternatives))
+    return replace(asked, nodes=replace(asked.nodes, selector=selector), alternatives=alternatives)
 
 
 def _alike(asked: dict[int, requests.PodRequest], chosen: dict[int, pods.Pod]) -> dict[int, requests.PodRequest]:

@@ -373,6 +373,17 @@ def test_pods_of_one_template_may_ask_for_different_things() -> None:
     assert bodies.names_by_rank(gang) == ["train-workers-0-0-x", "train-workers-0-1-x"]
 
 
+def test_pods_that_keep_off_the_same_nodes_in_other_words_are_one_role() -> None:
+    """The anti-affinity of each exclusive Job names its own key."""
+    cluster = bodies.Cluster(bodies.jobset({"workers": bodies.role(2, 1)}))
+    for job in range(2):
+        off = node_admission.Requirement(RACK, "NotIn", ("r0",), passing=f"pods of other Jobs than {job}")
+        cluster.requests[f"train-workers-{job}-0-x"] = requests.PodRequest(
+            gpus=8, nodes=node_admission.Admission((off,))
+        )
+    assert bodies.counts(cluster.gang(*bodies.jobset_pods("workers", range(2), 1))) == {"workers": 2}
+
+
 def test_a_level_on_a_template_holds_for_all_of_its_pods_whatever_they_ask_for() -> None:
     notes = {"muster.dev/required-level": "rack"}
     cluster = bodies.Cluster(bodies.jobset({"workers": bodies.role(1, 2, notes)}))
