@@ -159,6 +159,11 @@ class Machine(machine_state.MachineState):
                 if name in self.held:
                     self.held.saved(name, now - ago_s)
                 return False
+            case events.GangEnding(name, ending):
+                changes = name in self.held and self.held[name].ending != ending
+                if changes:
+                    self.held.ends(name, ending)
+                return changes and not ending  # gangs that waited for its room may evict now
             case events.DeviceFailed(node, gpu, evict):
                 return self._device_failed(node, gpu, evict, now)
             case events.DeviceRepaired(node, gpu):
@@ -431,7 +436,8 @@ class Machine(machine_state.MachineState):
             return False
         for reason, weaker in room_search.victim_sets(event.gang, self.holders(now)):
             others = [victim for victim in weaker if victim.gang.name != event.gang.name]
-            for victim in sorted(others, key=lambda other: (other.gang.priority, other.burden))[:VICTIMS]:
+            others.sort(key=lambda other: (not self.held[other.gang.name].ending, other.gang.priority, other.burden))
+            for victim in others[:VICTIMS]:
                 gone = (victim.gang.name,) if self.config.edition > 2 else ()
                 room, asked = self.open_to(event.gang, victim.grants), self.asked(event.gang, gone=gone)
                 answer = self._fill_in(room, asked, kept)

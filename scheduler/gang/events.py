@@ -240,6 +240,14 @@ class CheckpointWritten:
 
 
 @dataclass(frozen=True, slots=True)
+class GangEnding:
+    """All pods of a running gang are being deleted and nothing says that others will come, or that is so no more."""
+
+    name: str
+    ending: bool = True
+
+
+@dataclass(frozen=True, slots=True)
 class DeviceFailed:
     """One GPU is unusable.
 
@@ -308,6 +316,7 @@ Event = (
     | BudgetsChanged
     | BudgetAllows
     | CheckpointWritten
+    | GangEnding
     | DeviceFailed
     | DeviceRepaired
     | TopologyChanged
@@ -348,6 +357,8 @@ def describe(event: Event) -> str:
             return f"budgets of {name} changed"
         case BudgetAllows(budget):
             return f"budget {budget} changed"
+        case GangEnding(name, ending):
+            return f"{name} is being deleted" if ending else f"{name} stays"
         case CheckpointWritten(name):
             return f"{name} wrote a checkpoint"
         case DeviceFailed(node, gpu):

@@ -27,6 +27,8 @@ class Holding:
         For how long it had run before `since`: with other devices, or under another leader.
     saved_at : float
         When it last wrote a checkpoint, as far as that is known.
+    ending : bool
+        See `events.GangEnding`.
     """
 
     gang: gangs.Gang
@@ -38,6 +40,12 @@ class Holding:
     crippled: bool = False
     earlier_s: float = 0.0
     saved_at: float = -math.inf
+    ending: bool = False
+
+    @property
+    def importance(self) -> float:
+        """Return the order in which victims are chosen: a gang that ends anyway leaves before all others."""
+        return -math.inf if self.ending else self.gang.priority
 
     def ran_s(self, now: float) -> float:
         """Return for how long the gang has run."""
@@ -113,6 +121,10 @@ class Holdings:
     def saved(self, name: str, at: float) -> None:
         """Note when a gang wrote its last checkpoint."""
         self._by_name[name] = replace(self._by_name[name], saved_at=at)
+
+    def ends(self, name: str, ending: bool) -> None:
+        """Note whether all pods of a gang are being deleted."""
+        self._by_name[name] = replace(self._by_name[name], ending=ending)
 
     def due(self, now: float) -> list[Holding]:
         """Return the reservations that have expired, oldest start first."""

@@ -102,7 +102,8 @@ class Holders:
 
     def running(self, gang: gangs.Gang, as_if: gangs.Gang | None = None) -> victim_search.Running:
         """Return a gang that holds devices as a possible victim; `as_if` has the priority by which it is eligible."""
-        lost, broken = self.lost_gpu_s(gang.name), self.broken.get(gang.name, 0)
+        lost = self.lost_gpu_s(gang.name)
+        broken = 0 if self.held[gang.name].ending else self.broken.get(gang.name, 0)
         cost = lost + broken * BUDGET_GPU_S if lost else -1
         own = victim_search.Running(gang, self.held[gang.name].placement.grants, cost, broken, self._gives_back(gang))
         return own if as_if is None else replace(own, gang=as_if, cost=own.price)
@@ -120,7 +121,7 @@ class Holders:
         """
         holding = self.held[victim.gang.name]
         gang, pods = holding.gang, len(holding.placement.grants)
-        if pods <= gang.minimum or holding.since >= self.now or holding.expires < math.inf:
+        if pods <= gang.minimum or holding.ending or holding.since >= self.now or holding.expires < math.inf:
             return None
         if any(role.followers for role in gang.roles):
             return None
@@ -258,7 +259,7 @@ def _least_important(
     known = {victim.gang.name: victim for victim in weaker if victim.gang.preemptible}
     if holders.edition < 3 or not known:
         return preemption.preempt(search.snapshot, gang, search.score, weaker, search.tiers, trials)
-    priority = {name: holders.held[name].gang.priority for name in known}
+    priority = {name: holders.held[name].importance for name in known}
     steps, quota = sorted(set(priority.values())), holders.lacking(weaker)
     low, high = 0, len(steps) - 1
     while low < high:
@@ -322,7 +323,7 @@ def lessened(
     """
     if not plan.victims or gang.balances or gang.roles_apart or gang.label_rules:
         return plan
-    priority = {victim.gang.name: holders.held[victim.gang.name].gang.priority for victim in weaker}
+    priority = {victim.gang.name: holders.held[victim.gang.name].importance for victim in weaker}
     chosen = [victim.gang.name for victim in plan.victims]
     highest = max(priority[name] for name in chosen)
     able: list[spare_pods.Elastic] = []
@@ -355,7 +356,7 @@ def open_nodes(
     search: searches.Search, asked: leaving_gangs.Asked, weaker: Sequence[victim_search.Running], holders: Holders
 ) -> preemption.Preemption | None:
     """Choose victims without which nodes are open that are closed to a gang because of them; None where there are none."""
-    priority = {victim.gang.name: holders.held[victim.gang.name].gang.priority for victim in weaker}
+    priority = {victim.gang.name: holders.held[victim.gang.name].importance for victim in weaker}
     return leaving_gangs.LeavingGangs(search, asked, holders.held, priority, holders.lacking(weaker)).find(weaker)
 
 

@@ -19,7 +19,7 @@ from scheduler.gang import backfill, effects, holdings, machine_state, queues, r
 from scheduler.gang.forecasts import better_places, kept_nodes, kept_quotas
 from scheduler.gang.node_choice import closed_domains, even_domains, followed_gangs, separate_roles
 from scheduler.model import gangs, reasons
-from scheduler.placement import engine, placements
+from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import preemption, victim_search
 from scheduler.snapshot import bulk, snapshots
 
@@ -336,8 +336,10 @@ class Service:
         holders = state.holders(self.now, entry.gang)
         if not gang.preempts or self._fits_soon(gang, holders.held_back is not None):
             return False
-        for reason, weaker in room_search.victim_sets(gang, holders, widely=True) if state.config.preempt else ():
-            plan = self._victims(entry, gang, weaker, holders)
+        enough_ends = holders.held_back is None and self._fits_after_ending_gangs(gang)
+        for reason, able in room_search.victim_sets(gang, holders, widely=True) if state.config.preempt else ():
+            weaker = [each for each in able if state.held[each.gang.name].ending] if enough_ends else able
+            plan = self._victims(entry, gang, weaker, holders) if weaker else None
             if plan is not None:
                 soon = not followed and self._is_free_soon(entry, plan)
                 contested = followed or (bool(state.foreign.short) and not soon)
@@ -349,7 +351,7 @@ class Service:
                     return self._try(entry, set(names))
                 state.start(entry, replace(plan.placement, gang=entry.gang), self.now)
                 return True
-        if pressing:
+        if pressing or enough_ends:
             return False
         moved = state.config.defragment and not (followed or holders.held_back) and self._move(entry)
         return moved or (state.config.preempt and state.press(gang, everywhere=True) and self._make_room(entry, True))
@@ -369,14 +371,15 @@ class Service:
         state, closed = self.state, set[str]()
         followed = state.asked_whole(entry).size > entry.gang.size
         for _ in range(CONTESTED_SEARCHES if state.config.edition > 6 else 1):
-            plan = room_search.preempt(state.search_for(gang), gang, weaker, holders)
+            search = state.search_for(gang) if followed else self._search_soon(gang)
+            plan = room_search.preempt(search, gang, weaker, holders)
             if isinstance(plan, preemption.Preemption) and self._is_uneven(gang, plan):
                 plan = self._preempt_evenly(gang, weaker, holders)
             plan = plan if closed else self._with_nodes_opened(entry, weaker, holders, plan)
             if not isinstance(plan, preemption.Preemption):
                 break
             if state.config.shrink:
-                plan = room_search.lessened(state.search_for(gang), gang, plan, weaker, holders)
+                plan = room_search.lessened(search, gang, plan, weaker, holders)
             if not room_search.is_fair(gang, plan.victims, holders):
                 break
             if (not followed and self._is_free_soon(entry, plan)) or self._stands(entry, plan):
@@ -387,6 +390,15 @@ class Service:
             closed |= contested
             gang = gangs.closed_to(gang, contested)
         return None
+
+    def _search_soon(self, gang: gangs.Gang) -> searches.Search:
+        """Return where victims are looked for: if a gang lacks room, they give up only what pods that end now do not."""
+        state = self.state
+        search = state.search_for(gang)
+        if state.config.edition <= 9 or not state.foreign.ending:
+            return search
+        fits = engine.fits(search.snapshot, gang, state.scoring, state.tiers)
+        return search if fits else search.on(state.open_soon(gang))
 
     def _clear(
         self,
@@ -450,10 +462,10 @@ class Service:
         stands = isinstance(plan, preemption.Preemption) and self._loss(plan) <= self._loss(other)
         return plan if stands else other
 
-    def _loss(self, plan: preemption.Preemption) -> tuple[int, int]:
+    def _loss(self, plan: preemption.Preemption) -> tuple[float, int]:
         """Return the priority of the most important victim, and what all of them cost."""
         held = self.state.held
-        return max((held[victim.gang.name].gang.priority for victim in plan.victims), default=0), plan.cost
+        return max((held[victim.gang.name].importance for victim in plan.victims), default=0), plan.cost
 
     def _is_uneven(self, gang: gangs.Gang, plan: preemption.Preemption) -> bool:
         """Return whether a gang would not be even with those that stay."""
@@ -508,6 +520,12 @@ class Service:
         if held_back and engine.fits(state.open_to(gang), gang, state.scoring, state.tiers):
             return False
         return engine.fits(state.open_soon(gang), gang, state.scoring, state.tiers)
+
+    def _fits_after_ending_gangs(self, gang: gangs.Gang) -> bool:
+        """Return whether a gang fits once the gangs are gone too whose pods are all being deleted."""
+        state = self.state
+        grants = [grant for holding in state.held if holding.ending for grant in holding.placement.grants]
+        return bool(grants) and engine.fits(state.open_soon(gang, grants), gang, state.scoring, state.tiers)
 
     def _move(self, entry: queues.Waiting) -> bool:
         """Put gangs elsewhere so that another one fits; return whether it started.

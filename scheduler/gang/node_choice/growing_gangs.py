@@ -79,7 +79,7 @@ class Growth:
         parts = [each.beyond(0) for each in elastic.values() if each is not None]
         turns = sorted(
             [*((False, each) for each in parts), *((True, each) for each in weaker)],
-            key=lambda turn: (bool(turn[1].broken), held[turn[1].gang.name].gang.priority, turn[0], turn[1].burden),
+            key=lambda turn: (bool(turn[1].broken), held[turn[1].gang.name].importance, turn[0], turn[1].burden),
         )
 
         def first(count: int) -> dict[str, victim_search.Running]:

@@ -58,7 +58,7 @@ class LeavingGangs:
 
     Attributes
     ----------
-    priority : Mapping of str to int
+    priority : Mapping of str to float
         How important each of the gangs is that may have to leave.
     quota : int
         As in `preemption.with_quota`.
@@ -67,7 +67,7 @@ class LeavingGangs:
     search: searches.Search
     asked: Asked
     held: holdings.Holdings
-    priority: Mapping[str, int]
+    priority: Mapping[str, float]
     quota: int = 0
 
     def find(self, weaker: Victims) -> preemption.Preemption | None:

@@ -1,7 +1,8 @@
-"""A pod that is evicted and never ends keeps its own devices, and nothing else waits for it."""
+"""Pods that are being deleted count before anybody else is evicted. One that never ends is not waited for for ever."""
 
 import asyncio
 
+from scheduler.kube.loop import usage_updates
 from tests.kube.days import clocks, days, steps, towns, truths
 
 
@@ -12,7 +13,7 @@ async def _contest(town):
     await asyncio.sleep(30)
     steps.take(town, ("linger", "hangs", 1))
     town.submit(towns.Gang("grows", "owned", 2, 8, 300, least=1))
-    await asyncio.sleep(300)
+    await asyncio.sleep(300 + usage_updates.HANG_S)
 
 
 def _bound(town, gang):
@@ -39,3 +40,54 @@ def test_the_gang_of_the_pod_waits_for_no_room(tmp_path, monkeypatch):
     _, reason, message = clocks.run(live_through(), monkeypatch)
     assert reason == "Incomplete"
     assert "should have ended" in message
+
+
+def _staying(town, gang):
+    return sum(truths.alive(pod) and bool(pod["spec"].get("nodeName")) for pod in town.pods(gang))
+
+
+def _hold(town, gang, held=True):
+    for pod in town.pods(gang):
+        town.patch("pods", pod["metadata"]["name"], {"metadata": {"finalizers": [towns.SLOW] if held else None}})
+
+
+def _play(folder, monkeypatch, nodes, play):
+    async def live_through():
+        async with days.lived_in(folder, f"hgx-h100={nodes}", {"preempt": "execute"}) as town:
+            await play(town)
+
+    towns.quiet_scheduler(monkeypatch)
+    clocks.run(live_through(), monkeypatch)
+
+
+def test_an_elastic_gang_is_not_shrunk_again_while_its_pods_are_late(tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(towns.Gang("low", "bare", 5, 8, 0, least=1))
+        await asyncio.sleep(10)
+        _hold(town, "low")
+        town.submit(towns.Gang("high", "job", 2, 8, 100))
+        await asyncio.sleep(300)
+        assert _staying(town, "low") == 3
+        assert "should have ended" in truths.records(town)["job-high"][2]
+        _hold(town, "low", False)
+        await asyncio.sleep(10)
+        assert (_staying(town, "low"), _staying(town, "high")) == (3, 2)
+
+    _play(tmp_path, monkeypatch, 5, play)
+
+
+def test_others_leave_only_for_what_pods_that_end_do_not_free(tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(towns.Gang("done", "bare", 1, 8, 0))
+        town.submit(towns.Gang("low", "bare", 3, 8, 0, least=1))
+        await asyncio.sleep(10)
+        _hold(town, "done")
+        town.end("done")
+        await asyncio.sleep(5)
+        town.submit(towns.Gang("high", "job", 2, 8, 100))
+        await asyncio.sleep(10)
+        _hold(town, "done", False)
+        await asyncio.sleep(10)
+        assert (_staying(town, "low"), _staying(town, "high")) == (2, 2)
+
+    _play(tmp_path, monkeypatch, 4, play)
