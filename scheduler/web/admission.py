@@ -4,7 +4,7 @@ A pod is gated when one of its claims is ours, or when that is not known yet: a 
 the same breath as its pods has not reached our cache. The leader takes such a gate off again as soon as
 all claims turn out to be foreign. The other way round would be worse: on servers without device taints, a pod that comes
 without a gate gets our devices from kube-scheduler. If the webhook does not answer at all, pods come without gate and labels;
-they wait for the taint, and are adopted.
+they wait for the taint, and are adopted. Pods without claims get only a gate, where their gang may have to wait for room.
 
 The same pod may be asked about twice (another webhook changed it) or never be kept (dry run): nothing is remembered, and
 what is right already is left alone.
@@ -12,7 +12,7 @@ what is right already is left alone.
 
 import functools
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
 from scheduler.apiserver.json_objects import JsonObject
@@ -31,6 +31,9 @@ from scheduler.web.pod_rules import (
 
 CLAIM = "ResourceClaim"
 TEMPLATE = "ResourceClaimTemplate"
+
+GROUPED = frozenset({names.GANG_NAME, "scheduling.x-k8s.io/pod-group", "jobset.sigs.k8s.io/jobset-name"})
+"""Only pods with one of these are read whole for their gang, if they have no claims: all others are to cost nothing."""
 
 Operation = dict[str, Any]
 
@@ -56,6 +59,10 @@ class ClusterLookup(Protocol):
             Annotations of pod and owner together that cannot be followed; the pod is refused.
         ValueError
             The pod can't be read; it comes ungated, as the webhook's failure policy says.
+
+        Notes
+        -----
+        A lookup may have `accompanies` too: whether a pod without claims waits until its gang has room.
         """
 
     def tenant(self, namespace: str) -> str:
@@ -103,17 +110,20 @@ class AdmissionVerdict:
         Why it may not be created; "" where it may.
     patch : tuple of dict
         Operations of a JSON patch.
+    accompanies : bool
+        Whether it has no claims, and waits for a gang that may have some.
     """
 
     denied: str = ""
     patch: tuple[Operation, ...] = ()
     warnings: tuple[str, ...] = ()
     stamp: GangMembership | None = None
+    accompanies: bool = False
 
     @property
     def outcome(self) -> str:
         """Return the word for it: ``denied``, ``gated`` or ``left``."""
-        return "denied" if self.denied else "gated" if self.stamp else "left"
+        return "denied" if self.denied else "gated" if self.stamp or self.accompanies else "left"
 
 
 def untraced(decision_id: str, given: str) -> str:
@@ -225,7 +235,9 @@ def judged(
         A pod that `known` can't read.
     """
     if not _waits(known, namespace, pod.spec.resource_claims or ()):
-        return _without_devices(namespace, pod.metadata, whole)
+        verdict = _without_devices(namespace, pod.metadata, whole)
+        waits = not verdict.denied and _accompanies(known, pod, whole)
+        return replace(verdict, patch=tuple(_gate(pod.spec)), accompanies=True) if waits else verdict
     if pod.spec.node_name:  # the API server refuses a gate beside a node
         return AdmissionVerdict(
             warnings=(
@@ -268,6 +280,22 @@ def _without_devices(namespace: str, metadata: review.Metadata, whole: Callable[
         faults += idle_annotations.faults(annotations, where)
     texts = tuple(map(str, faults))
     return AdmissionVerdict(warnings=texts) if _is_controlled(metadata) else AdmissionVerdict(denied="; ".join(texts))
+
+
+def _accompanies(known: ClusterLookup, pod: review.Pod, whole: Callable[[], JsonObject]) -> bool:
+    """Return whether a pod without claims waits for its gang; lookups that programs wrote for 0.1.0 let none wait."""
+    marked = {*(pod.metadata.labels or ()), *(pod.metadata.annotations or ())}
+    if (
+        pod.spec.node_name
+        or pod.spec.resource_claims
+        or marked.isdisjoint(GROUPED)
+        or not hasattr(known, "accompanies")
+    ):
+        return False
+    try:
+        return bool(known.accompanies(whole()))
+    except ValueError:
+        return False  # the API server will say what is wrong with it
 
 
 def _is_controlled(metadata: review.Metadata) -> bool:

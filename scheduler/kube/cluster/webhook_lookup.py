@@ -8,7 +8,7 @@ from typing import Any
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.cluster import gang_index, ownership, world
 from scheduler.kube.gangs import marks
-from scheduler.kube.gangs.owners import group_rules
+from scheduler.kube.gangs.owners import companions, group_rules
 from scheduler.kube.objects import claims, pods
 from scheduler.model import names
 
@@ -64,6 +64,12 @@ class WebhookLookup:
         objects = gang_index.nothing if known is None else known.gangs.objects
         identity = group_rules.gang_of(pods.read(pod), objects) if pod["metadata"].get("name") is not None else None
         return identity.name if identity is not None and identity.kind != "Pod" else ""
+
+    def accompanies(self, pod: Mapping[str, Any]) -> bool:
+        """Return whether a pod without claims waits until its gang has room."""
+        known, read = self.known(), pods.read(pod)
+        ours = read.scheduler not in ownership.OTHER_SCHEDULERS
+        return known is not None and ours and companions.waits(read, known.gangs.objects)
 
     def tenant(self, namespace: str, named: str = "") -> str:
         """Return the tenant of a pod that names one, or none, in a namespace."""

@@ -279,7 +279,10 @@ class Decisions:
         """Write the plan if the pods are there; else keep the devices for them."""
         assert gang.placement is not None
         same = gang.workload.complete and gang.workload.gang == gang.placement.gang
-        if same and self.view.writable(gang, self.compiled):
+        first = gang.plan is None and any(names.GATE in pod.gates for pod in self.view.companions(gang.workload))
+        if first:
+            self.registry.look_again(gang)  # pods without devices go first: kube-scheduler may have no room for them
+        if same and not first and self.view.writable(gang, self.compiled):
             if self.view.outdated(gang, self.compiled):
                 self._choose_again(gang, now)
             else:

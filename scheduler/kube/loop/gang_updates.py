@@ -19,7 +19,7 @@ from scheduler.kube.loop import (
     patience,
     usage_updates,
 )
-from scheduler.kube.loop.gang_phases import gang_ends, incomplete_gangs, running_gangs, unplaced_members
+from scheduler.kube.loop.gang_phases import gang_ends, gated_members, incomplete_gangs, running_gangs, unplaced_members
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.kube.views import (
@@ -123,6 +123,7 @@ class GangUpdates:
         seen = list(self.core.view.see(identity, self.core.compiled))
         self._stages(identity, seen, now)
         self._say_unranked(identity, seen, now)
+        gated_members.release(self.core, identity, now)
 
     def _say_unranked(
         self, identity: observed_gangs.Identity, seen: list[observed_gangs.ObservedGang], now: float
@@ -318,6 +319,8 @@ class GangUpdates:
                 self._ask_otherwise(gang, asked, now)
             elif obstacle := self.core.view.obstacle(gang, self.core.compiled):
                 self._missing.say_reserved(gang, obstacle, now)
+            elif unplaced_members.is_in_the_way(self.core, gang):
+                self.core.place_again(gang, now)
             elif gang.placement is not None:
                 self.core.write(gang, now)
             return

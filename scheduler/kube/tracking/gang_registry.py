@@ -36,6 +36,7 @@ class GangRegistry:
     _due: dict[str, float] = field(default_factory=dict)
     _stages: dict[str, set[str]] = field(default_factory=dict)
     _postponed: set[str] = field(default_factory=set)
+    _awaited: dict[observed_gangs.Identity, float] = field(default_factory=dict)
 
     def track(self, workload: observed_gangs.ObservedGang) -> tuple[tracked_gangs.TrackedGang, bool]:
         """Return the tracked gang of a workload, and whether it is new here."""
@@ -79,6 +80,10 @@ class GangRegistry:
         if due < self._due.get(gang.key, math.inf):
             self._due[gang.key] = due
 
+    def look_for(self, identity: observed_gangs.Identity, due: float) -> None:
+        """Look at a time at the pods of a gang that need not be tracked: none of them may have devices."""
+        self._awaited[identity] = due
+
     def postpone(self, gang: tracked_gangs.TrackedGang, due: float) -> None:
         """Look at a gang at a time, and not before on its own account."""
         self._due[gang.key] = due
@@ -90,7 +95,7 @@ class GangRegistry:
 
     def next_due(self) -> float:
         """Return when the next gang is due; infinite for never."""
-        return min(self._due.values(), default=math.inf)
+        return min((*self._due.values(), *self._awaited.values()), default=math.inf)
 
     def wake(self, now: float) -> None:
         """Look again at the gangs that are due."""
@@ -99,6 +104,9 @@ class GangRegistry:
             self._postponed.discard(key)
             if key in self.gangs:
                 self.look_again(self.gangs[key])
+        for identity in [identity for identity, due in self._awaited.items() if due <= now]:
+            del self._awaited[identity]
+            self.mark(identity)
 
     def room_appeared(self, now: float) -> None:
         """Have the gangs that run without all their pods ask again."""

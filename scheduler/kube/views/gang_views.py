@@ -124,14 +124,14 @@ class GangView:
         item = self.object(identity.kind, identity.namespace, identity.owner) if identity.kind in PLURALS else None
         notes = [pod.annotations for pod in members if not pod.gone] + [outlines.annotations(item or {})]
         wish = next((key for key in (*annotations.PLACING, names.GANG_SIZE) for each in notes if key in each), "")
-        if wish and any(not pod.gone for pod in members) and not self._misses_pods(identity, members):
+        if wish and any(not pod.gone for pod in members) and not self.misses_pods(identity, members):
             other = next((pod.scheduler for pod in members if pod.scheduler in ownership.OTHER_SCHEDULERS), "")
             why = f"{other} places these pods itself" if other else "no pod asks for a device that Muster plans"
             remedy = "remove it, and use pod affinity or Kueue's topology-aware scheduling"
             problem = f"{identity.where}: metadata.annotations[{wish}]: has no effect, since {why}; {remedy}"
             yield _refused(identity, members, problem)
 
-    def _misses_pods(self, identity: observed_gangs.Identity, members: list[pods.Pod]) -> bool:
+    def misses_pods(self, identity: observed_gangs.Identity, members: list[pods.Pod]) -> bool:
         """Return whether pods are still to come, which may ask for devices: those of a driver or a head are there first."""
         seen = recognition.recognize(identity, members, self.object, lambda pod: requests.PodRequest(pod.cpu_milli))
         return any(each.missing for each in seen)
@@ -144,13 +144,17 @@ class GangView:
     def strays(self, identity: observed_gangs.Identity) -> list[pods.Pod]:
         """Return the pods that were gated in vain: none of their claims is ours, or others have got the devices for them."""
         members = self.known.gangs.members(identity.key)
-        gated = [pod for pod in members if names.GATE in pod.gates]
+        gated = [pod for pod in members if names.GATE in pod.gates and pod.claims]
         served = bool(gated) and shared_claims.all_served(members, self.known)
         return [
             pod
             for pod in gated
             if served or ownership.foreign(pod, self.known) or shared_claims.follows(pod, self.known)
         ]
+
+    def companions(self, workload: observed_gangs.ObservedGang) -> list[pods.Pod]:
+        """Return the living pods of a gang that have no claims."""
+        return [pod for pod in self.known.gangs.members(workload.identity.key) if not (pod.claims or pod.gone)]
 
     def unranked(
         self, identity: observed_gangs.Identity, seen: Sequence[observed_gangs.ObservedGang]

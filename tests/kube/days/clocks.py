@@ -22,6 +22,9 @@ Result = TypeVar("Result")
 LOOKS = 3
 """What one end of a socket has written is there for the other when it looks again."""
 
+LATE_S = 1e-6
+"""Timers are a little late, as real ones are: a deadline that rounding has left just ahead would never be reached."""
+
 
 class Clock(selectors.DefaultSelector):
     """Waits for sockets, and instead of waiting for a time lets it be that time."""
@@ -45,7 +48,7 @@ class Clock(selectors.DefaultSelector):
             return super().select(0.001)
         if timeout is None:
             return super().select(None)
-        self.passed_s += timeout
+        self.passed_s += timeout + LATE_S
         return ready
 
 

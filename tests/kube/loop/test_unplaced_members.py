@@ -1,12 +1,17 @@
-"""A gang takes no devices while kube-scheduler has no room for a member that needs none."""
+"""Members without devices wait for room for their gang, and their gang waits for room for them."""
 
 import asyncio
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from scheduler.kube.cluster import webhook_lookup
+from scheduler.kube.gangs import marks
 from scheduler.kube.loop import patience
 from scheduler.kube.loop.gang_phases import unplaced_members
+from scheduler.model import names
+from scheduler.web import admission, review
 from tests.kube import live
 from tests.kube.days import clocks
 from tests.kube.loop.test_members_and_bindings import bind, driver, free_gpus, nodes, status
@@ -44,8 +49,7 @@ async def test_workers_wait_for_a_head_without_room(tmp_path: Path, after_s) -> 
 async def test_a_gang_leaves_the_queue_when_its_head_loses_its_room(tmp_path: Path) -> None:
     async with live.cluster(tmp_path) as home:
         await home.start()
-        await home.create(*(live.pod(f"other-{i}") for i in range(4)))
-        await home.bound(*(f"other-{i}" for i in range(4)))
+        await fill(home)
         await home.create(head(), live.pod("w", "ray", 2))
         await home.until(status(home, "gang-ray", "lacks"))
         await home.refuse("head", FULL)
@@ -90,3 +94,113 @@ async def test_a_gang_makes_room_for_its_head_too(tmp_path: Path) -> None:
         await home.refuse("head", FULL)
         await home.create(worker)
         await home.bound("w")
+
+
+def gated_head(size=2, **spec):
+    return head(size, schedulingGates=[{"name": names.GATE}], **spec)
+
+
+async def is_gated(home, name):
+    return bool((await home.pods())[name]["spec"].get("schedulingGates"))
+
+
+async def fill(home):
+    await home.create(*(live.pod(f"other-{i}") for i in range(4)))
+    await home.bound(*(f"other-{i}" for i in range(4)))
+
+
+@pytest.mark.parametrize("verdict", ["bound", "refused", "none"])
+@clocks.virtual
+async def test_a_head_waits_for_room_for_its_workers_and_then_goes_first(tmp_path: Path, verdict) -> None:
+    async with live.cluster(tmp_path) as home:
+        await home.start()
+        await fill(home)
+        await home.create(gated_head())
+        await asyncio.sleep(1)
+        await home.create(live.pod("w", "ray", 2))
+        await asyncio.sleep(60)
+        await home.stop()
+        await home.start()
+        await asyncio.sleep(60)
+        assert await is_gated(home, "head")
+        await home.api.delete("/api/v1/namespaces/default/pods/other-0", grace_s=0)
+        await asyncio.sleep(0.5)
+        assert not await is_gated(home, "head") and await is_gated(home, "w")
+        if verdict == "refused":
+            await home.refuse("head", FULL)
+            await asyncio.sleep(60)
+            assert await is_gated(home, "w") and free_gpus(home) == 8
+        if verdict != "none":
+            await bind(home, "head", (await nodes(home))[3])
+        await asyncio.sleep(0.5 if verdict != "none" else unplaced_members.VERDICT_S)
+        assert not await is_gated(home, "w")
+
+
+@clocks.virtual
+async def test_workers_go_elsewhere_when_their_head_fills_their_node(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path) as home:
+        await home.start()
+        [first, *_] = (await home.api.list("/api/v1/nodes"))[0]
+        large = gated_head()
+        large["spec"]["containers"][0]["resources"]["requests"]["cpu"] = first["status"]["allocatable"]["cpu"]
+        await home.create(large, live.pod("w", "ray", 2))
+        await asyncio.sleep(0.5)
+        loop = home.scheduler.loop
+        [grant] = loop.machine.held["default/gang-ray"].placement.grants
+        kept = loop.machine.snapshot.topology.nodes[grant.node].name
+        await bind(home, "head", kept)
+        await home.bound("w")
+        assert (await home.pods())["w"]["spec"]["nodeName"] != kept
+
+
+@pytest.mark.parametrize("others", ["made-by-it", "beside-it", "without-devices"])
+@clocks.virtual
+async def test_a_head_that_its_gang_needs_first_does_not_wait(tmp_path: Path, others) -> None:
+    async with live.cluster(tmp_path) as home:
+        await home.start()
+        await fill(home)
+        await home.create(gated_head())
+        if others == "beside-it":
+            worker = live.pod("w", "ray", 2)
+            worker["spec"]["affinity"] = {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [BESIDE]}}
+            await home.create(worker)
+        elif others == "without-devices":
+            await home.create(driver("w", "ray", 2))
+        await asyncio.sleep(patience.BEHIND_S + 1 if others == "made-by-it" else 0.5)
+        assert not await is_gated(home, "head")
+
+
+def member(labels=None, annotations=None, **spec):
+    metadata = {"name": "head", "namespace": "default", "labels": labels or {}, "annotations": annotations or {}}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"containers": [{"name": "c"}]} | spec}
+
+
+def jobset(claims=True, **job):
+    template = {"spec": {"template": {"spec": {"resourceClaims": [{"name": "gpus"}] if claims else []}}}}
+    return {"spec": {"replicatedJobs": [{"name": "head", "template": {}}, {"name": "w", "template": template} | job]}}
+
+
+OF_JOBSET = {marks.JOBSET_NAME: "train"}
+
+
+@pytest.mark.parametrize(
+    ("pod", "owner", "waits"),
+    [
+        (member(annotations={names.GANG_NAME: "ray", names.GANG_SIZE: "2"}), None, True),
+        (member({marks.SIGS_GROUP: "mpi"}), None, True),
+        (member(OF_JOBSET), jobset(), True),
+        (member(OF_JOBSET), None, False),
+        (member(OF_JOBSET), jobset(claims=False), False),
+        (member(OF_JOBSET), jobset(dependsOn=[{"name": "head", "status": "Ready"}]), False),
+        (member({marks.SIGS_GROUP: "mpi"}, schedulerName="volcano"), None, False),
+        (member({marks.SIGS_GROUP: "mpi"}, nodeName="node-1"), None, False),
+        (member({"app": "web"}), None, False),
+    ],
+)
+def test_the_webhook_gates_members_without_devices(pod, owner, waits) -> None:
+    known = SimpleNamespace(gangs=SimpleNamespace(objects=lambda *_: owner))
+    verdict = admission.judged(
+        webhook_lookup.WebhookLookup(lambda: known), "default", review.from_whole(pod), lambda: pod
+    )
+    gate = {"op": "add", "path": "/spec/schedulingGates", "value": [{"name": names.GATE}]}
+    assert verdict.patch == ((gate,) if waits else ())

@@ -32,25 +32,38 @@ def awaited(
     if len(refused) > spare:
         why = f"room for pod {refused[0].name}, which needs no devices; kube-scheduler says: {refused[0].unbound}"
         return replace(workload, waiting_for=why, unbindable=True)
-    newest = pods.newest_created(pod for pod in unplaced if not pod.unbound)
-    left_s = timestamps.seconds(newest) + VERDICT_S - time.time() if newest else 0.0
-    if left_s <= 0 or core.machine.knows(gang.key):
+    unjudged, holding = [pod for pod in unplaced if not pod.unbound], core.holding(gang)
+    if holding is not None:  # its gated members go to kube-scheduler now
+        left_s = holding.since + VERDICT_S - now if unjudged else 0.0
+    else:
+        newest = pods.newest_created(pod for pod in unjudged if not pod.gates)
+        left_s = timestamps.seconds(newest) + VERDICT_S - time.time() if newest else 0.0
+    if left_s <= 0 or (holding is None and core.machine.knows(gang.key)):
         return workload
     core.registry.look_at(gang, now + left_s)
     return replace(workload, waiting_for="nodes for its pods without devices")
 
 
+def is_in_the_way(core: decisions.Decisions, gang: tracked_gangs.TrackedGang) -> bool:
+    """Return whether a node that is kept for a gang has become too full, with one of its own members."""
+    taken = {pod.node for pod in core.view.companions(gang.workload)} & core.machine.foreign.short
+    grants = gang.placement.grants if taken and gang.placement else ()
+    return any(core.compiled.topology.nodes[grant.node].name in taken for grant in grants)
+
+
 def _may_evict(core: decisions.Decisions, workload: observed_gangs.ObservedGang) -> bool:
-    """Return whether a gang may make others leave, whose CPUs may be what its member lacks."""
+    """Return whether a gang makes others leave, or may: their CPUs may be what its member lacks."""
     machine, gang = core.machine, workload.gang
     assert gang is not None
+    if workload.identity in core.known.leaving.values():
+        return True
     return machine.config.preempt and any(held.gang.priority < gang.priority for held in machine.held)
 
 
 def _waits_alone(pod: pods.Pod) -> bool:
     """Return whether a pod without devices lacks a node, and can get one before the rest of its gang does."""
     beside_others = pod.group or pod.spread or any(not term.apart for term in pod.affinity)
-    return not (pod.claims or pod.node or pod.gates or beside_others)
+    return not (pod.claims or pod.node or set(pod.gates) - {names.GATE} or beside_others)
 
 
 def _least(workload: observed_gangs.ObservedGang, living: list[pods.Pod]) -> int:

@@ -1,0 +1,51 @@
+"""Takes the gate off members without devices, such as a launcher, when their gang has room or can't do without them."""
+
+import time
+
+from scheduler.apiserver import timestamps
+from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.loop import decisions, patience
+from scheduler.kube.objects import pods
+from scheduler.model import names
+
+
+def is_gated(pod: pods.Pod) -> bool:
+    """Return whether a pod waits for its gang, and needs no plan of its own."""
+    return names.GATE in pod.gates and not (pod.claims or pod.gone)
+
+
+def release(core: decisions.Decisions, identity: observed_gangs.Identity, now: float) -> None:
+    """Let the members without devices of a gang go to kube-scheduler, unless they would only wait for the others."""
+    living = [pod for pod in core.known.gangs.members(identity.key) if not (pod.gone or pod.deleting)]
+    gated = list(filter(is_gated, living))
+    if not gated:
+        return
+    if not (identity.key in core.machine.held or any(pod.place for pod in living)):
+        gang = core.registry.gangs.get(identity.key)
+        workload = gang.workload if gang is not None and gang.workload.members else None
+        if workload is not None and workload.complete and not _needs_them_first(workload):
+            return
+        # A driver may be the one that makes the other pods, as in Spark: it waits only while they are still coming.
+        left_s = timestamps.seconds(pods.newest_created(living)) + patience.BEHIND_S - time.time()
+        if left_s > 0 and _is_forming(core, identity, workload, living):
+            core.registry.look_for(identity, now + min(left_s, patience.BEHIND_S))
+            return
+    for pod in gated:
+        core.executor.let_go(pod)
+
+
+def _needs_them_first(workload: observed_gangs.ObservedGang) -> bool:
+    """Return whether the places of pods with devices may follow from those of the others."""
+    return any(not term.apart for member in workload.members for term in member.pod.affinity)
+
+
+def _is_forming(
+    core: decisions.Decisions,
+    identity: observed_gangs.Identity,
+    workload: observed_gangs.ObservedGang | None,
+    living: list[pods.Pod],
+) -> bool:
+    """Return whether pods or claims of a gang are still to come."""
+    if workload is None:
+        return core.view.misses_pods(identity, living)
+    return not (workload.complete or workload.problem)
