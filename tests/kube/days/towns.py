@@ -147,7 +147,7 @@ class Town:
         annotated = gang.kind in ("bare", "owned") and (size > 1 or gang.driver)
         if gang.driver:
             notes["role"] = "driver" if driver else "worker"
-        pod = live.pod(name, gang.name if annotated else "", size, f"gpus-{gang.gpus}", gated=not driver, **notes)
+        pod = live.pod(name, gang.name if annotated else "", size, f"gpus-{gang.gpus}", **notes)
         labels = {"gang": gang.name} | ({"driver": "yes"} if driver else {})
         if gang.tenant:
             labels[names.TENANT] = gang.tenant
@@ -323,7 +323,7 @@ class Town:
             self.patch(
                 "pods", name, {"status": {"phase": "Running", "startTime": started, "conditions": conditions}}, "status"
             )
-        elif not node and pod["metadata"]["labels"].get("driver") and (free := self._open_node()):
+        elif not node and _is_free_driver(pod) and (free := self._open_node()):
             binding = {"target": {"kind": "Node", "name": free}}
             self.server.objects.bind(self.target("pods", name, "binding"), binding, "kube-scheduler")
 
@@ -396,3 +396,7 @@ def quiet_scheduler(monkeypatch: Any, looks_ahead: bool = False) -> None:
     monkeypatch.setattr(served_versions.ServedVersions, "run", sleep)
     monkeypatch.setattr(served_versions.ServedVersions, "wait", sleep)
     monkeypatch.setattr(live.Cluster, "kubelet", sleep)
+
+
+def _is_free_driver(pod: dict[str, Any]) -> bool:
+    return bool(pod["metadata"]["labels"].get("driver")) and not pod["spec"].get("schedulingGates")

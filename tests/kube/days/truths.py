@@ -150,6 +150,8 @@ def faults(town: towns.Town) -> Iterator[str]:
         key, workers = record_of(town, gang), [pod for pod in pods if not pod["metadata"]["labels"].get("driver")]
         if town.pods(gang.name):
             live.add(key)
+        if any(gated(pod) for pod in pods if pod not in workers) and not (workers and all(map(gated, workers))):
+            yield f"{gang.name}: its driver is gated, and no workers wait for room"
         if not workers:
             if written.get(key, ("",))[0] == "Running" and not pods:
                 yield f"{gang.name}: no pod runs, and its record says {written[key]}"

@@ -198,7 +198,7 @@ OF_JOBSET = {marks.JOBSET_NAME: "train"}
     ],
 )
 def test_the_webhook_gates_members_without_devices(pod, owner, waits) -> None:
-    known = SimpleNamespace(gangs=SimpleNamespace(objects=lambda *_: owner))
+    known = SimpleNamespace(store={"jobsets": {("default", "train"): owner} if owner else {}})
     verdict = admission.judged(
         webhook_lookup.WebhookLookup(lambda: known), "default", review.from_whole(pod), lambda: pod
     )

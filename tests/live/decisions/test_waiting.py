@@ -307,3 +307,28 @@ async def test_plain_pods_go_where_the_extender_scores_best(team: teams.Team) ->
         assert wrote == {"kube-scheduler"} if team.site.tainted else wrote <= {"kube-scheduler", "muster"}
         devices = [row for rows in (await other.devices()).values() for row in rows]
         assert len(set(devices)) == 4
+
+
+async def test_a_launcher_and_its_workers_wait_for_each_other(team: teams.Team) -> None:
+    await team.create(work.gang("first", 8))
+    await team.bound(8)
+    launcher = work.job_spec(1)
+    spec = launcher["template"]["spec"]
+    del spec["resourceClaims"], spec["containers"][0]["resources"]["claims"]
+    spec["nodeSelector"] = {"example.com/launchers": team.name}
+    await team.apply(work.jobset("train", {"launcher": launcher, "workers": work.job_spec(2)}))
+    await team.phase("jobset-train", "Waiting")
+
+    async def gated() -> list[bool]:
+        own = sorted((pod["metadata"]["name"], pod) for pod in await team.pods())
+        return [bool(pod["spec"].get("schedulingGates")) for name, pod in own if name.startswith("train")]
+
+    assert await gated() == [True, True, True]
+    for pod in await team.pods():
+        if pod["metadata"]["name"].startswith("first"):
+            await team.delete("v1", "pods", pod["metadata"]["name"])
+    await team.event_note("JobSet/train", "GangIncomplete", "room for pod train-launcher")
+    assert await gated() == [False, True, True]
+    node = (await team.nodes())[0]["metadata"]["name"]
+    team.site.home.kubectl("label", "node", node, f"example.com/launchers={team.name}", "--overwrite")
+    await team.bound(3)

@@ -1,6 +1,9 @@
 """Which pods without claims wait for a gang with devices: launchers, drivers, the head of Ray."""
 
-from scheduler.kube.gangs import identities, marks, outlines
+from collections.abc import Mapping
+
+from scheduler.apiserver.json_objects import JsonObject
+from scheduler.kube.gangs import identities, marks
 from scheduler.kube.objects import pods
 
 KINDS = ("Annotated", marks.SIGS_POD_GROUP)
@@ -9,14 +12,14 @@ the leader of a LeaderWorkerSet may have to run before its workers are made.
 """
 
 
-def waits(pod: pods.Pod, objects: outlines.Objects) -> bool:
+def waits(pod: pods.Pod, jobsets: Mapping[tuple[str, str], JsonObject]) -> bool:
     """Return whether a pod without claims is made together with others of its gang that may have some."""
     identity = identities.of(pod)
     if identity is None or pod.group:
         return False
     if identity.kind != marks.JOBSET:
         return identity.kind in KINDS
-    spec = (objects(marks.JOBSET, identity.namespace, identity.owner) or {}).get("spec") or {}
+    spec = (jobsets.get((identity.namespace, identity.owner)) or {}).get("spec") or {}
     jobs = spec.get("replicatedJobs") or ()
     in_order = (spec.get("startupPolicy") or {}).get("startupPolicyOrder") == "InOrder"
     staged = in_order or marks.JOBSET_EXCLUSIVE in pod.annotations or any(job.get("dependsOn") for job in jobs)
