@@ -420,6 +420,13 @@ async def test_the_decision_log_of_a_live_run_replays(home: live.Cluster) -> Non
     await home.bound("a-0", "a-1", "a-2")
     await home.create(*(live.pod(f"b-{i}", "second", 2) for i in range(2)))
     await home.create(*(live.pod(f"c-{i}", "third", 9) for i in range(9)))
+
+    async def refused() -> bool:
+        records = [await home.placement(name) or {} for name in ("gang-second", "gang-third")]
+        said = {record.get("status", {}).get("reason") for record in records}
+        return said == {"InsufficientGPUs", "GangLargerThanCluster"}
+
+    await home.until(refused)
     await delete(home, "a-0", "a-1", "a-2")
     await home.bound("b-0", "b-1")
     await home.stop()
