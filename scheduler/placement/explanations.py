@@ -154,12 +154,12 @@ def _lines(story: Explanation) -> Iterator[str]:
     if isinstance(story.decision, placements.Placement):
         answer = story.decision
         pods = f"{len(answer.grants)} of {answer.gang.size} pods"
-        yield f"placed: {pods} on {reasons.counted(len(answer.nodes), 'node')} of {answer.level} {answer.domain}"
+        yield f"placed: {pods} on {reasons.counted(len(answer.nodes), 'node')} of {answer.where}"
         yield f"predicted bandwidth: {answer.bandwidth_mb_s} MB/s"
     else:
         yield f"refused: {story.decision}"
     for turn, candidate in enumerate(story.compared):
         terms = ", ".join(f"{name} {value}" for name, value in candidate.terms) or "first in the order of the rule"
-        yield f"{'chosen' if not turn else f'runner-up {turn}'}: {candidate.level} {candidate.domain}: {terms}"
+        yield f"{'chosen' if not turn else f'runner-up {turn}'}: {placements.called(candidate.level, candidate.domain)}: {terms}"
     for candidate in story.passed_over:
-        yield f"passed over: {candidate.level} {candidate.domain}: {candidate.refusal}"
+        yield f"passed over: {placements.called(candidate.level, candidate.domain)}: {candidate.refusal}"

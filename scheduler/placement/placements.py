@@ -10,6 +10,11 @@ Terms = tuple[tuple[str, int], ...]
 """Score terms by name, in the order in which they count; integers, lower is better."""
 
 
+def called(level: str, domain: str) -> str:
+    """Return what a sentence calls a domain. The root has its level's name."""
+    return "the cluster" if level == domain == "cluster" else f"{level} {domain}"
+
+
 @dataclass(frozen=True, slots=True)
 class Candidate:
     """A domain that was considered: its score terms, or why it was passed over."""
@@ -57,6 +62,11 @@ class Placement:
         """Yield ``(rank, role, grant)`` of every placed pod in rank order."""
         for (rank, role, _), grant in zip(self.gang.ranks(), self.grants, strict=False):
             yield rank, role, grant
+
+    @property
+    def where(self) -> str:
+        """Return what a sentence calls the tightest domain."""
+        return called(self.level, self.domain)
 
     @property
     def nodes(self) -> tuple[int, ...]:

@@ -58,9 +58,12 @@ class Bindings:
             return
         members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
         refused = [pod for pod in members if messages.is_refused(pod) and not (pod.claims or pod.gone or pod.deleting)]
-        nodes = filter(None, (self.core.known.live.node(member.pod.node) for member in gang.workload.members))
-        if absent := sorted({node.name for node in nodes if node.absent}):
+        bound = (member.pod for member in gang.workload.members if member.pod.node and not member.pod.gone)
+        nodes = {pod.node: self.core.known.live.node(pod.node) for pod in bound}
+        if absent := sorted(name for name, node in nodes.items() if node is not None and node.absent):
             self.core.executor.say_short(gang, messages.absent(absent, self.core.known.store.missing_s))
+        elif left := sorted(name for name, node in nodes.items() if node is None):
+            self.core.executor.say_short(gang, messages.departed(left))
         elif refused:
             self.core.executor.say_not_bound_yet(gang, messages.runs_without(refused))
         else:

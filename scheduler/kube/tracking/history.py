@@ -126,4 +126,4 @@ def text(effect: effects.Effect) -> str:
 
 
 def _held(placement: placements.Placement) -> str:
-    return f"{len(placement.grants)} pods' devices in {placement.level} {placement.domain}"
+    return f"{len(placement.grants)} pods' devices in {placement.where}"

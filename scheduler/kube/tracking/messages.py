@@ -40,7 +40,7 @@ RUNS_WITHOUT = "the gang runs without"
 """Begins what is said of its pods without devices that have no node."""
 
 LOST_NODE = "the gang has lost node"
-"""Begins what is said while a deleted node may come back."""
+"""Begins what is said of a gang that has pods on a deleted node."""
 
 OFFERED = "it would start in"
 """Begins what others could do for a gang."""
@@ -139,9 +139,7 @@ def placed(placement: placements.Placement) -> str:
     speed = (
         f", predicted {placement.bandwidth_mb_s / 1000:.0f} GB/s for a collective" if placement.bandwidth_mb_s else ""
     )
-    return (
-        f"{place} in {placement.level} {placement.domain}, {reasons.counted(gpus, 'device')}{speed}{_served(placement)}"
-    )
+    return f"{place} in {placement.where}, {reasons.counted(gpus, 'device')}{speed}{_served(placement)}"
 
 
 def _served(placement: placements.Placement) -> str:
@@ -155,11 +153,9 @@ def _served(placement: placements.Placement) -> str:
 
 def offered(offer: room_search.Offer) -> str:
     """Say what would let a gang start."""
-    place = f"{OFFERED} {offer.placement.level} {offer.placement.domain} if"
+    place = f"{OFFERED} {offer.placement.where} if"
     if offer.way == "defragment":
-        moves = [
-            f"{entry.running.gang.name} to {entry.placement.level} {entry.placement.domain}" for entry in offer.moves
-        ]
+        moves = [f"{entry.running.gang.name} to {entry.placement.where}" for entry in offer.moves]
         return f"{place} other gangs moved: {_some(moves)}; --defragment execute does that"
     victims = []
     for entry, lost, keeps in zip(offer.gone, offer.lost_gpu_s, offer.keeps or (0,) * len(offer.gone), strict=True):
@@ -314,6 +310,11 @@ def absent(nodes: list[str], kept_s: float) -> str:
     """Say that the Node objects under some pods of a gang were deleted, whose machines may still run."""
     waits = f"its pods there keep their devices for up to {kept_s:.0f} s, in case the node registers again"
     return f"{LOST_NODE} {_some(nodes)}, which was deleted while it was ready; {waits}"
+
+
+def departed(nodes: list[str]) -> str:
+    """Say that the nodes under some pods of a gang are gone for good."""
+    return f"{LOST_NODE} {_some(nodes)}, which left the cluster; its pods there count as lost"
 
 
 def vanished(kept_s: float) -> str:

@@ -11,8 +11,10 @@ import pytest
 from scheduler.gang import effects, events, machine_state
 from scheduler.kube.objects import volumes
 from scheduler.kube.reports import true_reasons
+from scheduler.kube.tracking import messages
 from scheduler.kube.views import node_demand
 from scheduler.model import gangs, levels, node_admission, reasons, requests
+from scheduler.placement import placements
 from tests.gang.test_machine_live import NAMES, core, gang
 from tests.kube import live
 from tests.kube.days import steps, test_later_runs, towns, truths
@@ -153,6 +155,21 @@ def test_closed_nodes_count_only_where_the_gang_would_go(lived: Live) -> None:
         await asyncio.sleep(20)
         assert said(town, "tied").endswith("take nothing new: 1 (is cordoned)")
         assert "take nothing new: 2 (is cordoned); GPUs that take nothing new: 1" in said(town, "free")
+
+    lived(play)
+
+
+def test_a_gang_says_that_it_has_lost_a_node_until_it_has_another(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("train", "job", 2, 8))
+        await asyncio.sleep(20)
+        town.remove(town.pods("train")[0]["spec"]["nodeName"])
+        for second in range(60):
+            await asyncio.sleep(1)
+            [record] = town.of("gangplacements.muster.dev")
+            running = sum(item["spec"].get("nodeName") in nodes(town) for item in town.pods("train"))
+            assert running == 2 or record["status"]["message"], second
+        assert running == 2 and not record["status"]["message"]
 
     lived(play)
 
@@ -405,3 +422,8 @@ def test_kept_nodes_are_not_named_to_a_gang_that_selects_others(
         assert "nodes are kept" not in truths.records(town)["job-elsewhere"][2]
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", queue="quick", patience_s=100.0)
+
+
+def test_a_gang_across_all_levels_is_in_the_cluster() -> None:
+    placement = placements.Placement(gang("wide", 1), (), "cluster", "cluster", 0)
+    assert messages.placed(placement).startswith("0 pods on 0 nodes in the cluster,")
