@@ -296,11 +296,15 @@ class Decisions:
     def _run_on(self, gang: tracked_gangs.TrackedGang, effect: effects.Refill, now: float) -> None:
         """Follow what is left of a gang; its other pods are asked for again."""
         before = gang.plan
-        if before is None:  # the devices were kept for pods to come, which need all of them
+        left = tuple(gang.ranked[rank] for rank in effect.keeps) if before is not None else ()
+        if before is None or {pod.uid for pod in before.pods}.isdisjoint(left):
+            # The devices were kept for pods that have none yet, which need all of them.
+            if before is not None:
+                self.drop_plan(gang)
             gang.waits()
             self.decide(events.Reconsidered(gang.key), now)
         else:
-            left, unwritten = tuple(gang.ranked[rank] for rank in effect.keeps), gang.unwritten
+            unwritten = gang.unwritten
             gang.placed(effect.placement, effect.decision, effect.because)
             self._replace_lost_pods(gang)
             others = self._narrow(gang, before, left)

@@ -9,6 +9,11 @@ N0, N1, N2 = (f"sim-b00-r00-n0{number}" for number in range(3))
 FULL = ("submit", Gang("full", "bare", 2, 8)), ("pause", 30)
 
 KNOWN = {
+    "a-node-lost-while-all-successors-wait-for-their-devices": days.Day(
+        "hgx-h100=2",
+        [("submit", Gang("next", "bare", 2, 8)), ("pause", 1), ("apply again", "next"), ("pause", 0.02)]
+        + [("remove", N0), ("settle",)],
+    ),
     "an-older-gang-behind-a-more-important-one": days.Day(
         "hgx-h100=3",
         [*FULL, ("submit", Gang("next", "bare", 2, 8)), ("pause", 30), ("submit", Gang("small", "bare", 1, 2))]
