@@ -252,6 +252,7 @@ class GangUpdates:
             self.core.executor.observer.completed(gang)
         if workload.evicted:
             self.core.executor.go_on_evicting(workload)  # ours, or begun by a leader before
+        self._running.note_ending(gang, now)
         if not alive:
             self._ends.check_vanished(gang, now)
         elif leaves and gang.plan is None:

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from scheduler.kube.loop import usage_updates
 from tests.kube.days import clocks, days, steps, towns, truths
 
@@ -89,5 +91,26 @@ def test_others_leave_only_for_what_pods_that_end_do_not_free(tmp_path, monkeypa
         _hold(town, "done", False)
         await asyncio.sleep(10)
         assert (_staying(town, "low"), _staying(town, "high")) == (2, 2)
+
+    _play(tmp_path, monkeypatch, 4, play)
+
+
+@pytest.mark.parametrize(("priority", "ends"), [(50, True), (200, True), (200, False)])
+def test_nobody_leaves_in_the_place_of_pods_that_their_operator_deletes(priority, ends, tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(towns.Gang("done", "owned", 2, 8, priority))
+        town.submit(towns.Gang("low", "bare", 2, 8, 0))
+        await asyncio.sleep(10)
+        _hold(town, "done")
+        del town.gangs["done"]
+        for pod in town.pods("done"):
+            town.delete("pods", pod["metadata"]["name"])
+        await asyncio.sleep(2)
+        town.submit(towns.Gang("high", "job", 2, 8, 100))
+        await asyncio.sleep(20)
+        assert _staying(town, "low") == 2
+        _hold(town, "done", not ends)
+        await asyncio.sleep(10 if ends else 200 + usage_updates.HANG_S)
+        assert (_staying(town, "low"), _staying(town, "high")) == (2 if ends else 0, 2)
 
     _play(tmp_path, monkeypatch, 4, play)

@@ -7,7 +7,14 @@ from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.loop import decisions, missing_pods
 from scheduler.kube.reports import annotation_advice
 from scheduler.kube.tracking import tracked_gangs
-from scheduler.kube.views import last_checkpoints, partial_growths, refused_nodes, running_parts, workload_priorities
+from scheduler.kube.views import (
+    last_checkpoints,
+    partial_growths,
+    refused_nodes,
+    remade_gangs,
+    running_parts,
+    workload_priorities,
+)
 from scheduler.model import gangs, names
 
 
@@ -68,6 +75,16 @@ class RunningGangs:
             return
         if now - age_s > holding.saved_at + last_checkpoints.NEWER_S:
             self.core.decide(events.CheckpointWritten(gang.key, age_s), now)
+
+    def note_ending(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Let the machine know whether the devices of a gang are about to be free, unless its operator restarts it."""
+        holding = self.core.holding(gang)
+        if holding is None:
+            return
+        ending = remade_gangs.successors_of_ending(self.core.view, gang.workload) is remade_gangs.Successors.UNKNOWN
+        ending = ending and not self.core.overdue.text(member.pod for member in gang.workload.members)
+        if ending != holding.ending:
+            self.core.decide(events.GangEnding(gang.key, ending), now)
 
     def _regains_minimum(self, gang: tracked_gangs.TrackedGang, asked: gangs.Gang, now: float) -> bool:
         """Let a gang that had no room for all its pods fill the gaps first; return whether that settles it for now.
