@@ -1,6 +1,6 @@
 """Which pods make which gang, which claims they have, and which gangs a change concerns."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
@@ -45,6 +45,7 @@ class GangIndex:
     by_node: set[str] = field(default_factory=set)
     objects: outlines.Objects = nothing
     _grouped: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
+    _sharing: dict[mirror.Key, Counter[str]] = field(default_factory=dict)
     _single: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
     _identity: dict[mirror.Key, observed_gangs.Identity] = field(default_factory=dict)
     _members: dict[str, dict[mirror.Key, pods.Pod]] = field(default_factory=dict)
@@ -118,6 +119,12 @@ class GangIndex:
         """Return the name of a pod that Kueue counts in a pod group, and that is placed alone; "" for none."""
         return min(self._single.get((namespace, group), ()), default="")
 
+    def sharing(self, namespace: str, group: str) -> list[list[pods.Pod]]:
+        """Return the pods of a PodGroup by gang, if they are of several."""
+        gangs = self._sharing.get((namespace, group), ())
+        several = sorted(gangs) if len(gangs) > 1 else []
+        return [[pod for pod in self._members[gang].values() if pod.group == group] for gang in several]
+
     def users(self, claim: claims.Claim) -> list[mirror.Key]:
         """Return the pods that name a claim, and the one that it was made for."""
         users = {*self._users.get((claim.namespace, claim.name), ())}
@@ -136,6 +143,9 @@ class GangIndex:
             self._grouped[key[0], after.group].add(key)
         elif before is not None and before.group:
             _discard(self._grouped, (key[0], before.group), key)
+        if old != new or _for_quorum(before) != _for_quorum(after):
+            self._count_sharing(before, old, -1)
+            self._count_sharing(after, new, +1)
         if old is not None and old != new:
             self._members[old.key].pop(key, None)
             self.dirty[old.key] = old
@@ -157,6 +167,19 @@ class GangIndex:
                 self._users[key[0], ref.claim].add(key)
         if old != new or not _alike(before, after, "version"):
             self.dirty[new.key] = new
+
+    def _count_sharing(self, pod: pods.Pod | None, gang: observed_gangs.Identity | None, change: int) -> None:
+        """Count a pod of a PodGroup, and have the other gangs of that group looked at again: its minimum is for all."""
+        if pod is None or gang is None or not pod.group:
+            return
+        group = pod.namespace, pod.group
+        gangs = self._sharing.setdefault(group, Counter())
+        gangs[gang.key] += change
+        if gangs[gang.key] <= 0:
+            del gangs[gang.key]
+        if not gangs:
+            del self._sharing[group]
+        self._mark([other for other in gangs if other != gang.key])
 
     def _count_single(self, pod: pods.Pod | None, exists: bool) -> None:
         """Take note of a lone pod of a pod group of Kueue; the gang of the others depends on whether there is any."""
@@ -231,3 +254,8 @@ def _alike(before: Any, after: Any, *but: str) -> bool:
     if before is None or after is None:
         return False
     return bool(replace(before, **{name: getattr(after, name) for name in but}) == after)
+
+
+def _for_quorum(pod: pods.Pod | None) -> tuple[object, ...]:
+    """Return what other gangs of a pod's PodGroup read of it."""
+    return (pod.group, pod.finished, bool(pod.place)) if pod is not None and pod.group else ()

@@ -12,6 +12,8 @@ WORKLOAD = "Workload"
 NAMESPACE = "Namespace"
 SINGLE_POD = "SinglePod"
 """By the name of a pod group of Kueue: one of its pods that is placed alone."""
+SHARED_GROUP = "SharedGroup"
+"""By the name of a PodGroup of Kubernetes whose pods are of several gangs: these pods, in a list for each gang."""
 
 # JobSet; labels of its Jobs and their pods.
 JOBSET_NAME = "jobset.sigs.k8s.io/jobset-name"

@@ -507,6 +507,8 @@ class GangView:
         if kind == marks.NAMESPACE:
             labels = self.known.store["namespaces"].get(("", name))
             return None if labels is None else {"metadata": {"name": name, "labels": labels}}
+        if kind == marks.SHARED_GROUP:
+            return {"gangs": self.known.gangs.sharing(namespace, name)}
         if kind == marks.SINGLE_POD:
             single = self.known.gangs.single(namespace, name)
             return {"metadata": {"namespace": namespace, "name": single}} if single else None

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from scheduler.model import names
 from tests.kube import live
 from tests.kube.days import towns, truths
 from tests.kube.tracking import groups
@@ -83,3 +84,35 @@ def test_jobs_of_one_group_start_together(
         assert running(town, "last") == 3
 
     groups.run(tmp_path, monkeypatch, play, 3)
+
+
+def test_a_small_job_starts_beside_one_that_has_the_minimum_of_their_group(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        Group(town, "native", (2,))
+        _job_in(town, "learner", 1, "g")
+        await asyncio.sleep(10)
+        assert running(town) == 0
+        _job_in(town, "actors", 2, "g")
+        await asyncio.sleep(10)
+        assert running(town) == 3
+        town.delete("jobs.batch", "actors")
+        for index in range(2):
+            town.delete("pods", f"actors-{index}")
+        await asyncio.sleep(200)
+        assert running(town) == 1
+        assert [item["status"]["phase"] for item in town.of(truths.RECORDS)] == ["Running"]
+
+    groups.run(tmp_path, monkeypatch, play, 3)
+
+
+def test_gangs_that_share_a_group_reach_its_minimum_together(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        group = Group(town, "native", (4,))
+        for name, expected in (("one", 0), ("two", 4)):
+            group.make(0, 0, above={"annotations": {names.GANG_NAME: name, names.GANG_SIZE: "2"}})
+            await asyncio.sleep(10)
+            assert running(town) == expected
+
+    groups.run(tmp_path, monkeypatch, play, 4)

@@ -56,6 +56,13 @@ def is_part(pod: pods.Pod, objects: outlines.Objects) -> bool:
     return group == pod.group and 0 < count < (outlines.gang_rule(own).get("minCount") or 0)
 
 
+def beside(namespace: str, group: str, members: Iterable[pods.Pod], objects: outlines.Objects) -> list[pods.Pod]:
+    """Return the living pods of a PodGroup that are of other gangs than some pods; kube-scheduler counts them too."""
+    gangs = (objects(marks.SHARED_GROUP, namespace, group) or {}).get("gangs") or ()
+    own = {pod.uid for pod in members} if gangs else set()
+    return [pod for gang in gangs if own.isdisjoint(pod.uid for pod in gang) for pod in gang if not pod.finished]
+
+
 def priority(item: JsonObject) -> int | None:
     """Return the priority that a group gives its gang; None for one below another, whose pods have that of the topmost."""
     spec = item.get("spec") or {}

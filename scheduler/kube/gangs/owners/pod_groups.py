@@ -28,10 +28,11 @@ def native(
     where, spec = f"PodGroup {identity.namespace}/{identity.owner}", item.get("spec") or {}
     composite_pod_groups.check_alone(identity, item, objects)
     least = outlines.amount(outlines.gang_rule(item).get("minCount"), 0, where, MIN_COUNT) or 1
+    least = max(1, least - _placed_beside(identity, members, objects))
     members = namesakes.without_former(members, item)
     # kube-scheduler counts no pod that has ended, and binds none below the minimum.
     waits = any(not (member.node or member.gone) for member in members)
-    whole = _grown(identity, members, where, least, keeps=waits)
+    whole = _grown(identity, members, where, least, keeps=waits, edited=item["metadata"].get("generation") != 1)
     if disruptions.only_whole(spec):
         whole = replace(whole, min_member=max(whole.min_member, disruptions.running(members)))
     return (
@@ -43,6 +44,13 @@ def native(
             priority=group_rules.priority(item),
         ),
     )
+
+
+def _placed_beside(identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
+    """Return how many pods of a PodGroup have their place as other gangs, such as a Job that has the minimum by itself."""
+    if identity.kind != marks.POD_GROUP:
+        return 0
+    return sum(bool(pod.place) for pod in group_rules.beside(identity.namespace, identity.owner, members, objects))
 
 
 def sigs(
@@ -80,8 +88,9 @@ def lacking(identity: observed_gangs.Identity, members: Sequence[pods.Pod], obje
     if item is None:
         return 0
     least = (item.get("spec") or {}).get("minMember") or outlines.gang_rule(item).get("minCount") or 1
+    least = max(1, int(least) - _placed_beside(identity, members, objects))
     members = _latest_run(namesakes.without_former(members, item), lambda _: least)
-    return max(0, int(least) - sum(not member.gone or outlines.has_succeeded(member) for member in members))
+    return max(0, least - sum(not member.gone or outlines.has_succeeded(member) for member in members))
 
 
 def kueue(
