@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from scheduler.kube.tracking import messages
 from scheduler.model import names
 from tests.kube import live
 from tests.kube.days import towns
@@ -66,7 +67,8 @@ def test_a_gang_says_at_once_that_its_node_was_deleted(
         if returns:
             town.bring_back(node)
         await asyncio.sleep(2 if returns else 45)
-        assert "lost node" not in group.status()["message"] and running(town) == 1 + returns
+        assert group.status()["message"] == ("" if returns else messages.departed([node]))
+        assert running(town) == 1 + returns
 
     groups.run(tmp_path, monkeypatch, play, 3)
 
