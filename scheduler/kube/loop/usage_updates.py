@@ -22,11 +22,6 @@ SETTLE_S = 5.0
 SETTLE_MOST_S = 30.0
 """... or the first has waited so long: a gang that starts on the first few keeps their bandwidth for life."""
 
-HANG_S = 600.0
-"""A late pod on a node that answers counts as leaving for so much longer. What holds it up, such as a finalizer, mostly
-holds up the next victims too.
-"""
-
 
 @dataclass(slots=True, eq=False)
 class UsageUpdates:
@@ -185,10 +180,7 @@ class UsageUpdates:
         pod = self.known.pod_of(uid)
         if pod is None or pod.finished:
             return devices_free.WAIT_S - known_s
-        if not self._leaves(uid):
-            return 0.0
-        node = self.known.live.node(pod.node)
-        return devices_free.left_s(pod) + (HANG_S if node is not None and node.ready else 0.0)
+        return devices_free.left_s(pod) if self._leaves(uid) else 0.0
 
     def update_conflicts(self, now: float) -> None:
         """Close devices that are given out twice."""

@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-from scheduler.kube.loop import usage_updates
 from tests.kube.days import clocks, days, steps, towns, truths
 
 
@@ -15,7 +14,7 @@ async def _contest(town):
     await asyncio.sleep(30)
     steps.take(town, ("linger", "hangs", 1))
     town.submit(towns.Gang("grows", "owned", 2, 8, 300, least=1))
-    await asyncio.sleep(300 + usage_updates.HANG_S)
+    await asyncio.sleep(300)
 
 
 def _bound(town, gang):
@@ -62,22 +61,6 @@ def _play(folder, monkeypatch, nodes, play):
     clocks.run(live_through(), monkeypatch)
 
 
-def test_an_elastic_gang_is_not_shrunk_again_while_its_pods_are_late(tmp_path, monkeypatch):
-    async def play(town):
-        town.submit(towns.Gang("low", "bare", 5, 8, 0, least=1))
-        await asyncio.sleep(10)
-        _hold(town, "low")
-        town.submit(towns.Gang("high", "job", 2, 8, 100))
-        await asyncio.sleep(300)
-        assert _staying(town, "low") == 3
-        assert "should have ended" in truths.records(town)["job-high"][2]
-        _hold(town, "low", False)
-        await asyncio.sleep(10)
-        assert (_staying(town, "low"), _staying(town, "high")) == (3, 2)
-
-    _play(tmp_path, monkeypatch, 5, play)
-
-
 def test_others_leave_only_for_what_pods_that_end_do_not_free(tmp_path, monkeypatch):
     async def play(town):
         town.submit(towns.Gang("done", "bare", 1, 8, 0))
@@ -110,7 +93,7 @@ def test_nobody_leaves_in_the_place_of_pods_that_their_operator_deletes(priority
         await asyncio.sleep(20)
         assert _staying(town, "low") == 2
         _hold(town, "done", not ends)
-        await asyncio.sleep(10 if ends else 200 + usage_updates.HANG_S)
+        await asyncio.sleep(10 if ends else 200)
         assert (_staying(town, "low"), _staying(town, "high")) == (2 if ends else 0, 2)
 
     _play(tmp_path, monkeypatch, 4, play)
