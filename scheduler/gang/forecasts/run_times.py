@@ -161,12 +161,14 @@ def other_kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
 
 
 def in_words(expected_s: float | None) -> str:
-    """Say for how long a gang is expected to run.
+    """Say for how long a gang is expected to run; the words may follow a sentence about other pods.
 
     >>> in_words(5400)
-    'expected to run 90 min'
+    'this gang is expected to run 90 min'
     """
-    return "nothing tells how long it runs" if expected_s is None else f"expected to run {span(expected_s)}"
+    if expected_s is None:
+        return "nothing tells how long this gang runs"
+    return f"this gang is expected to run {span(expected_s)}"
 
 
 def span(seconds: float) -> str:

@@ -125,8 +125,8 @@ def test_a_waiting_gang_says_what_its_place_rests_on():
     submit(machine, 6 * HOUR, gang("next", 1))
     large, late = machine.why("large"), machine.why("next")
     kept = "kept for it as they get free: r0n0, r0n1, r0n2, r1n0 and 2 more"
-    assert large is not None and large.detail.endswith(f"expected to run 90 min, {kept}")
-    assert late is not None and late.detail.endswith("nothing tells how long it runs")
+    assert large is not None and large.detail.endswith(f"this gang is expected to run 90 min, {kept}")
+    assert late is not None and late.detail.endswith("nothing tells how long this gang runs")
 
 
 def test_a_gang_is_due_later_the_longer_it_runs_and_within_a_week():

@@ -189,7 +189,7 @@ async def report(team: teams.Team, claim: JsonDict, kind: str) -> None:
 
 def lacking(message: str) -> str:
     """Return what a gang lacks without how long it is expected to run: that is learned from the tests before."""
-    return re.sub(r" \((expected to run [^)]*|nothing tells how long it runs)\)", "", message)
+    return re.sub(r" \((this gang is expected to run [^)]*|nothing tells how long this gang runs)\)", "", message)
 
 
 async def last_made(team: teams.Team, gang: list[JsonDict]) -> float:
