@@ -15,7 +15,7 @@ from scheduler.kube.cluster import mirror, ownership, shared_claims
 from scheduler.kube.gangs import marks, observed_gangs, plans
 from scheduler.kube.loop import patience
 from scheduler.kube.objects import claims, pods
-from scheduler.kube.reports import gang_reports, job_advice, reservation_answer
+from scheduler.kube.reports import gang_reports, job_advice, reservation_answer, share_advice
 from scheduler.kube.tracking import messages, observers, tracked_gangs
 from scheduler.kube.writer import devices_free, evictors, fenced_client, kubernetes_events, plan_writer
 from scheduler.model import names
@@ -314,7 +314,12 @@ class Executor(gang_reports.GangReports):
         self._keep(asyncio.create_task(self.evictor.evict(members, "NotBound"), name=f"give up {gang.key}"))
 
     def _advise(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Name the fields that the gang's Jobs lack to survive an eviction, before there is one: they can't be added later."""
+        """Name the fields that the gang's Jobs lack to survive an eviction, and its claims to get a share of a GPU.
+
+        Neither can be added later.
+        """
+        for text in share_advice.whole_gpus(self.known, gang.workload):
+            self._record(gang, kubernetes_events.Reason.WHOLE_GPU_ASKED, text)
         for job, text in job_advice.needed(self.known, [member.pod for member in gang.workload.members]):
             self.recorder.record(job, kubernetes_events.Reason.EVICTIONS_COUNT, text)
 

@@ -10,7 +10,7 @@ from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs,
 from scheduler.kube.gangs.owners import pod_groups
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import kueue
-from scheduler.kube.tracking import messages, tracked_gangs
+from scheduler.kube.tracking import group_minimums, messages, tracked_gangs
 from scheduler.kube.views import remade_gangs
 from scheduler.model import reasons
 
@@ -114,7 +114,8 @@ class MissingPods:
             gang.runs_short()
             self.core.registry.short.add(gang.key)
             with gang.seen_as(replace(gang.workload, waiting_for=reasons.counted(lacking, "more pod"))):
-                self.core.executor.say_short(gang, messages.short(gang, lost, kept_s, self._nodeless(gang)))
+                text = messages.short(gang, lost, kept_s, self._nodeless(gang))
+                self.core.executor.say_short(gang, text + group_minimums.new_pods(gang) + group_minimums.remedy(gang))
         self.core.registry.look_at(gang, since + (patience.SAY_S if now < since + patience.SAY_S else kept_s))
         return True
 

@@ -19,12 +19,16 @@ def unread(known: world.World, workload: observed_gangs.ObservedGang) -> list[st
 
 
 def _other_gangs(workload: observed_gangs.ObservedGang) -> Iterator[str]:
-    """Yield a sentence for each gang of another scheduler that a pod names which Muster places alone."""
+    """Yield a sentence for each gang of another scheduler that pods name which are in no group that Muster reads."""
     remedy = f"for a gang, annotate its pods with {names.GANG_NAME} and {names.GANG_SIZE}"
-    for member in workload.members if workload.identity.kind == "Pod" else ():
+    kind = workload.identity.kind
+    so = (
+        "this pod starts alone" if kind == "Pod" else f"{workload.identity.where} waits for no other pods of that group"
+    )
+    for member in workload.members if kind in ("Pod", marks.JOB, marks.JOBSET, marks.LWS) else ():
         for key in marks.OTHER_GANGS:
             if key in member.pod.annotations or key in member.pod.labels:
-                yield f"{key} makes no gang for Muster, so this pod starts alone; {remedy}"
+                yield f"{key} makes no gang for Muster, so {so}; {remedy}"
 
 
 def annotations_of(known: world.World, workload: observed_gangs.ObservedGang) -> Iterator[Mapping[str, str]]:

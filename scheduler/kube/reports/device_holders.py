@@ -33,7 +33,7 @@ def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang
         node = fleet.nodes[row]
         users = _users(known, node.name)
         said += [
-            f"{gpu.name} of {node.name}, which {users[gpu.name]} has"
+            f"{gpu.name} of {node.name}, which {_having(users[gpu.name])}"
             for gpu in node.gpus
             if int(suiting[row]) >> gpu.index & 1 and gpu.name in users
         ]
@@ -109,10 +109,16 @@ def _why_kept(known: world.World, machine: decision_machine.Machine, claim: clai
     return f"{claim.key}, which pods {some} share: not all of them can be evicted, so none is"
 
 
-def _users(known: world.World, node: str) -> dict[str, str]:
+def _users(known: world.World, node: str) -> dict[str, list[str]]:
     """Return who has the devices of a node, by device."""
-    users: dict[str, str] = {}
+    users: dict[str, list[str]] = {}
     for claim in known.on_pool.get(node, {}).values():
         named = [f"pod {space}/{name}" for space, name in known.gangs.users(claim) if known.pod((space, name))]
-        users |= {row.device: (named or [f"claim {claim.key}"])[0] for row in claim.rows or () if row.pool == node}
+        for device in {row.device for row in claim.rows or () if row.pool == node}:
+            users.setdefault(device, []).append((named or [f"claim {claim.key}"])[0])
     return users
+
+
+def _having(users: list[str]) -> str:
+    first, *others = sorted(users)
+    return f"{first} shares with {reasons.counted(len(others), 'other')}" if others else f"{first} has"

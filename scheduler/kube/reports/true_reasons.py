@@ -41,7 +41,12 @@ def of_effect(
     if isinstance(event, events.GangChanged) and event.gang == effect.gang and event.gang.name in machine.held:
         refusal = _of_growth(machine, event, effect.rejection)
         return replace(effect, rejection=_of_leaders(machine, effect.gang, refusal))
-    return replace(effect, rejection=restated(machine, effect.rejection))
+    refusal = restated(machine, effect.rejection)
+    if effect.gang.name in machine.held and _with_usable_domain(machine, effect.gang, refusal) is not refusal:
+        refusal = replace(
+            refusal, nearest=""
+        )  # others left for it in the same decision: what it lacked is not known now
+    return replace(effect, rejection=refusal)
 
 
 def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> reasons.Rejection:

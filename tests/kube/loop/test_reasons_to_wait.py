@@ -1,15 +1,19 @@
 """What a gang that waits is told is true now, and names who or what is in its way."""
 
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from scheduler.gang import queue_config
+from scheduler.gang import effects, events, queue_config
 from scheduler.kube.gangs import marks
 from scheduler.kube.loop import patience, room_search
+from scheduler.kube.reports import true_reasons
 from scheduler.kube.tracking import overdue_pods
+from scheduler.model import node_admission
+from tests.gang import test_machine_live
 from tests.kube import live
 from tests.kube.cluster.node_choice import growth
 from tests.kube.cluster.test_pods_beside_others import notes
@@ -46,6 +50,32 @@ async def test_the_holder_of_the_only_gpu_that_suits_is_named(home: live.Cluster
     await home.bound("first")
     await home.create(live.pod("second", claim="third"))
     await told(home, "second", "only 1 of 8 GPUs suits what it asks for", f"of {name}, which pod default/first has")
+
+
+async def test_all_who_share_the_only_gpu_that_suits_are_counted(home: live.Cluster) -> None:
+    selector = {"cel": {"expression": 'device.attributes["gpu.muster.dev"].index == 3'}}
+    await home.create(live.template("half", 1, selectors=[selector], capacity={"requests": {"milli": "500"}}))
+    await home.start()
+    await home.create(live.pod("first", claim="half"), live.pod("second", claim="half"))
+    await home.bound("first", "second")
+    await home.create(live.pod("third", claim="half"))
+    await told(home, "third", "which pod default/first shares with 1 other")
+
+
+async def test_a_claim_for_memory_alone_is_told_that_it_takes_a_whole_gpu(home: live.Cluster) -> None:
+    await home.create(live.template("memory", 1, capacity={"requests": {"memory": "2Gi"}}))
+    await home.create(live.template("share", 1, capacity={"requests": {"memory": "2Gi", "milli": "1"}}))
+    await home.start()
+    await home.create(live.pod("share", claim="share"))
+    await home.bound("share")
+    await home.create(live.pod("whole", claim="memory"))
+
+    async def advice() -> dict[str, str]:
+        listed, _ = await home.api.list("/apis/events.k8s.io/v1/namespaces/default/events")
+        return {e["regarding"]["name"]: e["note"] for e in listed if e["reason"] == "WholeGPUAsked"}
+
+    said = await home.until(advice)
+    assert said.keys() == {"whole"} and 'add milli: "1"' in said["whole"]
 
 
 async def test_pods_that_do_not_end_are_named_with_the_way_out(
@@ -130,3 +160,13 @@ async def test_more_nodes_that_do_not_suit_are_no_event(home: live.Cluster) -> N
     await home.create(live.pod("later"))
     await home.until(lambda: notes(home, "later"))  # Events are written in their order
     assert len(await notes(home, "picky")) == 1
+
+
+def test_a_gang_for_which_others_leave_at_once_is_told_of_no_domain_that_it_may_not_use() -> None:
+    machine, wide = test_machine_live.core(preempt=True), test_machine_live.gang("wide", 2, 4, required="rack")
+    chosen = node_admission.Requirement(node_admission.NAME, "In", tuple(test_machine_live.NAMES[3:5]), field=True)
+    role = replace(wide.roles[0], request=replace(wide.roles[0].request, nodes=node_admission.Admission((chosen,))))
+    machine.handle(events.GangSubmitted(replace(wide, roles=(role,))), 0)
+    urgent = events.GangSubmitted(replace(wide, name="urgent", roles=(role,), priority=5))
+    waits = true_reasons.of_effect(machine, machine.handle(urgent, 1)[0], urgent)
+    assert isinstance(waits, effects.Wait) and "b0/r0" not in str(waits.rejection)

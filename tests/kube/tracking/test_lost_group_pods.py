@@ -44,6 +44,33 @@ def test_devices_are_kept_for_the_next_pods(tmp_path: Path, monkeypatch: pytest.
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
+def test_pods_that_wait_for_a_stale_minimum_are_told_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        group = Gang("group", "group", 3, 8)
+        town.submit(group)
+        await asyncio.sleep(5)
+        for pod in town.pods("group")[1:]:
+            town.delete("pods", pod["metadata"]["name"])
+        await asyncio.sleep(10)
+        town._make(group)
+        await asyncio.sleep(15)
+        text = truths.records(town)["sigs-podgroup-group"][2]
+        assert (
+            "1 new pod starts when the others are there, or after that time" in text and "lower spec.minMember" in text
+        )
+        await asyncio.sleep(110)
+        assert running(town, "group") == 2
+        for pod in town.pods("group"):
+            town.delete("pods", pod["metadata"]["name"])
+        await asyncio.sleep(60)
+        town._make(group)
+        await asyncio.sleep(60)
+        text = truths.records(town)["sigs-podgroup-group"][2]
+        assert "waiting for 2 of 3 pods" in text and "lower spec.minMember of PodGroup default/group" in text
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
 @pytest.mark.parametrize(("least", "phase"), [(1, "Failed"), (2, "Succeeded")])
 def test_nothing_is_kept_for_a_pod_that_is_not_needed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, least: int, phase: str

@@ -11,7 +11,7 @@ from scheduler.kube.loop import decisions, missing_pods, patience
 from scheduler.kube.loop.gang_phases import gang_ends, running_gangs
 from scheduler.kube.objects import pods
 from scheduler.kube.reports import reservation_answer
-from scheduler.kube.tracking import tracked_gangs
+from scheduler.kube.tracking import group_minimums, tracked_gangs
 from scheduler.kube.views import used_quotas, volume_holders, workload_priorities
 from scheduler.model import names
 
@@ -54,6 +54,8 @@ class IncompleteGangs:
         overdue_at = min(overdue_at, max(since, _all_gated_since(gang.workload, now)) + patience.SAY_S)
         if now >= overdue_at:
             why = self._lacks_quota(gang) or overdue.removeprefix("; ")
+            if gang.workload.missing and not why:
+                why = group_minimums.remedy(gang).removeprefix("; ")
             kept = "devices are kept for it meanwhile" if gang.reserver and gang.placement is not None else ""
             self.core.executor.say_lacks(gang, "; ".join(filter(None, (why, kept))))
             return

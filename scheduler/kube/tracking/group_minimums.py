@@ -1,0 +1,26 @@
+"""What users read about a PodGroup that has fewer pods than its minimum: an operator may have scaled it down."""
+
+from scheduler.kube.gangs import marks
+from scheduler.kube.gangs.owners import pod_groups
+from scheduler.kube.tracking import tracked_gangs
+from scheduler.model import reasons
+
+FIELDS = {marks.SIGS_POD_GROUP: "spec.minMember", marks.POD_GROUP: pod_groups.MIN_COUNT}
+
+
+def new_pods(gang: tracked_gangs.TrackedGang) -> str:
+    """Say after a semicolon when the new pods of a group start that keeps the devices of lost ones; "" for none."""
+    planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
+    members = (member.pod for member in gang.workload.members)
+    new = sum(pod.uid not in planned and not (pod.node or pod.gone or pod.deleting) for pod in members)
+    when = "when the others are there"
+    if gang.workload.identity.kind == marks.SIGS_POD_GROUP:  # kube-scheduler binds no pod of its own groups before
+        when += ", or after that time"
+    return f"; {reasons.counted(new, 'new pod starts', 'new pods start')} {when}" if new else ""
+
+
+def remedy(gang: tracked_gangs.TrackedGang) -> str:
+    """Say after a semicolon what helps where the minimum is out of date; "" for gangs of other kinds."""
+    identity = gang.workload.identity
+    field = FIELDS.get(identity.kind)
+    return f"; if no more pods will come, lower {field} of {identity.where}" if field else ""
