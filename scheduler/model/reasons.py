@@ -91,6 +91,8 @@ def amount(number: int, resource: str) -> str:
         return f"{number} MiB of {resource}"
     if resource.startswith(f"{requests.ONE_PER_NODE}port "):
         return f"{resource.removeprefix(requests.ONE_PER_NODE)} on {counted(number, 'node')}"
+    if resource.startswith(requests.VOLUMES):
+        return counted(number, f"volume of {resource.removeprefix(requests.VOLUMES)}", resource)
     own = resource.rpartition(" ")[2] in ("pods", "GPUs", "NICs", "slots", "partitions", "sets")
     return counted(number, resource.removesuffix("s") if own else resource, resource)
 

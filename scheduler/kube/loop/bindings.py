@@ -129,6 +129,10 @@ class Bindings:
             late = now + self.patience.bind_s
         if now >= said:  # until then a pod that has just come may get a plan, and with it its pin
             why = self._open_groups(waiting) or why
+        gang.explained(bool(why), now)
+        if not why:  # a scheduler that has waited for a volume or a device needs a moment to bind
+            said = max(said, gang.unexplained_since + patience.SAY_S)
+        if now >= said:
             self.core.executor.say_not_bound_yet(gang, why or messages.unjudged(waiting[0].scheduler))
         self.core.registry.look_at(gang, late if now >= said else min(said, late))
 
@@ -159,7 +163,7 @@ class Bindings:
         members = [member.pod for member in gang.workload.members]
         waiting = [pod for pod in members if pod.uid in late]
         after_s, gated = now - gang.released_at, [pod for pod in waiting if names.GATE in pod.gates]
-        unbound = messages.unbound(waiting, after_s, self._closed(gang, waiting) or self._unprovisioned(waiting), cause)
+        unbound = messages.unbound(waiting, after_s, self._unprovisioned(waiting), cause or self._closed(gang, waiting))
         problem = messages.unreleased(gated, after_s, gang.said) if gated else unbound
         lacks = self._group_lacks(gang, waiting)
         if asked is None or not asked.movable:

@@ -217,7 +217,8 @@ class GangReports:
 
     def say_unbound(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
         """Pods were released and are not bound, and no owner would recreate them."""
-        text = f"{problem}; no controller would recreate the pods, so they keep their devices: delete them to end that"
+        stay = "a released pod can't go to another node, and no controller would recreate the pods"
+        text = f"{problem}; {stay}, so they keep their devices: delete them to end that"
         self._say_news(gang, kubernetes_events.Reason.GANG_NOT_BOUND, "NotBound", text)
 
     def say_not_released(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:

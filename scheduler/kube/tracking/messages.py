@@ -224,9 +224,9 @@ def _counted(why: Mapping[str, int]) -> str:
 def unbound(waiting: list[pods.Pod], after_s: float, closed: str = "", cause: str = "") -> str:
     """Say which pods kube-scheduler has not bound, and the cause.
 
-    Where that is not known, it is what kube-scheduler says itself; else why their node is closed, if it is.
+    Where that is not known, it is what kube-scheduler says itself; else `closed`, which says what else holds them up.
     """
-    reason = cause or next((pod.unbound for pod in waiting if is_refused(pod)), closed)
+    reason = cause or next((pod.unbound.removesuffix(".") for pod in waiting if is_refused(pod)), closed)
     which = _some([pod.name for pod in waiting])
     count = reasons.counted(len(waiting), "pod was released and is", "pods were released and are")
     said = f"{count} not bound after {after_s:.0f} s, {which}"

@@ -94,6 +94,8 @@ class TrackedGang:
         Since when an evicted gang has no pods at all.
     released_at : float or None
         When its pods were released; None once all of them are bound.
+    unexplained_since : float
+        Since when released pods that had a known cause for not being bound have none; infinite while they have one.
     lacks_nodes_since : float or None
         Since when it waits for room that more nodes would give.
     shown_at : float
@@ -150,6 +152,7 @@ class TrackedGang:
     reason: str = ""
     offer: JsonDict | None = None
     promised: str = ""
+    unexplained_since: float = -math.inf
 
     @property
     def key(self) -> str:
@@ -457,6 +460,10 @@ class TrackedGang:
         """Be shown by a replica that does not lead: it has no times of the gang."""
         self._plan(plan, State.WRITING if gated else State.RUNNING)
         self.placement = placement
+
+    def explained(self, known: bool, now: float) -> None:
+        """Note whether a cause is known for which its released pods are not bound."""
+        self.unexplained_since = math.inf if known else min(self.unexplained_since, now)
 
     def drop_plan(self) -> plans.Plan | None:
         """Have no plan in force any more, and return the last one."""

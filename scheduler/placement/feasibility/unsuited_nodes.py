@@ -41,13 +41,23 @@ def left_out(fleet: topologies.Topology, pod: demands.Demand) -> str:
     tainted = chosen & ~pod.admitted.tolerated
     words = []
     if int(chosen.sum()) < int(suits.sum()):
-        words.append(f"{int(chosen.sum())} of {int(suits.sum())} nodes have {pod.request.nodes}")
+        bare = _without_devices(fleet, pod.admitted.selected & ~suits) if pod.gpus else ""
+        what = "nodes with such devices" if bare else "nodes"
+        words += [f"{int(chosen.sum())} of {int(suits.sum())} {what} have {pod.request.nodes}", bare]
     if tainted.any():
         words.append(f"taints keep it off {int(tainted.sum())}: {_taints(fleet, pod, tainted)}")
     able = chosen & pod.admitted.tolerated
     if pod.admitted.open is not None and not pod.admitted.open[able].all():
         words.append(f"closed to it: {_closed(fleet, pod, able)}")
     return blocks.join(*words)
+
+
+def _without_devices(fleet: topologies.Topology, nodes: admissions.Mask) -> str:
+    """Name the nodes that a pod selects in vain, such as a new one whose driver does not run yet; "" for none."""
+    rows = np.flatnonzero(nodes)
+    names = [fleet.nodes[row].name for row in rows[:NAMED]] + ["..."] * (len(rows) > NAMED)
+    count = reasons.counted(len(rows), "more node that it selects publishes", "more nodes that it selects publish")
+    return f"{count} no such devices: {blocks.join(*names)}" if names else ""
 
 
 def _closed(fleet: topologies.Topology, pod: demands.Demand, able: admissions.Mask) -> str:

@@ -326,7 +326,7 @@ async def test_disks_of_pods_that_run_count_when_a_node_says_only_later_how_many
     await home.start()
     await limit(home)
     await home.create(pods[2])
-    assert "lacks 1 volumes of ebs.csi.aws.com" in " ".join(await home.until(lambda: notes(home, "w-2")))
+    assert "lacks 1 volume of ebs.csi.aws.com" in " ".join(await home.until(lambda: notes(home, "w-2")))
 
 
 async def test_a_pod_leaves_nothing_behind_for_the_next_of_its_name(home: live.Cluster) -> None:
@@ -358,7 +358,7 @@ async def test_a_node_gets_no_more_disks_than_it_can_attach(home: live.Cluster, 
     where = await home.bound("w-0", "w-1")
     await home.create(pods[2])
     assert len(set(where.values())) == 2
-    assert "lacks 1 volumes of ebs.csi.aws.com" in " ".join(await home.until(lambda: notes(home, "w-2")))
+    assert "lacks 1 volume of ebs.csi.aws.com" in " ".join(await home.until(lambda: notes(home, "w-2")))
     await home.api.delete(paths.of("v1", "pods", "default", "w-0"), grace_s=0)
     assert await home.bound("w-2") == {"w-2": where["w-0"]}
 

@@ -205,6 +205,59 @@ def test_released_pods_that_are_not_bound_say_what_is_known(lived: Live, selecte
     lived(play)
 
 
+def test_a_scheduler_has_its_time_anew_once_the_volume_is_made(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        disk_class(town, "disks.example.com")
+        pod(town, "w-0", "train", volumes=claim(town, "data"), schedulerName="slow")
+        await asyncio.sleep(5)
+        node = truths.given(town)["w-0"][0].partition("/")[0]
+        town.patch("persistentvolumeclaims", "data", {"metadata": {"annotations": {volumes.SELECTED_NODE: node}}})
+        await asyncio.sleep(30)
+        disk(town, node)
+        bound = {"annotations": {"pv.kubernetes.io/bind-completed": "yes"}}
+        town.patch("persistentvolumeclaims", "data", {"metadata": bound, "spec": {"volumeName": node}})
+        await asyncio.sleep(5)
+        assert "to be made" in said(town, "w-0", "GangNotBound")
+        await asyncio.sleep(10)
+        assert "slow has not said why" in said(town, "w-0", "GangNotBound")
+
+    lived(play)
+
+
+def test_a_refused_pod_names_the_node_that_was_closed_after_its_release(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        pod(town, "bare", schedulerName="slow")
+        await asyncio.sleep(5)
+        node = truths.given(town)["bare"][0].partition("/")[0]
+        town.taint(node, {"key": "karpenter.sh/disrupted", "effect": "NoSchedule"}, True)
+        refusal = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "0/3 nodes."}
+        town.patch("pods", "bare", {"status": {"conditions": [refusal]}}, "status")
+        await asyncio.sleep(15)
+        text = said(town, "bare", "GangNotBound")
+        assert f"{node} has taint karpenter.sh/disrupted" in text and "can't go to another node" in text
+
+    lived(play)
+
+
+def test_selected_nodes_that_publish_no_devices_yet_are_named(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        old, new, _ = nodes(town)
+        town.remove(new)
+        town.patch("nodes", old, {"metadata": {"labels": {"pool": "ml"}}})
+        await asyncio.sleep(100)
+        for number in range(2):
+            pod(town, f"w-{number}", "train", 2, 8, nodeSelector={"pool": "ml"})
+        await asyncio.sleep(5)
+        town.away[new] = town.away[new][:1]
+        town.away[new][0]["metadata"]["labels"]["pool"] = "ml"
+        town.bring_back(new)
+        await asyncio.sleep(40)
+        text = said(town, "w-0", "GangRejected")
+        assert "1 of 2 nodes with such devices have pool=ml" in text and f"publishes no such devices: {new}" in text
+
+    lived(play)
+
+
 def test_closed_nodes_are_not_listed_where_the_quota_blocks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def play(town: towns.Town) -> None:
         town.taint(nodes(town)[0], towns.CORDONED, True)

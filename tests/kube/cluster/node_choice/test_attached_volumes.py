@@ -40,7 +40,7 @@ def inline(name: str, **source: Any) -> dict[str, Any]:
     return pod
 
 
-async def waits(home: live.Cluster, pod: dict[str, Any], why: str = f"volumes of {EBS}") -> None:
+async def waits(home: live.Cluster, pod: dict[str, Any], why: str = f" of {EBS}") -> None:
     await home.create(pod)
     assert why in " ".join(await home.until(lambda: notes(home, pod["metadata"]["name"])))
     assert pod["metadata"]["name"] not in await home.claims()
