@@ -442,12 +442,18 @@ class MachineState:
         """Return the refusal of a shape as that of one gang, with what its place in the queue rests on."""
         if refused.reason is reasons.Reason.QUOTA and entry.gang.name in self.kept_quotas:
             refused = replace(refused, detail=f"{refused.detail}; what gets free of it is kept for this gang")
+        refused = self._confined(entry.gang, refused)
         if self.config.mode != "quick":
             return replace(refused, gang=entry.gang.name)
         details = [refused.detail, run_times.in_words(self.runs.expected_s(entry.gang))]
         if self.drain is not None and self.drain.gang == entry.gang.name and self.drain.nodes:
             details.append(f"kept for it as they get free: {self.drain}")
         return replace(refused, gang=entry.gang.name, detail=", ".join(filter(None, details)))
+
+    def _confined(self, gang: gangs.Gang, refused: reasons.Rejection) -> reasons.Rejection:
+        """Return a refusal that does not speak of the whole fleet where only the gang's assigned places were tried."""
+        assigned = gang.within or any(role.places for role in gang.roles)
+        return replace(refused, confined=True) if assigned and refused.nearest and self.config.edition > 9 else refused
 
     def _refusal(self, entry: queues.Waiting, asks: bool) -> reasons.Rejection | None:
         """Return why the gang's shape is blocked; what is missing is counted again when anything has changed since.
@@ -518,7 +524,7 @@ class MachineState:
         """Reject a gang that waits."""
         self.submitted.pop(entry.gang.name, None)
         self.queue.remove(entry.gang.name)
-        self._out.append(effects.Reject(entry.gang, never, self._because))
+        self._out.append(effects.Reject(entry.gang, self._confined(entry.gang, never), self._because))
 
     def say(self, entry: queues.Waiting, refused: reasons.Rejection) -> None:
         """Give the reason why a gang waits, when that is news."""

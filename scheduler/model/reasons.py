@@ -50,6 +50,8 @@ class Rejection:
         What is missing: ``"pods"``, ``"GPUs"``, ``"milli-CPU"``, ...
     permanent : bool
         True when the empty fleet could not hold the gang either: waiting does not help.
+    confined : bool
+        True when only places count that were chosen for the gang beforehand: the fleet may have room elsewhere.
     """
 
     gang: str
@@ -60,6 +62,7 @@ class Rejection:
     resource: str = "pods"
     permanent: bool = False
     detail: str = ""
+    confined: bool = False
 
     def __str__(self) -> str:
         words = self._of_quota() if self.reason is Reason.QUOTA else self._of_room()
@@ -72,6 +75,8 @@ class Rejection:
 
     def _of_room(self) -> str:
         place = f"no {self.level} can" if self.level else "the fleet cannot"
+        if self.confined:
+            place = "the assigned places cannot"
         words = f"{place} hold gang {self.gang} {'even when empty' if self.permanent else 'now'}"
         if self.nearest:
             room = "room for " if self.resource == "pods" else ""

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from scheduler.gang import effects, events, queue_config
-from scheduler.model import gangs, node_admission, nodes, requests
+from scheduler.model import gangs, node_admission, nodes, reasons, requests
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots
 
@@ -35,6 +35,7 @@ ADDED: dict[type, tuple[str, ...]] = {
     gangs.Role: ("followers",),
     gangs.Followers: ("asks",),
     gangs.Segment: ("inner",),
+    reasons.Rejection: ("confined",),
     snapshots.Grant: ("resources",),
     placements.Placement: ("choices", "wish"),
     effects.Evict: ("lost_gpu_s", "spared"),

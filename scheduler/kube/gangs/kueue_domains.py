@@ -17,6 +17,9 @@ from scheduler.kube.objects import kueue, pods
 from scheduler.model import gangs, reasons
 from scheduler.model.levels import HOSTNAME
 
+UNCOUNTED = frozenset({reasons.Reason.GPUS, reasons.Reason.SHAPE, reasons.Reason.NICS, reasons.Reason.PARTITION})
+"""Shortages that Kueue does not see when it assigns places."""
+
 
 def assigned(
     gang_roles: Sequence[roles.Role], objects: outlines.Objects, staged: bool = False
@@ -51,6 +54,17 @@ def assigned(
                     for role in sets[pod_set["name"]]
                 ]
                 yield from places(kueue.read_assignment(assignment, place), sharing, place, staged)
+
+
+def advice(workload: observed_gangs.ObservedGang, refusal: reasons.Rejection) -> str:
+    """Say who has chosen places that lack devices, and what helps; "" where Kueue has chosen none."""
+    by_kueue = any(each.domain for each in workload.within)  # the domain of a leader is given by its node
+    if not (by_kueue and refusal.confined and refusal.reason in UNCOUNTED):
+        return ""
+    return (
+        "; Kueue has assigned them and does not count the devices of claims: if other nodes have room, let the pods ask "
+        "for CPU or memory in proportion to their GPUs, or use a ResourceFlavor without topologyName"
+    )
 
 
 def are_several(assignments: Iterable[kueue.Assignment | None]) -> bool:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from scheduler.apiserver import backoffs
 from scheduler.gang import decision_machine, effects, events, holdings
 from scheduler.kube.cluster import fleet, shared_claims, world
-from scheduler.kube.gangs import marks, plans
+from scheduler.kube.gangs import kueue_domains, marks, plans
 from scheduler.kube.loop import executors
 from scheduler.kube.objects import pods
 from scheduler.kube.reports import device_holders, empty_domains, reservation_answer, true_reasons
@@ -231,7 +231,7 @@ class Decisions:
         overdue = self.overdue.in_the_way(asked, self.compiled.topology) if asked else self.overdue.text()
         closed = "" if refusal.reason is reasons.Reason.QUOTA else messages.closed(self.compiled, asked)
         kept = true_reasons.kept_nodes(self.machine, refusal)
-        return f"{holders}{empty}{kept}{closed}{overdue}"
+        return f"{holders}{empty}{kept}{closed}{overdue}{kueue_domains.advice(gang.workload, refusal)}"
 
     def _apply(self, gang: tracked_gangs.TrackedGang, effect: effects.Effect, now: float) -> None:
         match effect:
@@ -248,8 +248,9 @@ class Decisions:
                 gang.refused(node_demand.would_end(rejection, self.compiled.topology.tree), now)
                 gang.rejected()
                 left_out = "" if rejection.reason is reasons.Reason.QUOTA else messages.left_out(self.compiled)
-                self.executor.say_rejected(gang, rejection, left_out)
-                self._answer(gang, reservation_answer.Wait(str(rejection)))  # another fleet may hold it
+                advice = kueue_domains.advice(gang.workload, rejection)
+                self.executor.say_rejected(gang, rejection, left_out + advice)
+                self._answer(gang, reservation_answer.Wait(f"{rejection}{advice}"))  # another fleet may hold it
             case effects.Evict() if gang.plan is None:
                 gang.waits()  # its pods have nothing yet, and go on waiting
                 self.registry.look_again(gang)

@@ -147,7 +147,7 @@ class ReservationRequests:
         if gang.placement is not None:
             self.core.executor.reserved(gang, more)
         elif refusal is not None:
-            self.core.answers[gang.key] = reservation_answer.Wait(str(refusal))
+            self.core.answers[gang.key] = reservation_answer.Wait(f"{refusal}{self.core.beside(gang, refusal)}")
         elif not self.core.machine.knows(gang.key) and workload.gang is not None:
             gang.see(workload)
             self.core.decide(events.GangSubmitted(workload.gang), now)

@@ -469,20 +469,24 @@ async def test_what_kueue_assigned_is_a_constraint_at_the_check_and_for_the_pods
     assert not ranked or shell(home).machine.decisions == decisions, "the reservation was theirs as it was"
 
 
-async def test_a_full_host_that_kueue_assigned_is_named_although_others_are_free(home: live.Cluster) -> None:
+@pytest.mark.parametrize("hosts", [1, 2])
+async def test_a_full_host_that_kueue_assigned_is_named_although_others_are_free(
+    home: live.Cluster, hosts: int
+) -> None:
     await home.start()
     await home.create(live.pod("old", "old", 1))
     busy = (await home.bound("old"))["old"]
     free = next(node for node in await nodes(home) if node != busy)
-    await job(home, "ring", 2)
-    await admit(home, "ring", 2, {busy: 1, free: 1})
+    await job(home, "ring", hosts)
+    await admit(home, "ring", hosts, dict.fromkeys((busy, free)[:hosts], 1))
     entry = await state(home, "ring", "Retry")
     assert entry["requeueAfterSeconds"] == 30
     assert f"nearest is {busy}, which lacks 8 GPUs" in entry["message"]
+    assert "the assigned places cannot hold" in entry["message"] and "Kueue has assigned them" in entry["message"]
     await forgotten(home, "ring")
     await evict(home, "ring")
-    others = [node for node in await nodes(home) if node != busy][:2]
-    await admit(home, "ring", 2, dict.fromkeys(others, 1))
+    others = [node for node in await nodes(home) if node != busy][:hosts]
+    await admit(home, "ring", hosts, dict.fromkeys(others, 1))
     await state(home, "ring", "Ready")
     assert placed(home, "ring") == sorted(others)
 
