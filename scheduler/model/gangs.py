@@ -278,6 +278,8 @@ class Gang:
         That of its most important pod, one without devices too, where it is above `priority`.
     label_rules : tuple of LabelRule
         Sorted.
+    serves : bool
+        Whether it runs until somebody ends it, as a replica of a Deployment does. Other work says nothing of its run time.
 
     Raises
     ------
@@ -306,6 +308,7 @@ class Gang:
     pod_priority: int | None = field(default=None, compare=False)
     top_priority: int | None = field(default=None, compare=False)
     label_rules: tuple[LabelRule, ...] = ()
+    serves: bool = field(default=False, compare=False)
 
     def __post_init__(self) -> None:
         for problem in _problems(self):

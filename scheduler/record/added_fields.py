@@ -28,6 +28,7 @@ ADDED: dict[type, tuple[str, ...]] = {
         "replica",
         "pod_priority",
         "top_priority",
+        "serves",
         "label_rules",
     ),
     gangs.Balance: ("counted", "wanted"),

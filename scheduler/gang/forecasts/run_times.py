@@ -156,6 +156,8 @@ def own_kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
 
 def other_kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
     """Return the kinds that a gang has in common with gangs of other templates, nearest first."""
+    if gang.serves:
+        return ()
     digits = gang.gpus.bit_length()
     return Kind(gang.tenant, digits), Kind("", digits), Kind("", ANY)
 

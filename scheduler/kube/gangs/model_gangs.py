@@ -65,6 +65,7 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         or 0.0,
         decision_id=next(_decisions(above, members), ""),
         template=templates.of(outline.identity),
+        serves=outline.identity.kind == marks.LWS or {pod.owner.kind for pod in members} == {"ReplicaSet"},
         alike=topology_requests.agreed(
             filter(None, (each.alike for each in everyone)), outline.where, names.ALIKE, latest is not None
         )

@@ -98,3 +98,10 @@ def test_time_under_another_leader_and_on_other_devices_counts():
     machine.handle(events.GangChanged(ran, (0, -1)), 1100)
     machine.handle(events.GangFinished("train-1"), 1200)
     assert machine.runs.expected_s(ran) == 700
+
+
+def test_servers_and_other_work_say_nothing_of_each_other():
+    known, server = learned(2), training(template="Pod/web", serves=True)
+    assert known.expected_s(server) is None
+    known.learn(server, 86_400)
+    assert (known.expected_s(server), known.expected_s(training(template="Job/new"))) == (86_400, 2)
