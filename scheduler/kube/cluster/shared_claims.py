@@ -149,12 +149,6 @@ def _leaves_with(seen: observed_gangs.ObservedGang, other: pods.Pod, known: worl
     return _may_leave(other, min(member.pod.priority for member in seen.members), known)
 
 
-def leave_with_heir(users: Sequence[pods.Pod], known: world.World) -> bool:
-    """Return whether one of the pods of a claim has inherited it, and all of them may be evicted with that one."""
-    heirs = (pod for pod in users if _inherits(pod, known))
-    return any(all(_may_leave(user, heir.priority, known) for user in users) for heir in heirs)
-
-
 def _may_leave(other: pods.Pod, least: int, known: world.World) -> bool:
     """Return whether a pod is alone, preemptible, and of no higher priority than `least`."""
     gang = known.gangs.gang_of((other.namespace, other.name))

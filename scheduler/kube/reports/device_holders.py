@@ -5,7 +5,7 @@ from dataclasses import replace
 import numpy as np
 
 from scheduler.gang import decision_machine
-from scheduler.kube.cluster import shared_claims, world
+from scheduler.kube.cluster import world
 from scheduler.kube.objects import claims
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import alternatives
@@ -101,7 +101,6 @@ def _why_kept(known: world.World, machine: decision_machine.Machine, claim: clai
     holders = list(filter(None, (known.holders.get(pod.uid) for pod in users)))
     # A holder that the machine has no more was evicted by the decision that is being reported.
     leaves = any(name not in machine.held or machine.held[name].gang.preemptible for name in holders)
-    leaves |= not holders and shared_claims.leave_with_heir(users, known)  # the heir is about to be adopted
     leaves |= any(pod.evicted or pod.uid in known.leaving for pod in users)
     if not shared or leaves or all(pod.priority >= gang.priority for pod in users):
         return ""

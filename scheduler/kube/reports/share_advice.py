@@ -10,9 +10,9 @@ def whole_gpus(known: world.World, workload: observed_gangs.ObservedGang) -> lis
     asked = {role.name: role.request for role in (workload.gang.roles if workload.gang else ())}
     single = {name for name, each in asked.items() if each.kind is requests.RequestKind.WHOLE and each.gpus == 1}
     pods = {member.role: member.pod for member in workload.members if member.role in single}.values()
-    found = (known.claim(pod.namespace, ref.claim) for pod in pods for ref in pod.claims)
+    own = (known.claim(pod.namespace, ref.claim) for pod in pods for ref in pod.claims)
     texts = set()
-    for request in (request for claim in found if claim is not None for request in claim.spec.requests):
+    for request in (request for claim in own if claim is not None for request in claim.spec.requests):
         capacity = {name.removeprefix(f"{claims.DRIVER}/"): amount for name, amount in request.capacity}
         if "memory" in capacity and claims.MILLI not in capacity:
             texts.add(

@@ -679,6 +679,12 @@ def test_an_update_of_a_deployment_that_has_not_started_says_what_to_do(change: 
     assert "ReplicaSet" not in bodies.Cluster().gang(*pods, _annotated("c", 2, **change)).problem
 
 
+@pytest.mark.parametrize(("kind", "serves"), [("ReplicaSet", True), ("RayCluster", False)])
+def test_the_pods_of_a_deployment_serve(kind: str, serves: bool) -> None:
+    pods = [replace(_annotated(name, 2), owner=bodies.owner(kind, "web", "apps/v1")) for name in "ab"]
+    assert bodies.Cluster().gang(*pods).gang.serves is serves
+
+
 def test_a_role_whose_template_asks_for_something_else_now_has_both_kinds_of_pods() -> None:
     old = [replace(_annotated(name, 2, **{names.PLANNED_RANK: "0", names.ROLE: "web"}), gates=()) for name in "ab"]
     cluster = bodies.Cluster()
