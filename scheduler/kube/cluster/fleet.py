@@ -418,6 +418,10 @@ class Fleet:
         """Return the nodes that are only kept in case their objects come back; sorted."""
         return tuple(sorted(name for name, node in self._nodes.items() if node.absent))
 
+    def is_level(self, label: str) -> bool:
+        """Return whether a node label names a level, as of the last compilation."""
+        return label == levels.HOSTNAME or label in levels.spellings(self._places.named)
+
     def node(self, name: str) -> nodes.Node | None:
         """Return the projection of a node."""
         return self._nodes.get(name)

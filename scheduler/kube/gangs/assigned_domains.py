@@ -96,11 +96,6 @@ def level_of(label: str, spellings: Mapping[str, str]) -> str:
     return fabrics.NODE_LEVEL if label in ("", levels.HOSTNAME) else spellings.get(label, label)
 
 
-def depth_of(label: str, fleet: topologies.Topology, spellings: Mapping[str, str]) -> int | None:
-    """Return the index of the level that a node label names, None for none."""
-    return fleet.tree.level_index(level_of(label, spellings))
-
-
 @fleet_caches.per_fleet(256)
 def _are_alike(fleet: topologies.Topology, label: str, level: int) -> bool:
     """Return whether the values of a label part the nodes that have it as the domains of a level do."""
@@ -115,7 +110,7 @@ def is_level(label: str, fleet: topologies.Topology, spellings: Mapping[str, str
 
     It does not where racks of two blocks have one name, or where a label ``zone`` stands beside the well-known one.
     """
-    level = depth_of(label, fleet, spellings)
+    level = fleet.tree.level_index(level_of(label, spellings))
     return level is not None and (label == levels.HOSTNAME or _are_alike(fleet, label, level))
 
 

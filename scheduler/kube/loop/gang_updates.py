@@ -299,7 +299,7 @@ class GangUpdates:
             return
         if gang.state is not tracked_gangs.State.REJECTED:
             if gang.completed(time.time()):
-                self.core.executor.say_unread(gang, self.core.compiled)
+                self.core.executor.say_unread(gang)
             created = pods.newest_created(member.pod for member in workload.members)
             earlier_s = time.time() - timestamps.seconds(created) if created and created < self.began else 0.0
             self.core.decide(events.GangSubmitted(asked, max(0.0, earlier_s, self._ends.resume(gang, now))), now)

@@ -98,7 +98,7 @@ def _why_kept(known: world.World, machine: decision_machine.Machine, claim: clai
         remedy = "end what status.reservedFor names" + ("" if claim.deleting else ", or delete it")
         return f"{claim.key}, which no pod uses: {remedy}" if stays else ""
     shared = len({known.gangs.gang_of((pod.namespace, pod.name)) for pod in users}) > 1
-    holders = list(filter(None, (known.holders.get(pod.uid) for pod in users)))
+    holders = filter(None, (known.holders.get(pod.uid) for pod in users))
     # A holder that the machine has no more was evicted by the decision that is being reported.
     leaves = any(name not in machine.held or machine.held[name].gang.preemptible for name in holders)
     leaves |= any(pod.evicted or pod.uid in known.leaving for pod in users)

@@ -13,7 +13,7 @@ from scheduler.apiserver import errors
 from scheduler.apiserver.json_objects import JsonDict
 from scheduler.gang import room_search
 from scheduler.gang.forecasts import start_times
-from scheduler.kube.cluster import fleet, world
+from scheduler.kube.cluster import world
 from scheduler.kube.reports import annotation_advice, gang_statuses, inference_pools, level_advice
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.writer import event_recorder, fenced_client, gang_placement, kubernetes_events, plan_writer
@@ -63,11 +63,11 @@ class GangReports:
         """The gang has waited for pods or claims for long, or has lost some."""
         self.say_short(gang, messages.incomplete(gang, why))
 
-    def say_unread(self, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled) -> None:
+    def say_unread(self, gang: tracked_gangs.TrackedGang) -> None:
         """Annotations of the gang do nothing, or rules of its pods."""
         for text in annotation_advice.unread(self.known, gang.workload):
             self._record(gang, kubernetes_events.Reason.ANNOTATION_NOT_READ, text)
-        for text in level_advice.needed(self.known.live, compiled, gang.workload):
+        for text in level_advice.needed(self.known.live, gang.workload):
             self._record(gang, kubernetes_events.Reason.LEVEL_MISSING, text)
 
     def say_no_time(self, gang: tracked_gangs.TrackedGang, key: str, text: str) -> None:

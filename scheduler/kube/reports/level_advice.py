@@ -3,16 +3,15 @@
 from collections.abc import Iterator
 
 from scheduler.kube.cluster import fleet
-from scheduler.kube.gangs import assigned_domains, observed_gangs
+from scheduler.kube.gangs import observed_gangs
 
 
-def needed(live: fleet.Fleet, compiled: fleet.Compiled, workload: observed_gangs.ObservedGang) -> Iterator[str]:
+def needed(live: fleet.Fleet, workload: observed_gangs.ObservedGang) -> Iterator[str]:
     """Yield a sentence for each such label that nodes have, of a spread or of an anti-affinity of pods to their like."""
     members = workload.members if len(workload.members) > 1 and workload.identity.kind != "Pod" else ()
     for label in sorted({rule.level for member in members for rule in member.pod.shared_rules if rule.soft}):
         nodes = (live.node(machine.topology.name) for machine in live.machines())
-        named = assigned_domains.depth_of(label, compiled.topology, compiled.spellings) is not None
-        if not named and any(node is not None and label in dict(node.labels) for node in nodes):
+        if not live.is_level(label) and any(node is not None and label in dict(node.labels) for node in nodes):
             yield (
                 f"topologyKey {label} is no level, so the wish to keep the pods of this gang apart or spread over it has "
                 f"no effect: make the rule a required one, or add {label} to --level-labels of the scheduler"
