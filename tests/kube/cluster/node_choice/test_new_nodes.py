@@ -124,7 +124,7 @@ async def test_the_first_limit_counts_for_waiting_pods_that_get_room_in_the_same
 
     async def decided() -> bool:
         said, served = [*await notes(home, "w-0"), *await notes(home, "w-1")], len(await home.claims())
-        return served > 1 or (served == 1 and "volumes of" in " ".join(said))
+        return served > 1 or (served == 1 and "1 volume of" in " ".join(said))
 
     with monkeypatch.context() as paused:
         paused.setattr(control_loop.ControlLoop, "turn", lambda _: known.wake.clear())
