@@ -229,8 +229,10 @@ class Integrator:
                 continue
             if not path.name.startswith("."):
                 paths.append(path)
-            elif now - path.stat().st_mtime > ABANDONED_S:
-                path.unlink()
+                continue
+            with contextlib.suppress(FileNotFoundError):  # its writer has just given it its name
+                if now - path.stat().st_mtime > ABANDONED_S:
+                    path.unlink()
         return paths
 
     def _commit(self, state: _State, entries: list[bytes], positions: dict[str, int]) -> _State:

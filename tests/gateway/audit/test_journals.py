@@ -174,3 +174,10 @@ def test_records_behind_damaged_bytes_are_read():
         [b"first", b"third"], len(first + damaged + third), len(damaged)
     )
     assert frames.decode(first + second[:-1]) == frames.Frames([b"first"], len(first), 0)
+
+
+def test_a_journal_may_get_its_name_while_the_folder_is_read(tmp_path, integrator, monkeypatch):
+    folder = tmp_path / journals.FOLDER
+    renamed = folder / f".worker0.017c732bcc41b53b.000001{journals.SUFFIX}"
+    monkeypatch.setattr(type(folder), "iterdir", lambda _: iter([renamed]))
+    assert integrator.step(0.0) == 0
