@@ -103,7 +103,7 @@ class GangUpdates:
         # Gangs that run come first: what is free may be what one of them has lacked since before this leader. The others come
         # in the order of the queue, which the first list of a new leader does not have: each may start before the next is seen.
         members = self.core.known.gangs.members
-        turn = {key: (key not in held, not _runs(members(key)), *_turn(members(key))) for key in changed}
+        turn = {key: (key not in held, *_turn(members(key))) for key in changed}
         for identity in sorted(changed.values(), key=lambda identity: turn[identity.key]):
             self.budgets.update(now)  # the gang before may have made others leave
             self._look(identity, now)
@@ -341,11 +341,10 @@ class GangUpdates:
             self._submit(gang, asked, now)
 
 
-def _runs(members: Iterable[pods.Pod]) -> bool:
-    """Return whether a pod runs on devices. Its gang may be still to adopt, as when it inherits a shared claim."""
-    return any(pod.node and pod.claims and not (pod.gone or pod.deleting) for pod in members)
+def _turn(members: list[pods.Pod]) -> tuple[bool, int, str]:
+    """Return what orders gangs by their pods alone: those that run first, then the more important, then the older.
 
-
-def _turn(members: list[pods.Pod]) -> tuple[int, str]:
-    """Return what orders gangs by their pods alone: the more important first, then the older."""
-    return -min((pod.priority for pod in members if pod.claims), default=0), pods.newest_created(members)
+    A gang that runs may be still to adopt, as when it inherits a shared claim.
+    """
+    runs = any(pod.node and pod.claims and not (pod.gone or pod.deleting) for pod in members)
+    return not runs, -min((pod.priority for pod in members if pod.claims), default=0), pods.newest_created(members)
