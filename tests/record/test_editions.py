@@ -69,6 +69,7 @@ DIGESTS = {
     7: "d0f203ba 60de5513 52e13aa9 69af98ee afef7da9 207925b5",
     8: "d0f203ba 60de5513 52e13aa9 69af98ee afef7da9 363cfb89",
     9: "d0f203ba 60de5513 52e13aa9 69af98ee afef7da9 363cfb89",
+    10: "d0f203ba 60de5513 52e13aa9 69af98ee afef7da9 363cfb89",
 }
 """By edition, one for each story."""
 
