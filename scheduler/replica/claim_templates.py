@@ -1,4 +1,4 @@
-"""Templates of the claims that stand for extended resources, made by the leader where a pod names one that is not there."""
+"""Templates of the claims that stand for extended resources, made by the leader: the usual ones before any pod, others when a pod names them."""
 
 from __future__ import annotations
 
@@ -14,11 +14,47 @@ from scheduler.web.pod_rules import extended_claims
 
 RETRY_S = 0.5
 
+USUAL = (1, 2, 4, 8)
+"""Numbers of GPUs that most pods ask for; of MIG partitions it is one."""
+
 log = structlog.get_logger()
 
 
 async def supply(api: client.Client, known: world.World) -> None:
     """Make templates for ever. They stay: pods that are made anew need them again, and they cost nothing."""
+    async with asyncio.TaskGroup() as group:
+        group.create_task(_supply_named(api, known))
+        group.create_task(_supply_usual(api, known))
+
+
+async def _supply_usual(api: client.Client, known: world.World) -> None:
+    """Make the usual templates in each managed namespace: the claim controller warns a pod whose template is not there yet.
+
+    Each is tried once, since a pod that needs it has it made anyway.
+    """
+    usual = {
+        extended_claims.template_name(count, device_class)
+        for resource, device_class in known.options.claimed.items()
+        for count in (USUAL[:1] if "/mig-" in resource else USUAL)
+    }
+    namespaces: asyncio.Queue[str] = asyncio.Queue()
+
+    def changed(change: mirror.Change) -> None:
+        if change.kind == "namespaces" and change.after != change.before:
+            namespaces.put_nowait(change.key[1])
+
+    known.listeners.append(changed)
+    for _, namespace in known.store["namespaces"]:
+        namespaces.put_nowait(namespace)
+    while True:
+        namespace = await namespaces.get()
+        for name in sorted(usual):
+            if known.managed(namespace) and (namespace, name) not in known.store["templates"]:
+                await _made(api, namespace, name)
+
+
+async def _supply_named(api: client.Client, known: world.World) -> None:
+    """Make the templates that pods name and that are not there."""
     named: asyncio.Queue[tuple[str, str]] = asyncio.Queue()
 
     def look(pod: pods.Pod) -> None:

@@ -9,6 +9,7 @@ import pytest
 from scheduler.apiserver import backoffs, client, paths
 from scheduler.replica import claim_templates, missed_pods
 from tests.kube import live
+from tests.kube.days import clocks
 from tests.kube.loop import test_members_and_bindings
 from tests.kube.loop.test_verifier import told
 
@@ -40,6 +41,22 @@ async def test_templates_of_users_are_not_made(tmp_path: Path) -> None:
         await home.bound("worker")
         after = {item["metadata"]["name"] for item in (await home.api.list(TEMPLATES))[0]}
         assert after - before == {"muster-1-gpu.muster.dev"}
+
+
+@clocks.virtual
+async def test_the_usual_templates_are_there_before_the_first_pod(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path) as home:
+        await home.start(extended_resources="nvidia.com/gpu=gpu.muster.dev,nvidia.com/mig-1g.10gb=mig.muster.dev")
+
+        async def made() -> set[str]:
+            await asyncio.sleep(1)
+            listed = (item["metadata"]["name"] for item in (await home.api.list(TEMPLATES))[0])
+            return {name for name in listed if name.startswith("muster-")}
+
+        assert not await made()
+        managed = {"metadata": {"labels": {"muster.dev/managed": "true"}}}
+        await home.api.patch("/api/v1/namespaces/default", managed, client.MERGE)
+        assert await made() == {"muster-1-mig.muster.dev", *(f"muster-{n}-gpu.muster.dev" for n in (1, 2, 4, 8))}
 
 
 def missed(pod: dict[str, Any]) -> dict[str, Any]:
