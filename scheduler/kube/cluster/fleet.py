@@ -527,6 +527,7 @@ class Fleet:
         if template is None:
             if len(self._templates) > len(self._machines) + SHAPES:
                 self._templates.clear()  # what nodes were once; those in use are decoded again as nodes change
+            resource_slices.check_groups(current)
             template = node_slices.decode(resource_slices.pool_slices(current))
             self._templates[driver, *contents] = template
         identities = {(device, key): value for part in current for device, key, value in part.identities}

@@ -1,6 +1,7 @@
 """Allocation rows: the devices of a grant dealt to the requests of a pod's claims."""
 
 import itertools
+import math
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -14,6 +15,7 @@ from scheduler.kube.device_requests import (
     device_catalog,
     needs,
     pod_requests,
+    request_policies,
 )
 from scheduler.kube.objects import node_devices
 from scheduler.model import claims, devices, nodes
@@ -246,25 +248,23 @@ def _row(
     need: needs.Need, shape: device_catalog.Shape, own: node_devices.NodeDevices, name: str, share_ids: list[str]
 ) -> claims.Allocation:
     """Return the row of one device."""
-    share_id, consumed = "", dict(_whole(need.consumed))
+    share_id, consumed = "", {}
     if shape.devices[name].seen.multiple:
         if not share_ids:
             raise ValueError(f"{name} of node {own.topology.name}: no share id is left for it")
-        share_id, consumed = share_ids.pop(0), consumed | {claims.MILLI: need.milli}
+        share_id, consumed = share_ids.pop(0), dict(_consumed(need, shape.devices[name])) | {claims.MILLI: need.milli}
     elif need.kind == "gpu" and need.milli < devices.WHOLE_GPU_MILLI:
         raise needs.RequestError(
             need.where, f"{name} of node {own.topology.name} is given out whole only", passing=True
         )
-    amounts = tuple(sorted(consumed.items())) if share_id else ()
+    amounts = tuple(sorted(consumed.items()))
     return claims.Allocation(own.driver, own.topology.name, name, need.request, share_id, amounts)
 
 
-def _whole(consumed: Sequence[tuple[str, object]]) -> Iterator[tuple[str, int]]:
-    """Yield capacities in whole units, rounded up to MiB where they are large, as our slices publish their steps."""
-    for name, amount in consumed:
-        exact = -int(-amount // 1)  # type: ignore[operator]
-        step = 1 << 20 if name.rpartition("/")[2] == "memory" else 1
-        yield name.rpartition("/")[2], -(-exact // step) * step
+def _consumed(need: needs.Need, device: device_catalog.PublishedDevice) -> Iterator[tuple[str, int]]:
+    """Yield what a need takes of the capacities of a device, as kube-scheduler would count it, in whole units."""
+    taken = request_policies.consumed(device.divided, need.consumed) or {}
+    return ((name, math.ceil(amount)) for name, amount in taken.items() if amount)
 
 
 def _check_suits(need: needs.Need, shape: device_catalog.Shape, own: node_devices.NodeDevices, name: str) -> None:

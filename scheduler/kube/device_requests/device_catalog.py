@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from fractions import Fraction
 
-from scheduler.kube.device_requests import cel, cel_device
+from scheduler.kube.device_requests import cel, cel_device, request_policies
 from scheduler.kube.objects import node_devices, node_selection, resource_slices
 from scheduler.model import claims, devices
 
@@ -31,6 +31,7 @@ class PublishedDevice:
 
     seen: cel_device.Device
     real: claims.Device
+    divided: request_policies.Capacities = field(default_factory=dict)
 
     @property
     def kind(self) -> str:
@@ -53,6 +54,10 @@ class PublishedDevice:
         """Return which part of a capacity an amount is; the name may have a domain."""
         offered = _offered(self.seen.capacity, driver, capacity)
         return amount / offered if offered else Fraction(0)
+
+    def serves(self, wanted: "DeviceFilter") -> bool:
+        """Return whether its request policies have an amount for each capacity that is asked for."""
+        return not wanted.capacity or request_policies.consumed(self.divided, wanted.capacity) is not None
 
 
 MANY = 1 << 20
@@ -159,6 +164,8 @@ class Catalog:
         What `needs` found out, kept as long as the catalog.
     supplies : dict
         The same of `claim_drivers`.
+    shares : dict of (DeviceFilter, milli) to dict of model to milli
+        The same of how large a share of each GPU model is.
     """
 
     shapes: tuple[Shape, ...]
@@ -171,6 +178,7 @@ class Catalog:
     _row: Mapping[Key, int] = field(default_factory=dict)
     _matches: dict[DeviceFilter, Match] = field(default_factory=dict)
     supplies: dict[Key, object] = field(default_factory=dict)
+    shares: dict[tuple[DeviceFilter, int], dict[str, int]] = field(default_factory=dict)
 
     def shape(self, machine: node_devices.NodeDevices) -> Shape | None:
         """Return the shape of a machine, None for one that publishes nothing."""
@@ -203,7 +211,11 @@ class Catalog:
     def _by_shape(self, wanted: DeviceFilter) -> Match:
         seen = _Evaluation({name for name, _ in wanted.capacity})
         devices = tuple(
-            frozenset(name for name, device in shape.devices.items() if _suits(wanted, device.seen, shape, seen))
+            frozenset(
+                name
+                for name, device in shape.devices.items()
+                if _suits(wanted, device.seen, shape, seen) and device.serves(wanted)
+            )
             for shape in self.shapes
         )
         return Match(devices, frozenset(seen.read), problem=seen.problem)
@@ -216,6 +228,7 @@ class Catalog:
                 name
                 for name, device in shape.devices.items()
                 if _suits(wanted, cel_device.identified(device.seen, machine.identities), shape, seen)
+                if device.serves(wanted)
             )
             for shape, machines in zip(self.shapes, self.machines, strict=True)
             for machine in machines
@@ -294,8 +307,13 @@ def _shape(machine: node_devices.NodeDevices) -> Shape:
     """Return the shape of a machine; devices that are of no use to a plan are left out."""
     real = machine.devices()
     entries = [entry for content in machine.contents for entry in content.entries()]
-    seen = {str(entry["name"]): cel_device.device(machine.driver, entry) for entry in entries if entry["name"] in real}
-    devices = {name: PublishedDevice(published, real[name]) for name, published in seen.items()}
+    devices = {
+        name: PublishedDevice(
+            cel_device.device(machine.driver, entry), real[name], request_policies.read(machine.driver, entry)
+        )
+        for entry in entries
+        if (name := str(entry["name"])) in real
+    }
     hidden = {gpu.name: gpu.model.name for gpu in machine.topology.gpus if gpu.name not in devices}
     return Shape(machine.topology.name, machine.driver, devices, hidden)
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
 
-from scheduler.kube.device_requests import device_catalog
+from scheduler.kube.device_requests import device_catalog, request_policies
 from scheduler.kube.objects import claims, device_classes
 from scheduler.model import devices, node_admission, quantities
 from scheduler.model.claims import DRIVER, MAX_RESULTS, MILLI, Partition
@@ -56,6 +56,8 @@ class Need:
     closed : tuple of str
         Nodes where no device suits, or where it is another number of devices that the request means; and GPUs that do not
         suit among others of their model, as `node_admission.gpus_of` names them.
+    sized : bool
+        Whether the request itself says how much of each device it means.
     """
 
     claim: str
@@ -68,6 +70,7 @@ class Need:
     consumed: tuple[tuple[str, Fraction], ...]
     wanted: device_catalog.DeviceFilter
     closed: tuple[str, ...] = ()
+    sized: bool = True
 
     @property
     def where(self) -> str:
@@ -183,7 +186,21 @@ def exact_choices(
     )
     if request.mode == "All":
         return tuple(_all_of_a_node(need, match, catalog))
-    return tuple(_shares_by_model(need, match, catalog)) if rest and 0 < milli < devices.WHOLE_GPU_MILLI else (need,)
+    if not milli:
+        return (replace(need, sized=False),)
+    return tuple(_shares_by_model(need, milli, catalog)) if milli < devices.WHOLE_GPU_MILLI else (need,)
+
+
+def as_published(choices: Sequence[Need], catalog: device_catalog.Catalog) -> tuple[Need, ...]:
+    """Return the choices of a pod's only request for GPUs, with a share in the place of one GPU where its driver says so.
+
+    A request takes of each capacity what the request policy says. Our driver's policy for milli says: everything.
+    """
+    shared: list[Need] = []
+    for need in choices:
+        single = need.kind == "gpu" and need.count == 1 and not need.sized
+        shared += _shares_by_model(need, 0, catalog) if single else (need,)
+    return tuple(shared)
 
 
 def _shares(where: str, request: claims.Request) -> tuple[int, tuple[tuple[str, Fraction], ...]]:
@@ -203,19 +220,32 @@ def _shares(where: str, request: claims.Request) -> tuple[int, tuple[tuple[str, 
     return milli, tuple(rest)
 
 
-def _shares_by_model(need: Need, match: device_catalog.Match, catalog: device_catalog.Catalog) -> Iterator[Need]:
-    """Yield a need for each size of a share that also has the memory asked for, the largest first: it takes the smallest GPUs.
+def _share_sizes(need: Need, milli: int, catalog: device_catalog.Catalog) -> dict[str, int]:
+    """Return how many milli a request takes of each GPU model; it names some itself, or 0.
 
-    A plan counts one number for each GPU. So a share is the same part of all that its GPU has: the largest part asked for.
+    A plan counts one number for each GPU. So a share is the same part of all that its GPU has: the largest part that it takes.
     """
+    asked = (*need.consumed, (MILLI, Fraction(milli))) if milli else need.consumed
     sizes: dict[str, int] = {}
-    for shape, names in zip(catalog.shapes, match.devices, strict=True):
+    for shape, names in zip(catalog.shapes, catalog.match(need.wanted).devices, strict=True):
         for device in (shape.devices[name] for name in names):
-            part = max(device.part(shape.driver, capacity, amount) for capacity, amount in need.consumed)
-            sizes[device.sort] = max(need.milli, math.ceil(part * devices.WHOLE_GPU_MILLI), sizes.get(device.sort, 0))
+            if device.divided or not milli:
+                part = request_policies.largest_part(device.divided, asked)
+            else:  # no share is planned on it; the size is for the reason why the pod waits
+                part = max(device.part(shape.driver, capacity, amount) for capacity, amount in asked)
+            size = min(math.ceil(part * devices.WHOLE_GPU_MILLI), devices.WHOLE_GPU_MILLI)
+            sizes[device.sort] = max(1, milli, size, sizes.get(device.sort, 0))
+    return sizes
+
+
+def _shares_by_model(need: Need, milli: int, catalog: device_catalog.Catalog) -> Iterator[Need]:
+    """Yield a need for each size of a share that also has the memory asked for, the largest first: it takes the smallest GPUs."""
+    if (need.wanted, milli) not in catalog.shares:
+        catalog.shares[need.wanted, milli] = _share_sizes(need, milli, catalog)
+    sizes = catalog.shares[need.wanted, milli]
     distinct = sorted(set(sizes.values()), reverse=True)
     for size in distinct:
-        models = tuple(sorted(model for model, milli in sizes.items() if milli == size))
+        models = tuple(sorted(model for model, own in sizes.items() if own == size))
         yield replace(need, milli=size, models=need.models if len(distinct) == 1 else models)
 
 

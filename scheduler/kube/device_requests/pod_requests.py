@@ -126,6 +126,9 @@ def choices(
     """
     able = {name: constraints.with_attributes(name, spec, classes, catalog) for name, spec in specs.items()}
     each = [request for name, spec in able.items() for request in needs.choices_of(name, spec, classes, catalog)]
+    of_gpus = [place for place, ways in enumerate(each) if any(need.kind in ("gpu", "mig") for need in ways)]
+    if len(of_gpus) == 1:  # a pod can have one share; one with several GPUs gets them whole
+        each[of_gpus[0]] = needs.as_published(each[of_gpus[0]], catalog)
     return tuple(itertools.islice(itertools.product(*each), MAX_CHOICES))
 
 

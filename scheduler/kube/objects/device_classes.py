@@ -1,7 +1,7 @@
 """DeviceClasses: what they select, copy to claims, and stand in for."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from scheduler.apiserver.json_objects import JsonObject
 
@@ -21,12 +21,14 @@ class DeviceClass:
         The API's own objects; copied to allocations with source FromClass.
     extended : str
         Extended resource that stands for one device of the class, "" for none.
+    created : str
     """
 
     name: str
     selectors: tuple[str, ...] = ()
     config: tuple[JsonObject, ...] = ()
     extended: str = ""
+    created: str = field(default="", compare=False)
 
 
 def read(item: JsonObject) -> DeviceClass:
@@ -37,13 +39,14 @@ def read(item: JsonObject) -> DeviceClass:
         tuple((selector.get("cel") or {}).get("expression", "") for selector in spec.get("selectors") or ()),
         tuple(spec.get("config") or ()),
         spec.get("extendedResourceName") or "",
+        item["metadata"].get("creationTimestamp") or "",
     )
 
 
 def of_resource(classes: Iterable[DeviceClass], resource: str) -> DeviceClass | None:
     """Return the class that an extended resource stands for, None for a resource of a device plugin.
 
-    The first by name where several claim the same resource.
+    Where several claim the same resource, it is the newest, and of equally new ones the first by name.
     """
     suited = [c for c in classes if resource in (c.extended, f"{IMPLICIT}{c.name}")]
-    return min(suited, key=lambda c: c.name, default=None)
+    return max(sorted(suited, key=lambda c: c.name), key=lambda c: c.created, default=None)

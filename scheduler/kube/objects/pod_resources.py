@@ -3,9 +3,10 @@
 References
 ----------
 k8s.io/component-helpers/resource, `PodRequests`: sidecars (KEP-753), requests of the whole pod (KEP-2837), and pods that are
-resized while they run (KEP-1287).
+resized while they run (KEP-1287), and what devices take of the node (KEP-5517).
 """
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -90,17 +91,20 @@ def read(spec: JsonObject, status: JsonObject, largest_sum: bool = False) -> Pod
     whole, overhead = spec.get("resources") or {}, spec.get("overhead") or {}
     asked_whole = _counted({"requests": whole.get("requests")}, status, refused) if whole.get("requests") else {}
 
+    by_claims = _by_claims(status)
+
     def total(resource: str) -> int:
         """Return the amount of a resource in thousandths."""
         amount = max(
             _together((each[step] for each in containers), ((each[step], stays) for each, stays in starting), resource)
             for step in range(STEPS if stepwise and not totals else 1)
         )
+        amount += by_claims.get(resource, 0)
         amount = max((amount, *(quantities.milli(each.get(resource, 0)) for each in totals)))
         return _of_whole_pod(whole, asked_whole, resource, amount) + quantities.milli(overhead.get(resource, 0))
 
     asked = {name for each in (*containers, *(each for each, _ in starting)) for step in each for name in step}
-    asked |= {name for field in ("requests", "limits") for name in whole.get(field) or {}} | set(overhead)
+    asked |= {name for field in ("requests", "limits") for name in whole.get(field) or {}} | {*overhead, *by_claims}
     counted = {name: in_mib(total(name)) for name in asked if is_bytes(name)} | dict(_ports(spec))
     counted |= sorted(_disks(spec))
     return PodResources(
@@ -214,3 +218,15 @@ def _volumes(pod: str, spec: JsonObject) -> Iterator[ClaimedVolume]:
         elif "ephemeral" in volume:
             template = (volume["ephemeral"].get("volumeClaimTemplate") or {}).get("spec") or {}
             yield ClaimedVolume(f"{pod}-{volume['name']}", template.get("storageClassName") or "")
+
+
+def _by_claims(status: JsonObject) -> Mapping[str, int]:
+    """Return in thousandths what the devices of a pod take of its node, as kube-scheduler has written it down."""
+    taken = Counter[str]()
+    for claim in status.get("nodeAllocatableResourceClaimStatuses") or ():
+        for mapped in claim.get("mapping") or ():
+            taken[mapped["name"]] += quantities.milli(mapped.get("quantity") or 0)
+        for overhead in claim.get("overhead") or ():
+            each = quantities.milli(overhead.get("perContainer") or 0) * len(claim.get("containers") or ())
+            taken[overhead["name"]] += quantities.milli(overhead.get("perPod") or 0) + each
+    return taken

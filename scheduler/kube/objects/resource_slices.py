@@ -22,8 +22,11 @@ IDENTITIES = ("uuid", "parentUUID", "nvlinkDomain")
 MASKED = {"string": "?"}
 """Stands for an identity in what nodes share."""
 
-CONDITIONS = ("bindingConditions", "bindingFailureConditions")
-"""Fields of a device that allocation results repeat (KEP-5007)."""
+SKIPPED = "skipNodeOperations"
+"""Field of a slice that is kept with each of its devices: the calls that the kubelet does not make for them."""
+
+CONDITIONS = ("bindingConditions", "bindingFailureConditions", SKIPPED)
+"""Fields of a device that allocation results repeat."""
 
 NOTHING = b'["",[]]'
 BARRING = ("NoSchedule", "NoExecute")
@@ -151,9 +154,9 @@ def pool_slices(parts: Sequence[ResourceSlice]) -> list[dict[str, Any]]:
 def binding_conditions(content: Content) -> Mapping[str, JsonObject]:
     """Return the binding conditions of those devices that a driver has to attach to the node before a pod can use them.
 
-    Nothing else in the JSON looks like the field: quotes inside strings are escaped, and attributes are objects.
+    The other `CONDITIONS` come with them. Nothing else in the JSON looks like such a field: quotes inside strings are escaped, and attributes are objects.
     """
-    entries = content.entries() if b'"bindingConditions":["' in content.data else ()
+    entries = content.entries() if any(f'"{key}":["'.encode() in content.data for key in CONDITIONS) else ()
     bodies = ((entry["name"], entry.get("basic", entry)) for entry in entries)
     conditions = ((name, {key: body[key] for key in CONDITIONS if body.get(key)}) for name, body in bodies)
     return {name: given for name, given in conditions if given}
@@ -181,6 +184,28 @@ def newest(parts: Sequence[ResourceSlice]) -> list[ResourceSlice]:
     return current
 
 
+def check_groups(parts: Sequence[ResourceSlice]) -> None:
+    """Check that any partitions of a GPU can be used together where their memory does not overlap, as plans assume.
+
+    Raises
+    ------
+    SliceError
+        Their ``compatibilityGroups`` say otherwise.
+    """
+    common: dict[str, set[str]] = {}
+    for part in parts if any(b'"compatibilityGroups":["' in part.content.data for part in parts) else ():
+        for entry in part.content.entries():
+            is_partition = "-mig-" in entry["name"]
+            for use in entry.get("consumesCounters") or () if is_partition else ():
+                groups = set(use.get("compatibilityGroups") or ("",))  # no group is a group of its own
+                common[use["counterSet"]] = common.get(use["counterSet"], groups) & groups
+                if not common[use["counterSet"]]:
+                    raise fields.SliceError(
+                        f"slice {part.name}: device {entry['name']}: consumesCounters.compatibilityGroups: keep it from "
+                        "other partitions of its GPU, which can't be planned by Muster; give all of them one group"
+                    )
+
+
 def barring(entry: JsonObject) -> Iterator[DeviceTaint]:
     """Yield the taints of a device entry, or of a taint rule, that keep pods off."""
     for taint in entry.get("taints") or ():
@@ -192,6 +217,7 @@ def _filled(bare: ResourceSlice, item: JsonObject) -> ResourceSlice:
     """Add what a slice says of its devices, taken apart."""
     annotations = item["metadata"].get("annotations") or {}
     hidden = (*IDENTITIES, *(f"{bare.driver}/{name}" for name in IDENTITIES))
+    skipped = {SKIPPED: item["spec"][SKIPPED]} if item["spec"].get(SKIPPED) else {}
     entries: list[JsonObject] = []
     identities: list[tuple[str, str, str]] = []
     taints: list[tuple[str, DeviceTaint]] = []
@@ -203,7 +229,7 @@ def _filled(bare: ResourceSlice, item: JsonObject) -> ResourceSlice:
             if key in attributes:
                 identities.append((name, key.rpartition("/")[2], _text(name, key, attributes[key])))
                 attributes[key] = MASKED
-        kept = {"attributes": attributes}
+        kept = {"attributes": attributes, **skipped}
         shared |= {"basic": {**body, **kept, "taints": None}} if body is not entry else kept
         entries.append(shared)
         taints.extend((name, taint) for taint in barring(body))

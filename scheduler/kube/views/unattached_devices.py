@@ -30,7 +30,7 @@ def taken_back(known: world.World, namespace: str, pod: plans.PlannedPod) -> str
     """Say which device of a pod kube-scheduler has taken back because it was not attached in time; "" for none."""
     freed = {claim.uid for claim in _claims(known, namespace, pod) if claim.rows is None}
     rows = (row for claim in pod.claims if claim.uid in freed for row in claim.rows)
-    late = next((row.device for row in rows if known.live.binding_conditions(row)), "")
+    late = next((row.device for row in rows if "bindingConditions" in known.live.binding_conditions(row)), "")
     return late and f"{pod.node}/{late} was not attached in time, and kube-scheduler took it back"
 
 

@@ -187,6 +187,7 @@ class ClaimWriter:
         if status.get("allocation"):
             del status["allocation"]
             status.pop("reservedFor", None)
+            status.pop("devices", None)  # the API server takes no status of a device that is not allocated
             item = await self.api.replace(f"{path}/status", item)
             faultpoint.reach("claim-taken-back")
         finalizers = item["metadata"].get("finalizers") or []

@@ -26,6 +26,8 @@ class PublishedDevice:
     slice_name, driver, name : str
     attributes, capacity : mapping
         As in the API, keys with or without the domain of the driver.
+    multiple : bool
+        Whether it allows several allocations.
     """
 
     slice_name: str
@@ -33,6 +35,7 @@ class PublishedDevice:
     name: str
     attributes: Mapping[str, Any]
     capacity: Mapping[str, Any]
+    multiple: bool = False
 
     def text(self, name: str, default: str = "") -> str:
         """Return a string or version attribute."""
@@ -179,4 +182,5 @@ def _device(item: Mapping[str, Any], entry: Any) -> PublishedDevice:
     attributes, capacity = parts
     if not isinstance(attributes, dict) or not isinstance(capacity, dict):
         raise SliceError(f"slice {slice_name(item)}: device {entry['name']}: attributes or capacity: not a mapping")
-    return PublishedDevice(slice_name(item), str(item["spec"].get("driver", "")), entry["name"], attributes, capacity)
+    driver, multiple = str(item["spec"].get("driver", "")), bool(body.get("allowMultipleAllocations"))
+    return PublishedDevice(slice_name(item), driver, entry["name"], attributes, capacity, multiple)

@@ -61,7 +61,7 @@ def _gpu(
         uuid=entry.text("uuid") if whole else entry.text("parentUUID"),
         **muster_reader.position(entry),
         mig_enabled=bool(parts),
-        shareable=False,
+        shareable=whole is not None and whole.multiple,
         device_name="" if minor == index else f"gpu-{minor}",
     )
 
