@@ -1,4 +1,4 @@
-"""Templates of the claims that stand for extended resources, made by the leader: the usual ones before any pod, others when a pod names them."""
+"""Templates of the claims that stand for extended resources, made by the leader before or when pods name them."""
 
 from __future__ import annotations
 

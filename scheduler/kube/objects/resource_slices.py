@@ -154,7 +154,8 @@ def pool_slices(parts: Sequence[ResourceSlice]) -> list[dict[str, Any]]:
 def binding_conditions(content: Content) -> Mapping[str, JsonObject]:
     """Return the binding conditions of those devices that a driver has to attach to the node before a pod can use them.
 
-    The other `CONDITIONS` come with them. Nothing else in the JSON looks like such a field: quotes inside strings are escaped, and attributes are objects.
+    The other `CONDITIONS` come with them. Nothing else in the JSON looks like such a field: quotes inside strings are
+    escaped, and attributes are objects.
     """
     entries = content.entries() if any(f'"{key}":["'.encode() in content.data for key in CONDITIONS) else ()
     bodies = ((entry["name"], entry.get("basic", entry)) for entry in entries)
