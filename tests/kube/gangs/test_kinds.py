@@ -418,6 +418,14 @@ def test_pods_that_come_one_after_the_other_wait_for_a_minimum_that_was_raised(
     assert gang.min_member == (3 if waits else 1)
 
 
+def test_a_group_of_kubernetes_runs_on_whole_when_another_gang_has_left_it() -> None:
+    """It has no generation, so nothing tells that its minimum was raised."""
+    cluster = bodies.Cluster({**NATIVE, "metadata": {"namespace": "ml", "name": "g"}})
+    runs = grouped("a", NATIVE, node="n1", gates=(), annotations={names.PLANNED_RANK: "0", names.PLANNED_SIZE: "1"})
+    assert cluster.gang(runs).complete
+    assert cluster.gang(runs, grouped("b", NATIVE)).waiting_for == "1 of 3 pods"
+
+
 def test_claims_of_a_group_that_were_not_made_yet_are_waited_for() -> None:
     cluster = bodies.Cluster()
     cluster.requests["b"] = bodies.NotYet("claims of pod ml/b")

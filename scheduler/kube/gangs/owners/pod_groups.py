@@ -32,7 +32,8 @@ def native(
     members = namesakes.without_former(members, item)
     # kube-scheduler counts no pod that has ended, and binds none below the minimum.
     waits = any(not (member.node or member.gone) for member in members)
-    whole = _grown(identity, members, where, least, keeps=waits, edited=item["metadata"].get("generation") != 1)
+    # The API server counts no generations of this kind. New pods wait for a raised minimum anyway, by `keeps`.
+    whole = _grown(identity, members, where, least, keeps=waits, edited=False)
     if disruptions.only_whole(spec):
         whole = replace(whole, min_member=max(whole.min_member, disruptions.running(members)))
     return (
