@@ -79,6 +79,7 @@ class Executor(gang_reports.GangReports):
     late: set[str] = field(default_factory=set)
     _done: list[WriteResult] = field(default_factory=list)
     reword: Callable[[str, str], None] = field(default=lambda _uid, _message: None, kw_only=True)
+    _still_gated: set[str] = field(default_factory=set, init=False)
 
     def __post_init__(self) -> None:
         self.known.planned = self.members_node
@@ -208,19 +209,28 @@ class Executor(gang_reports.GangReports):
     # Pods.
 
     def let_go(self, pod: pods.Pod) -> None:
-        """Take our gate off a pod that has nothing of ours; its gang is looked at again if that fails."""
+        """Take our gate off a pod that has nothing of ours; its gang is looked at again a while after that fails.
+
+        A policy of somebody else may refuse every update of the pod. No status tells of such a pod, so it gets an Event.
+        """
 
         async def release() -> None:
             try:
                 await self.writer.pods.let_go(pod)
-            except plan_writer.FAILED:
+            except plan_writer.FAILED as error:
+                text = f"the pod keeps the gate {names.GATE}, which can't be taken off: {fenced_client.in_words(error)}"
+                self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_NOT_BOUND, text)
+                self._still_gated.add(pod.uid)
+                await asyncio.sleep(patience.BEHIND_S)
+                self._still_gated.discard(pod.uid)
                 identity = self.known.gangs.gang_of((pod.namespace, pod.name))
                 if identity is not None:
                     self.known.gangs.mark(identity.key)
                     self.known.wake.set()
                 raise
 
-        self._later(f"release {pod.key}", release())
+        if pod.uid not in self._still_gated:
+            self._later(f"release {pod.key}", release())
 
     def say_unranked(self, pod: pods.Pod, identity: observed_gangs.Identity, problem: str = "") -> None:
         """The pod is in no plan, whatever room there is. Its gang is not affected, so only the pod gets an Event.
