@@ -6,10 +6,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from scheduler.apiserver import errors
 from scheduler.kube.cluster import webhook_lookup
 from scheduler.kube.gangs import marks
 from scheduler.kube.loop import patience
 from scheduler.kube.loop.gang_phases import unplaced_members
+from scheduler.kube.writer import pod_writer
 from scheduler.model import names
 from scheduler.web import admission, review
 from tests.kube import live
@@ -170,6 +172,28 @@ async def test_a_head_that_its_gang_needs_first_does_not_wait(tmp_path: Path, ot
         assert not await is_gated(home, "head")
 
 
+@clocks.virtual
+async def test_a_gate_that_a_policy_protects_is_tried_again_after_pauses(tmp_path: Path, monkeypatch) -> None:
+    tries, original = [], pod_writer.PodWriter.let_go
+
+    async def refuse(self, pod):
+        tries.append(pod.name)
+        await asyncio.sleep(0.1)
+        raise errors.ApiError(403, "Forbidden", "label team is missing")
+
+    monkeypatch.setattr(pod_writer.PodWriter, "let_go", refuse)
+    async with live.cluster(tmp_path) as home:
+        await home.start()
+        await home.create(gated_head(size=1))
+        await asyncio.sleep(2 * patience.BEHIND_S)
+        assert 2 <= len(tries) <= 3
+        events, _ = await home.api.list("/apis/events.k8s.io/v1/events")
+        assert any("label team is missing" in each["note"] and each["regarding"]["name"] == "head" for each in events)
+        monkeypatch.setattr(pod_writer.PodWriter, "let_go", original)
+        await asyncio.sleep(patience.BEHIND_S + 1)
+        assert not await is_gated(home, "head")
+
+
 def member(labels=None, annotations=None, **spec):
     metadata = {"name": "head", "namespace": "default", "labels": labels or {}, "annotations": annotations or {}}
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"containers": [{"name": "c"}]} | spec}
@@ -178,6 +202,10 @@ def member(labels=None, annotations=None, **spec):
 def jobset(claims=True, **job):
     template = {"spec": {"template": {"spec": {"resourceClaims": [{"name": "gpus"}] if claims else []}}}}
     return {"spec": {"replicatedJobs": [{"name": "head", "template": {}}, {"name": "w", "template": template} | job]}}
+
+
+def asking(resource):
+    return {"spec": {"template": {"spec": {"containers": [{"resources": {"limits": {resource: 8}}}]}}}}
 
 
 OF_JOBSET = {marks.JOBSET_NAME: "train"}
@@ -189,6 +217,8 @@ OF_JOBSET = {marks.JOBSET_NAME: "train"}
         (member(annotations={names.GANG_NAME: "ray", names.GANG_SIZE: "2"}), None, True),
         (member({marks.SIGS_GROUP: "mpi"}), None, True),
         (member(OF_JOBSET), jobset(), True),
+        (member(OF_JOBSET), jobset(template=asking("nvidia.com/gpu")), True),
+        (member(OF_JOBSET), jobset(template=asking("example.com/fpga")), False),
         (member(OF_JOBSET), None, False),
         (member(OF_JOBSET), jobset(claims=False), False),
         (member(OF_JOBSET), jobset(dependsOn=[{"name": "head", "status": "Ready"}]), False),
@@ -199,8 +229,7 @@ OF_JOBSET = {marks.JOBSET_NAME: "train"}
 )
 def test_the_webhook_gates_members_without_devices(pod, owner, waits) -> None:
     known = SimpleNamespace(store={"jobsets": {("default", "train"): owner} if owner else {}})
-    verdict = admission.judged(
-        webhook_lookup.WebhookLookup(lambda: known), "default", review.from_whole(pod), lambda: pod
-    )
+    lookup = webhook_lookup.WebhookLookup(lambda: known, {"nvidia.com/gpu": "gpu.muster.dev"})
+    verdict = admission.judged(lookup, "default", review.from_whole(pod), lambda: pod)
     gate = {"op": "add", "path": "/spec/schedulingGates", "value": [{"name": names.GATE}]}
     assert verdict.patch == ((gate,) if waits else ())
