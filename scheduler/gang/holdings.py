@@ -29,6 +29,8 @@ class Holding:
         When it last wrote a checkpoint, as far as that is known.
     ending : bool
         See `events.GangEnding`.
+    hangs : bool
+        See `events.GangHangs`.
     """
 
     gang: gangs.Gang
@@ -41,6 +43,12 @@ class Holding:
     earlier_s: float = 0.0
     saved_at: float = -math.inf
     ending: bool = False
+    hangs: bool = False
+
+    @property
+    def may_leave(self) -> bool:
+        """Return whether the gang can make room for another one."""
+        return self.gang.preemptible and not self.hangs
 
     @property
     def importance(self) -> float:
@@ -125,6 +133,10 @@ class Holdings:
     def ends(self, name: str, ending: bool) -> None:
         """Note whether all pods of a gang are being deleted."""
         self._by_name[name] = replace(self._by_name[name], ending=ending)
+
+    def hang(self, name: str, hangs: bool) -> None:
+        """Note whether the pods of a gang would not end."""
+        self._by_name[name] = replace(self._by_name[name], hangs=hangs)
 
     def due(self, now: float) -> list[Holding]:
         """Return the reservations that have expired, oldest start first."""

@@ -100,6 +100,8 @@ class QueueConfig:
         - up to 8: a gang that can't keep its roles apart holds up equal gangs without that rule. Nodes stay kept for
           followers that have moved to their new leader.
         - up to 9: roles that are together too large for the nodes that they may use wait, and hold up the queue.
+        - up to 10: of many possible victims more may leave than have to, above all for shares, partitions, CPU and memory.
+          Gangs of a tenant that takes back quota leave also where they borrow the same devices at once.
     """
 
     mode: Mode = "skip"

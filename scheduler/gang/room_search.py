@@ -11,6 +11,7 @@ from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import defragmentation, least_loss, preemption, spare_pods, victim_search
 from scheduler.placement.feasibility import refusals
+from scheduler.snapshot import bulk, snapshots
 
 MOST_MOVED = 16
 """No more gangs than that move for one."""
@@ -160,7 +161,7 @@ def victim_sets(
     lower = [
         holders.running(holding.gang)
         for holding in held
-        if holding.gang.preemptible
+        if holding.may_leave
         and holding.gang.name not in staying
         and holding.gang.as_victim < gang.priority
         and (not ledger.quotas or holding.gang.tenant == gang.tenant)
@@ -179,7 +180,7 @@ def victim_sets(
         return
 
     def yields(other: gangs.Gang) -> bool:
-        return other.tenant != gang.tenant and other.preemptible and other.as_victim <= gang.priority
+        return other.tenant != gang.tenant and held[other.name].may_leave and other.as_victim <= gang.priority
 
     def running(other: gangs.Gang) -> victim_search.Running:
         # `preempt` takes lower priorities only, and a borrower of the same priority yields too.
@@ -280,7 +281,8 @@ def _least_important(
         plan = preemption.with_quota(search, gang, able, plan, quota)
         if isinstance(plan, reasons.Rejection) or not plan.victims:
             return plan
-        plan = least_loss.improve(search, gang, able, plan, min(trials, least_loss.TRIALS), quota)
+        improve = least_loss.least if holders.edition > 10 else least_loss.improve
+        plan = improve(search, gang, able, plan, min(trials, least_loss.TRIALS), quota)
         victims = tuple(known[victim.gang.name] for victim in plan.victims)
         return replace(plan, victims=victims, cost=sum(victim.price for victim in victims))
 
@@ -337,6 +339,39 @@ def lessened(
     return spare_pods.lessen(search, gang, plan, able[::-1], holders.lacking(weaker)) if able else plan
 
 
+def borrowing(
+    search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption, holders: Holders
+) -> preemption.Preemption:
+    """Return a plan in which the gangs of the own tenant stay that could borrow their quota once the others have left.
+
+    They were chosen so that the gang may take back what is its tenant's own. They would start again at once, on the same devices.
+    """
+    if holders.edition <= 10 or holders.held_back is None or gang.balances or gang.roles_apart or gang.label_rules:
+        return plan
+    ledger, victims = holders.ledger.copy(), list(plan.victims)
+    held = {victim.gang.name: holders.held[victim.gang.name] for victim in victims}
+    for victim in victims:
+        holding = held[victim.gang.name]
+        ledger.charge(holding.counted(holders.edition), -1)
+        if keeps := len(holding.placement.grants) - len(victim.grants):
+            ledger.charge(gangs.first(holding.gang, keeps), +1)
+    need = ledger.need(gangs.first(gang, len(plan.placement.grants)))
+    for own in sorted(plan.victims, key=lambda each: (-held[each.gang.name].importance, -each.burden, each.gang.name)):
+        rest = [victim for victim in victims if victim is not own]
+        if own.quota and ledger.allows_more(gang.tenant, need + own.quota) and _is_free(search, rest, plan.placement):
+            victims, need = rest, need + own.quota
+    return replace(plan, victims=tuple(victims), cost=sum(victim.price for victim in victims))
+
+
+def _is_free(search: searches.Search, gone: Sequence[victim_search.Running], placement: placements.Placement) -> bool:
+    """Return whether the devices of a placement are free without some gangs."""
+    try:
+        bulk.take_all(victim_search.without(search.snapshot, gone), placement.grants)
+    except snapshots.InvariantError:
+        return False
+    return True
+
+
 def spared(victim: str, leaving: Collection[str], weaker: Sequence[victim_search.Running], holders: Holders) -> str:
     """Return why a gang leaves, with others or alone, and not one that would lose less; see `effects.Evict`."""
     lost, own = holders.lost_gpu_s(victim), holders.held[victim].gang.priority
@@ -387,7 +422,7 @@ def _is_movable(holding: holdings.Holding, gang: gangs.Gang) -> bool:
     bound = own.apart is not None or any(
         not rule.soft for rule in own.balances
     )  # by the places of gangs that would move at the same time
-    return own.preemptible and own.movable and not (bound or own.label_rules) and own.as_victim <= gang.priority
+    return holding.may_leave and own.movable and not (bound or own.label_rules) and own.as_victim <= gang.priority
 
 
 def find_offer(
@@ -419,6 +454,7 @@ def find_offer(
         if isinstance(clearing, preemption.Preemption) and clearing.victims:
             clearing = lessened(search, gang, clearing, weaker, holders) if shrink else clearing
             if is_fair(gang, clearing.victims, holders):
+                clearing = borrowing(search, gang, clearing, holders)
                 return _offer(way, clearing.victims, holders, clearing)
         opening = open_nodes(search, asked, weaker, holders) if asked is not None else None
         if opening is not None and is_fair(gang, opening.victims, holders):

@@ -375,13 +375,16 @@ class Service:
             plan = room_search.preempt(search, gang, weaker, holders)
             if isinstance(plan, preemption.Preemption) and self._is_uneven(gang, plan):
                 plan = self._preempt_evenly(gang, weaker, holders)
+            first = plan
             plan = plan if closed else self._with_nodes_opened(entry, weaker, holders, plan)
+            opens = plan is not first
             if not isinstance(plan, preemption.Preemption):
                 break
             if state.config.shrink:
                 plan = room_search.lessened(search, gang, plan, weaker, holders)
             if not room_search.is_fair(gang, plan.victims, holders):
                 break
+            plan = plan if opens else room_search.borrowing(search, gang, plan, holders)
             if (not followed and self._is_free_soon(entry, plan)) or self._stands(entry, plan):
                 return plan
             contested = {state.snapshot.topology.nodes[row].name for row in plan.placement.nodes} & state.foreign.short

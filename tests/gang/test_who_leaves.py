@@ -216,6 +216,21 @@ def test_quota_and_devices_get_free_together(edition: int) -> None:
     machine.check_invariants()
 
 
+@pytest.mark.parametrize(("edition", "leaving"), [(10, {"mine", "borrows"}), (11, {"borrows"})])
+def test_a_gang_stays_that_would_borrow_its_own_devices_at_once(edition: int, leaving: set[str]) -> None:
+    """The owner is within its quota only without its less important gang, but the borrower leaves enough for both."""
+    quotas = queue_config.Quota("ours", 12, 12), queue_config.Quota("theirs", 12, 12)
+    for preempt in (False, True):
+        machine = core(quotas=quotas, preempt=preempt, offers=("preempt",), edition=edition)
+        for name, tenant, number in (("mine", "ours", 1), ("first", "theirs", 2), ("borrows", "theirs", 3)):
+            machine.handle(events.GangSubmitted(gang(name, number, tenant=tenant)), 0)
+        gone = evicted(machine.handle(events.GangSubmitted(gang("high", 3, priority=5, tenant="ours")), 1))
+        offer = machine.offer("high", 1)
+        assert {*gone, *(holding.gang.name for holding in (offer.gone if offer else ()))} == leaving
+        machine.check_invariants()
+    assert {holding.gang.name for holding in machine.held} == {"mine", "first", "high"}
+
+
 def test_who_would_leave_for_quota_is_offered() -> None:
     machine = core(quotas=(queue_config.Quota("ours", 8), queue_config.Quota("theirs", 16)), offers=("preempt",))
     for number in range(2):

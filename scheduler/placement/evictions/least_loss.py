@@ -1,15 +1,15 @@
 """The set of gangs whose leaving loses least, among those that come into question: all sets are compared by counts first."""
 
 import itertools
-from collections.abc import Iterator, Sequence
-from functools import lru_cache
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 
 import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.model import devices, gangs, requests
 from scheduler.placement import engine, placements, searches
-from scheduler.placement.evictions import preemption, victim_search
+from scheduler.placement.evictions import cheapest_places, node_rooms, preemption, victim_search
 from scheduler.placement.feasibility import domain_capacity, node_capacity, refusals
 
 Ints = domain_capacity.Ints
@@ -43,10 +43,54 @@ def improve(
         The engine is asked so many times at most.
     quota : int
         As in `preemption.with_quota`.
+
+    Notes
+    -----
+    Only whole GPUs are counted, as up to edition 10 of the queue's rules. `least` counts everything.
     """
     movable = _considered(weaker, plan)
-    ceiling = sum(victim.burden for victim in plan.victims)
-    for subset in itertools.islice(_cheaper(search, gang, movable, ceiling, quota), trials):
+    could_fit = partial(_could_fit, search, gang, movable)
+    sets = _cheaper(movable, _burden(plan), quota, None if quota and _fits(search, gang) else could_fit)
+    return _first(search, gang, itertools.islice(sets, trials), plan)
+
+
+def least(
+    search: searches.Search,
+    gang: gangs.Gang,
+    weaker: Sequence[victim_search.Running],
+    plan: preemption.Preemption,
+    trials: int = TRIALS,
+    quota: int = 0,
+) -> preemption.Preemption:
+    """Return the plan whose victims lose least, whatever the gang lacks: GPUs, shares, partitions, CPU or memory.
+
+    The parameters are those of `improve`. For a gang of one role it is the best of all plans if at most `MOST` gangs may leave.
+    """
+    if len(weaker) > MOST and (victims := cheapest_places.find(search, gang, weaker, plan, trials)):
+        other = preemption.with_quota(search, gang, weaker, _first(search, gang, iter([victims]), plan), quota)
+        if isinstance(other, preemption.Preemption) and _burden(other) < _burden(plan):
+            plan = other
+    movable = _considered(weaker, plan)
+    sets = _cheaper(movable, _burden(plan), quota, partial(_roles_could_fit, search, gang, movable))
+    return _first(search, gang, itertools.islice(sets, trials), plan)
+
+
+def _burden(plan: preemption.Preemption) -> int:
+    return sum(victim.burden for victim in plan.victims)
+
+
+def _fits(search: searches.Search, gang: gangs.Gang) -> bool:
+    return engine.fits(search.snapshot, gang, search.score, search.tiers)
+
+
+def _first(
+    search: searches.Search,
+    gang: gangs.Gang,
+    sets: Iterator[tuple[victim_search.Running, ...]],
+    plan: preemption.Preemption,
+) -> preemption.Preemption:
+    """Return the plan of the first set that makes room, else the given one."""
+    for subset in sets:
         if engine.fits(victim_search.without(search.snapshot, subset), gang, search.score, search.tiers):
             placement = engine.place(victim_search.without(search.snapshot, subset), gang, search.score, search.tiers)
             if isinstance(placement, placements.Placement):
@@ -70,27 +114,49 @@ def _considered(
     return tuple(movable)
 
 
-@lru_cache(maxsize=MOST)
-def _sets(size: int) -> NDArray[np.int64]:
-    """Return all sets of so many members but the empty one, a row for each: 1 for who is in it."""
-    return np.arange(1, 1 << size)[:, None] >> np.arange(size) & 1
-
-
 def _cheaper(
-    search: searches.Search, gang: gangs.Gang, movable: Sequence[victim_search.Running], ceiling: int, quota: int
+    movable: Sequence[victim_search.Running],
+    ceiling: int,
+    quota: int,
+    could_fit: Callable[[Ints], NDArray[np.bool_]] | None,
 ) -> Iterator[tuple[victim_search.Running, ...]]:
     """Yield the sets that lose less than the ceiling and could make room, those first that lose least."""
-    sets = _sets(len(movable))
+    sets = node_rooms.every_set(len(movable))[1:]
     price = sets @ np.array([victim.price for victim in movable], dtype=np.int64)
     broken = sets @ np.array([min(victim.broken, victim_search.BUDGETS // 1000) for victim in movable], dtype=np.int64)
     most = ceiling // victim_search.BUDGETS
     cheap = np.flatnonzero((price < most) | ((price == most) & (broken < ceiling % victim_search.BUDGETS)))
     if quota:
         cheap = cheap[sets[cheap] @ np.array([victim.quota for victim in movable], dtype=np.int64) >= quota]
-    if not quota or not engine.fits(search.snapshot, gang, search.score, search.tiers):
-        cheap = cheap[_could_fit(search, gang, movable, sets[cheap])]
+    if could_fit is not None and len(cheap):
+        cheap = cheap[could_fit(sets[cheap])]
     for row in cheap[np.lexsort((cheap, sets[cheap].sum(axis=1), broken[cheap], price[cheap]))]:
         yield tuple(movable[turn] for turn in np.flatnonzero(sets[row]).tolist())
+
+
+def _roles_could_fit(
+    search: searches.Search, gang: gangs.Gang, movable: Sequence[victim_search.Running], sets: Ints
+) -> NDArray[np.bool_]:
+    """Return for which sets each role by itself may have room; true where counts say nothing."""
+    snapshot, emptied = search.snapshot, victim_search.without(search.snapshot, movable)
+    rows = {grant.node for victim in movable for grant in victim.grants}
+    able = np.ones(len(sets), dtype=np.bool_)
+    for role, count in zip(gang.roles, refusals.smallest(gang), strict=True):
+        if not count or role.request.alternatives:
+            continue
+        pod = search.score.demand(role.request)
+        now, most = node_capacity.pods_that_fit(snapshot, pod), node_capacity.pods_that_fit(emptied, pod)
+        above = search.tree.ancestor[domain_capacity.bounds(search.tree, gang.constraint, role).required]
+        held = np.bincount(above[above >= 0], now[above >= 0]).astype(np.int64)
+        if held.max(initial=0) >= count:
+            continue
+        gains: dict[int, Ints] = {}
+        gaining = [row for row in rows if most[row] > now[row] and above[row] >= 0]
+        for room in node_rooms.of(snapshot, pod, movable, gaining, most):
+            table, domain = room.pods(node_rooms.every_set(len(room.turns))) - now[room.row], int(above[room.row])
+            gains[domain] = gains.get(domain, 0) + table[sets[:, room.turns] @ (1 << np.arange(len(room.turns)))]
+        able &= np.any([held[domain] + gain >= count for domain, gain in gains.items()], axis=0)
+    return able
 
 
 def _could_fit(

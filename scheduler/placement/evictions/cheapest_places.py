@@ -1,0 +1,182 @@
+"""Victims found place by place: those leave next that lose least for each pod that then has room.
+
+What a gang holds says little about that. The one share that keeps a pod off a GPU is worth two on another GPU, and a gang
+without many GPUs may have the memory that lacks.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from fractions import Fraction
+
+import numpy as np
+
+from scheduler.model import gangs, requests
+from scheduler.placement import engine, searches
+from scheduler.placement.evictions import node_rooms, preemption, victim_search
+from scheduler.placement.feasibility import domain_capacity, node_capacity, refusals
+from scheduler.snapshot import demands, snapshots
+
+Ints = domain_capacity.Ints
+
+NODES = 32
+"""Nodes that are looked at beside those of the plan so far. A plan with more nodes than that stands."""
+
+OF_NODE = 8
+"""Up to so many gangs of a node every set is compared."""
+
+OF_GPU = 7
+"""On a node with more gangs, every set of so many on one GPU is: as many as a GPU has partitions."""
+
+
+def find(
+    search: searches.Search,
+    gang: gangs.Gang,
+    weaker: Sequence[victim_search.Running],
+    plan: preemption.Preemption,
+    trials: int,
+) -> tuple[victim_search.Running, ...]:
+    """Return victims of which none can be spared, to be compared with those of a plan; () where none were found.
+
+    Parameters
+    ----------
+    trials : int
+        The engine is asked so many times at most.
+    """
+    counts = refusals.smallest(gang)
+    roles = [role for role, count in zip(gang.roles, counts, strict=True) if count]
+    if len(roles) > 1 or roles[0].request.alternatives or len(plan.placement.nodes) > NODES:
+        return ()
+    snapshot, pod = search.snapshot, search.score.demand(roles[0].request)
+    now = node_capacity.pods_that_fit(snapshot, pod)
+    most = node_capacity.pods_that_fit(victim_search.without(snapshot, weaker), pod)
+    above = search.tree.ancestor[domain_capacity.bounds(search.tree, gang.constraint, roles[0]).required]
+    rows = {*plan.placement.nodes, *_promising(snapshot, pod, weaker, np.flatnonzero(most > now))}
+    rooms = node_rooms.of(snapshot, pod, weaker, rows, most)
+    prices = np.array([victim.price for victim in weaker], dtype=np.int64)
+    sets = []
+    for domain in sorted({int(above[room.row]) for room in rooms} - {-1}):
+        there = [room for room in rooms if above[room.row] == domain]
+        turns = _Steps(there, prices).take(sum(counts) - int(now[above == domain].sum()))
+        sets += [[weaker[turn] for turn in turns]] if turns else []
+    sets.sort(key=lambda victims: sum(victim.burden for victim in victims))
+    budget = victim_search.Budget(trials)
+    return _first(snapshot, sets, budget.counting(lambda room: engine.fits(room, gang, search.score, search.tiers)))
+
+
+def _first(
+    snapshot: snapshots.Snapshot,
+    sets: Sequence[Sequence[victim_search.Running]],
+    fits: Callable[[snapshots.Snapshot], bool],
+) -> tuple[victim_search.Running, ...]:
+    """Return what is needed of the first set that suffices: counts know nothing of segments."""
+    try:
+        enough = next((victims for victims in sets if fits(victim_search.without(snapshot, victims))), ())
+        return victim_search.prune(snapshot, enough, fits)
+    except victim_search.SearchLimit:
+        return ()
+
+
+def _promising(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, weaker: Sequence[victim_search.Running], rows: Ints
+) -> list[int]:
+    """Return those of some nodes where one more pod should cost least: what lacks of GPUs, at the node's mean price."""
+    if len(rows) <= NODES:
+        return list(rows.tolist())
+    pool, size = victim_search.pool(weaker), len(snapshot.up)
+    price = np.array([victim.price / max(1, len(victim.grants)) for victim in weaker])[pool.owner]
+    cheapest = np.full(size, np.inf)
+    np.minimum.at(cheapest, pool.node, price)
+    mean = np.bincount(pool.node, price, size)[rows] / np.bincount(pool.node, pool.weight, size)[rows]
+    lacks = np.zeros(len(rows), dtype=np.int64)
+    if pod.kind is requests.RequestKind.SHARE:
+        lacks += pod.gpu_milli - (snapshot.gpu_free[rows] % pod.gpu_milli).max(axis=1)
+    elif pod.kind is requests.RequestKind.WHOLE:
+        lacks += pod.gpus * snapshots.FULL - snapshot.gpu_free[rows].sum(axis=1) % (pod.gpus * snapshots.FULL)
+    return list(rows[np.lexsort((rows, lacks, np.maximum(mean * lacks, cheapest[rows])))[:NODES]].tolist())
+
+
+@dataclass(slots=True, eq=False)
+class _Steps:
+    """The search in one domain.
+
+    Attributes
+    ----------
+    _options : dict of int to list
+        By node, for each number of pods that it can gain: the least price of that, and who leaves for it.
+    """
+
+    rooms: Sequence[node_rooms.NodeRoom]
+    prices: Ints
+    _gone: set[int] = field(default_factory=set)
+    _options: dict[int, list[tuple[int, int, list[int]]]] = field(default_factory=dict)
+
+    def take(self, lacking: int) -> list[int]:
+        """Return who leaves for so many more pods; nobody where all do not suffice."""
+        pods = {room.row: self._pods(room) for room in self.rooms}
+        while lacking > 0:
+            steps = [
+                (Fraction(price, min(gain, lacking)), len(turns), turns)
+                for room in self.rooms
+                for gain, price, turns in self._of(room, pods[room.row])
+            ]
+            if not steps:
+                return []
+            leaving = set(min(steps)[2])
+            self._gone |= leaving
+            for room in (room for room in self.rooms if not leaving.isdisjoint(room.turns.tolist())):
+                del self._options[room.row]
+                before, pods[room.row] = pods[room.row], self._pods(room)
+                lacking -= pods[room.row] - before
+        return sorted(self._gone)
+
+    def _left(self, room: node_rooms.NodeRoom) -> Ints:
+        """Return the set of those that leave a node so far."""
+        return np.array([turn in self._gone for turn in room.turns.tolist()], dtype=np.int64)
+
+    def _pods(self, room: node_rooms.NodeRoom) -> int:
+        return int(room.pods(self._left(room)[None])[0])
+
+    def _of(self, room: node_rooms.NodeRoom, pods: int) -> list[tuple[int, int, list[int]]]:
+        if room.row not in self._options:
+            left, prices = self._left(room), self.prices[room.turns]
+            sets = np.concatenate(list(_sets(room, left, prices))) | left
+            if len(left) - left.sum() > OF_NODE:
+                sets = _completed(room, sets[room.by_gpus(sets) > pods], prices, pods + 1)
+            gain, price = room.pods(sets) - pods, (sets - left) @ prices
+            order = np.lexsort((sets.sum(axis=1), price))
+            gains, first = np.unique(gain[order], return_index=True)
+            self._options[room.row] = [
+                (int(gain[best]), int(price[best]), room.turns[sets[best] > left].tolist())
+                for best in order[first[gains > 0]]
+            ]
+        return self._options[room.row]
+
+
+def _sets(room: node_rooms.NodeRoom, left: Ints, prices: Ints) -> Iterator[Ints]:
+    """Yield the sets of a node's gangs that are compared: all; or all of one GPU, and the GPUs that cost least to empty."""
+    staying = np.flatnonzero(left == 0)
+    staying = staying[np.argsort(prices[staying], kind="stable")]
+    alone = np.eye(len(left), dtype=np.int64)
+    if len(staying) <= OF_NODE:
+        yield node_rooms.every_set(len(staying)) @ alone[staying]
+        return
+    on_gpu = ((room.milli > 0) | (room.slices > 0)).T.astype(np.int64) * (1 - left)
+    for there in on_gpu:
+        some = staying[there[staying] > 0][:OF_GPU]
+        yield node_rooms.every_set(len(some)) @ alone[some]
+    yield np.maximum.accumulate(on_gpu[np.argsort(on_gpu @ prices, kind="stable")])
+
+
+def _completed(room: node_rooms.NodeRoom, sets: Ints, prices: Ints, pods: int) -> Ints:
+    """Return sets with the gangs beside them that give most cheaply what so many pods lack but GPUs."""
+    for amounts, needed in zip(room.amounts.T, room.each * pods - room.free, strict=True):
+        lacks = needed - sets @ amounts
+        while (lacks > 0).any():
+            gives = np.minimum(amounts * (1 - sets), np.maximum(lacks, 0)[:, None])
+            short = np.flatnonzero(gives.any(axis=1))
+            if not len(short):
+                break
+            rates = np.where(gives[short] > 0, prices / np.maximum(gives[short], 1), np.inf)
+            sets[short, rates.argmin(axis=1)] = 1
+            lacks = needed - sets @ amounts
+    return sets
