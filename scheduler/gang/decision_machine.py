@@ -164,6 +164,11 @@ class Machine(machine_state.MachineState):
                 if changes:
                     self.held.ends(name, ending)
                 return changes and not ending  # gangs that waited for its room may evict now
+            case events.GangHangs(name, hangs):
+                changes = name in self.held and self.held[name].hangs != hangs
+                if changes:
+                    self.held.hang(name, hangs)
+                return changes and not hangs
             case events.DeviceFailed(node, gpu, evict):
                 return self._device_failed(node, gpu, evict, now)
             case events.DeviceRepaired(node, gpu):
@@ -363,7 +368,7 @@ class Machine(machine_state.MachineState):
         for other in [other for other in self.short if other != name]:
             both = self.held[name], self.held[other]
             stays, leaves = sorted(both, key=lambda holding: (-holding.gang.priority, holding.number))
-            if not (leaves.gang.movable and leaves.gang.preemptible):
+            if not (leaves.gang.movable and leaves.may_leave):
                 continue
             asks = self.short[stays.gang.name]
             room = self.open_to(asks.gang, leaves.placement.grants)
@@ -525,6 +530,7 @@ class Machine(machine_state.MachineState):
             crippled=bool(keeps),
             earlier_s=ran_s,
             saved_at=holding.saved_at,
+            hangs=holding.hangs,
         )
         self.keep(changed, confirmed=True)  # it runs: nothing of it expires
         if new and self.config.edition > 8:

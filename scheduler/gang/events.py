@@ -248,6 +248,14 @@ class GangEnding:
 
 
 @dataclass(frozen=True, slots=True)
+class GangHangs:
+    """The pods of a running gang would not end if they were deleted, so that its leaving frees nothing; or they would again."""
+
+    name: str
+    hangs: bool = True
+
+
+@dataclass(frozen=True, slots=True)
 class DeviceFailed:
     """One GPU is unusable.
 
@@ -317,6 +325,7 @@ Event = (
     | BudgetAllows
     | CheckpointWritten
     | GangEnding
+    | GangHangs
     | DeviceFailed
     | DeviceRepaired
     | TopologyChanged
@@ -359,6 +368,8 @@ def describe(event: Event) -> str:
             return f"budget {budget} changed"
         case GangEnding(name, ending):
             return f"{name} is being deleted" if ending else f"{name} stays"
+        case GangHangs(name, hangs):
+            return f"pods of {name} don't end" if hangs else f"{name} may leave again"
         case CheckpointWritten(name):
             return f"{name} wrote a checkpoint"
         case DeviceFailed(node, gpu):

@@ -289,7 +289,12 @@ class ControlLoop:
 
     def _update_overdue(self, now: float) -> None:
         """Have it told which pods should have ended by now: to those that wait, and of their own gangs."""
+        hanging = self.core.overdue.hanging
         changed = self.core.overdue.update(now)
+        for gang in self.tracked.values() if hanging != self.core.overdue.hanging else ():
+            holding = self.core.holding(gang)
+            if holding is not None and holding.hangs != self.core.overdue.hangs(gang.workload):
+                self.core.registry.look_again(gang)
         for identity in filter(None, map(self.known.gangs.gang_of, changed)):
             self._mark(identity)
         if changed:

@@ -12,12 +12,20 @@ import numpy as np
 
 from scheduler.apiserver import timestamps
 from scheduler.kube.cluster import mirror, world
+from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import pods
 from scheduler.model import gangs
 from scheduler.snapshot import admissions, topologies
 
 LATE_S = 60.0
 """A pod ends within its grace period; its kubelet needs some time to say so."""
+
+ALIKE_S = 600.0
+"""Pods of one gang or owner that hang on two nodes which answer have the cause in common, such as a file server that is down.
+
+The others would hang too, so they are not evicted for so long after the last of these should have ended. One pod that hangs
+says nothing about others.
+"""
 
 NAMED = 2
 """Pods that a sentence names."""
@@ -33,12 +41,15 @@ class OverduePods:
     ----------
     next_due : float
         When the next pod should have ended, in the time of the loop; infinite for never.
+    hanging : frozenset of str
+        Keys of gangs and UIDs of owners whose pods would not end; see `ALIKE_S`.
     """
 
     known: world.World
     next_due: float = math.inf
     _ending: set[mirror.Key] = field(default_factory=set)
     _late: dict[mirror.Key, str] = field(default_factory=dict)
+    hanging: frozenset[str] = frozenset()
 
     def __post_init__(self) -> None:
         for change in self.known.present("pods"):
@@ -65,7 +76,33 @@ class OverduePods:
                 self.next_due = min(self.next_due, now + left_s)
             else:
                 self._late[key] = self._said(pod)
+        self._note_hanging(now)
         return sorted(key for key in before.keys() | self._late.keys() if before.get(key) != self._late.get(key))
+
+    def hangs(self, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether the pods of a gang are not expected to end when they are deleted."""
+        if not self.hanging:
+            return False
+        return any(not self.hanging.isdisjoint(self._kin(member.pod)) for member in workload.members)
+
+    def _note_hanging(self, now: float) -> None:
+        alike: dict[str, list[pods.Pod]] = {}
+        for pod in (self.known.store["pods"][key] for key in self._late):
+            node = self.known.live.node(pod.node)
+            for kin in self._kin(pod) if node is not None and node.ready else ():
+                alike.setdefault(kin, []).append(pod)
+        left_s = {
+            kin: max(timestamps.seconds(pod.ends) for pod in late) + ALIKE_S - time.time()
+            for kin, late in alike.items()
+            if len({pod.node for pod in late}) > 1
+        }
+        self.hanging = frozenset(kin for kin in left_s if left_s[kin] > 0)
+        self.next_due = min([self.next_due, *(now + left_s[kin] for kin in self.hanging)])
+
+    def _kin(self, pod: pods.Pod) -> list[str]:
+        """Return the gang and the owner of a pod."""
+        identity = self.known.gangs.gang_of((pod.namespace, pod.name))
+        return [kin for kin in (identity.key if identity else "", pod.owner.uid) if kin]
 
     def text(self, members: Iterable[pods.Pod] | None = None) -> str:
         """Say which pods keep their devices, of some pods or of all, and how that ends; "" for none."""

@@ -1,6 +1,7 @@
 """Pods that are being deleted count before anybody else is evicted. One that never ends is not waited for for ever."""
 
 import asyncio
+import math
 
 import pytest
 
@@ -97,3 +98,41 @@ def test_nobody_leaves_in_the_place_of_pods_that_their_operator_deletes(priority
         assert (_staying(town, "low"), _staying(town, "high")) == (2 if ends else 0, 2)
 
     _play(tmp_path, monkeypatch, 4, play)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_gang_whose_pods_hang_on_two_nodes_is_not_shrunk_again(restarts, tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(towns.Gang("low", "bare", 5, 8, 0, least=1))
+        await asyncio.sleep(10)
+        _hold(town, "low")
+        town.submit(towns.Gang("high", "job", 2, 8, 100))
+        await asyncio.sleep(200)
+        if restarts:
+            await town.restart()
+        await asyncio.sleep(100)
+        assert _staying(town, "low") == 3
+        assert "should have ended" in truths.records(town)["job-high"][2]
+        _hold(town, "low", False)
+        await asyncio.sleep(10)
+        assert (_staying(town, "low"), _staying(town, "high")) == (3, 2)
+
+    _play(tmp_path, monkeypatch, 5, play)
+
+
+@pytest.mark.parametrize("other", [False, True])
+def test_nobody_waits_for_ever_behind_a_gang_whose_pods_hang(other, tmp_path, monkeypatch):
+    """Another gang leaves as soon as for one pod that hangs. Where there is none, the next pods are tried later."""
+
+    async def play(town):
+        town.submit(towns.Gang("low", "bare", 5, 8, 0, least=1))
+        town.submit(towns.Gang("other", "bare", 2, 8, 50 if other else 200))
+        await asyncio.sleep(10)
+        town.submit(towns.Gang("high", "job", 2, 8, 100))
+        await asyncio.sleep(1)
+        for pod in [pod for pod in town.pods("low") if not truths.alive(pod)]:
+            town._ended_at[pod["metadata"]["uid"]] = math.inf
+        await asyncio.sleep(140 if other else 650)
+        assert [_staying(town, gang) for gang in ("low", "other", "high")] == ([3, 0, 2] if other else [1, 2, 2])
+
+    _play(tmp_path, monkeypatch, 7, play)

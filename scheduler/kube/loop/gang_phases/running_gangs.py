@@ -77,7 +77,10 @@ class RunningGangs:
             self.core.decide(events.CheckpointWritten(gang.key, age_s), now)
 
     def note_ending(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
-        """Let the machine know whether the devices of a gang are about to be free, unless its operator restarts it."""
+        """Let the machine know whether the devices of a gang are about to be free, and whether an eviction would free them.
+
+        They are not about to be free where its operator restarts it.
+        """
         holding = self.core.holding(gang)
         if holding is None:
             return
@@ -85,6 +88,8 @@ class RunningGangs:
         ending = ending and not self.core.overdue.text(member.pod for member in gang.workload.members)
         if ending != holding.ending:
             self.core.decide(events.GangEnding(gang.key, ending), now)
+        if self.core.overdue.hangs(gang.workload) != holding.hangs:
+            self.core.decide(events.GangHangs(gang.key, not holding.hangs), now)
 
     def _regains_minimum(self, gang: tracked_gangs.TrackedGang, asked: gangs.Gang, now: float) -> bool:
         """Let a gang that had no room for all its pods fill the gaps first; return whether that settles it for now.
