@@ -125,9 +125,10 @@ class Machine(machine_state.MachineState):
                 return counted
             case events.GangChanged():
                 return self._change(event, now)
-            case events.Occupied(holder, node, use, taints, waits, yields):
+            case events.Occupied(holder, node, use, taints, waits, yields, profile):
                 room = self.foreign.put(self.snapshot, holder, node, use, taints, waits)
                 self.foreign.rank(holder, yields)
+                self.foreign.narrow(holder, profile)
                 return room
             case events.Ending(holder):
                 self.foreign.end(holder)

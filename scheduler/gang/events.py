@@ -149,6 +149,8 @@ class Occupied:
         important may have it.
     yields : int or None
         The priority of a pod that runs and has no devices: kube-scheduler has it leave for a more important one that lacks room.
+    profile : str
+        The MIG profile of a partition that taints close: partitions of other profiles may have its slices.
     """
 
     holder: str
@@ -157,6 +159,7 @@ class Occupied:
     device_taints: tuple[node_admission.Taint, ...] = ()
     waits: int | None = None
     yields: int | None = None
+    profile: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
-from scheduler.model import node_admission
+from scheduler.model import devices, gangs, node_admission
 from scheduler.snapshot import bulk, snapshots
 
 
@@ -49,6 +49,8 @@ class ForeignPods:
         Holders that are being deleted.
     waiting : set of str
         Holders that do not run yet.
+    profiles : dict of holder to str
+        Tainted partitions, with their MIG profiles.
     """
 
     short: set[str] = field(default_factory=set)
@@ -57,6 +59,7 @@ class ForeignPods:
     ending: set[str] = field(default_factory=set)
     waiting: set[str] = field(default_factory=set)
     _yields: Counter[int] = field(default_factory=Counter)
+    profiles: dict[str, str] = field(default_factory=dict)
 
     def __len__(self) -> int:
         return len(self._by_holder)
@@ -65,7 +68,7 @@ class ForeignPods:
         """Return holders of their own."""
         by_node = {node: dict(holders) for node, holders in self._by_node.items()}
         marks = set(self.short), dict(self._by_holder), by_node, set(self.ending), set(self.waiting)
-        return ForeignPods(*marks, self._yields.copy())
+        return ForeignPods(*marks, self._yields.copy(), dict(self.profiles))
 
     @property
     def least(self) -> float:
@@ -108,6 +111,19 @@ class ForeignPods:
             self._count(pod.yields, -1)
             self._count(yields, +1)
             self._by_holder[holder] = replace(pod, yields=yields)
+
+    def narrow(self, holder: str, profile: str) -> None:
+        """Note that a holder keeps its slices from partitions of one MIG profile only; "" for one that keeps them from all."""
+        if profile:
+            self.profiles[holder] = profile
+
+    def of_other_profiles(self, gang: gangs.Gang) -> set[str]:
+        """Return the tainted partitions that keep nothing from a gang: it asks for partitions, and none of their profile."""
+        if not self.profiles:
+            return set()
+        asked = [pod for role in gang.roles for pod in (role.request, *role.request.alternatives) if pod.mig]
+        own = {profile for pod in asked for profile in pod.mig.split(devices.BESIDE)}
+        return {holder for holder, profile in self.profiles.items() if own and profile not in own}
 
     def _count(self, yields: int | None, change: int) -> None:
         """Count the holders of a priority that leave for others."""
@@ -167,6 +183,7 @@ class ForeignPods:
         pod = self._by_holder.pop(holder, None)
         self.ending.discard(holder)
         self.waiting.discard(holder)
+        self.profiles.pop(holder, None)
         if pod is None:
             return False
         self._count(pod.yields, -1)

@@ -47,7 +47,7 @@ ADDED: dict[type, tuple[str, ...]] = {
     events.GangChanged: ("ending", "overdue", "evicts"),
     events.GangSubmitted: ("waited_s",),
     events.NodeCordoned: ("entrance",),
-    events.Occupied: ("device_taints", "waits", "yields"),
+    events.Occupied: ("device_taints", "waits", "yields", "profile"),
     queue_config.QueueConfig: ("patience_s", "least_bandwidth", "shrink", "awaits_pods"),
 }
 """By class; each has a default, and no other class has a field of that name whose default means something."""

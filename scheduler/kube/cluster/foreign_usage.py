@@ -9,6 +9,7 @@ import operator
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from typing import Any
 
 import structlog
 
@@ -212,11 +213,13 @@ class ForeignUsage:
             machine = live.machine(node)
             held = None if machine is None else devices(machine, [Allocation(machine.driver, node, name, "")])
             if machine is not None and held is not None:
-                if held.partitions and live.device_taints(node, name):
+                profile = ""
+                if isinstance(part := machine.devices().get(name), Partition) and live.device_taints(node, name):
                     if node not in closing:
                         closing[node] = dict(_closing_slices(machine, live))
                     held = replace(held, partitions=(closing[node][name],))
-                yield from self._there(holder, node, held, live.device_taints(node, name))
+                    profile = part.profile.name
+                yield from self._there(holder, node, held, live.device_taints(node, name), profile=profile)
 
     def _all_gone(self, prefix: str, but: Container[str]) -> Iterator[events.Event]:
         """Yield the end of all holders of a kind but some."""
@@ -224,10 +227,10 @@ class ForeignUsage:
             yield from self._gone(gone)
 
     def _there(
-        self, holder: str, node: str, use: snapshots.Grant, taints: Taints = (), **pod: int | None
+        self, holder: str, node: str, use: snapshots.Grant, taints: Taints = (), **more: Any
     ) -> Iterator[events.Event]:
-        """Yield that something is held, unless that was said; `pod` as in `Occupied`."""
-        there = events.Occupied(self._called(holder), node, use, taints, **pod)
+        """Yield that something is held, unless that was said; `more` as in `Occupied`."""
+        there = events.Occupied(self._called(holder), node, use, taints, **more)
         if self.reported.get(holder) != there:
             self.reported[holder] = there
             yield there
