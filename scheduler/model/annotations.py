@@ -59,6 +59,7 @@ WRITTEN = (
     names.PLANNED_RANK,
     names.PLANNED_DEVICES,
     names.PLANNED_SIZE,
+    names.PLANNED_NODE,
     names.DOMAIN,
     names.TRACEPARENT,
     names.GANG,

@@ -55,6 +55,9 @@ PLANNED_DEVICES = "muster.dev/planned-devices"
 PLANNED_SIZE = "muster.dev/planned-size"
 """Annotations of placed pods: rank in the gang; device names in the order in which the container sees them."""
 
+PLANNED_NODE = "muster.dev/planned-node"
+"""Annotation of a placed pod that was not pinned to its node."""
+
 PLANNED_GPUS = "muster.dev/planned-gpus"
 """Annotation of claims: ``node/device=UUID`` with commas, as the devices were published when the claim got them.
 

@@ -136,7 +136,9 @@ def gated(pod: JsonDict) -> bool:
 
 
 def pinned(pod: JsonDict) -> set[str]:
-    """Return the nodes to which a pod's affinity holds it; empty where it may run anywhere."""
+    """Return the nodes to which a pod's affinity holds it, or its claim without a pin; empty where it may run anywhere."""
+    if planned := (pod["metadata"].get("annotations") or {}).get(names.PLANNED_NODE):
+        return {planned}
     affinity = (pod["spec"].get("affinity") or {}).get("nodeAffinity") or {}
     required = affinity.get("requiredDuringSchedulingIgnoredDuringExecution") or {}
     terms = [_names(term) for term in required.get("nodeSelectorTerms") or ()]

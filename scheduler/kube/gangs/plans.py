@@ -17,7 +17,7 @@ class PlannedClaim:
 
 @dataclass(frozen=True, slots=True)
 class PlannedPod:
-    """One member with its node."""
+    """One member with its node; one that is not `pinned` there is led by its claim alone."""
 
     rank: int
     role: str
@@ -25,6 +25,7 @@ class PlannedPod:
     uid: str
     node: str
     claims: tuple[PlannedClaim, ...] = ()
+    pinned: bool = True
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,7 @@ from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.views import refused_nodes, scheduler_signs, unattached_devices
+from scheduler.kube.writer import pins
 from scheduler.model import names
 
 ATTACH_S = 600.0
@@ -29,7 +30,8 @@ class Bindings:
 
         Their owner recreates them, and the next plan avoids their nodes. A gang of which enough runs loses those pods alone,
         and gets others in their place. While their scheduler is away, they stay: others would fare no better. Pods whose
-        devices can't be attached are given up at once.
+        devices can't be attached are given up at once. A lone pod without a pin is planned again as it is, once kube-scheduler
+        has freed its claim.
         """
         if gang.plan is None or not gang.settled:
             return
@@ -43,6 +45,8 @@ class Bindings:
         if not waiting:
             gang.bound()
             self._say_bound(gang)
+        elif self._is_displaced(gang, waiting[0], now):
+            self._plan_again(gang, waiting, now)
         elif lost := self._unattachable(gang, waiting, now):
             self._give_up(gang, set(lost), now, next(iter(lost.values())))
         elif now >= self._due(gang, waiting):
@@ -68,6 +72,24 @@ class Bindings:
             self.core.executor.say_not_bound_yet(gang, messages.runs_without(refused))
         else:
             self.core.executor.say_bound(gang)
+
+    def _is_displaced(self, gang: tracked_gangs.TrackedGang, pod: pods.Pod, now: float) -> bool:
+        """Return whether kube-scheduler has freed the claim of a lone pod that can go to another node."""
+        assert gang.released_at is not None
+        seen = now >= gang.released_at + patience.SAY_S  # by then the mirror has what was written
+        return seen and gang.lone and pins.is_displaced(pod, self.core.known)
+
+    def _plan_again(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], now: float) -> None:
+        """Have a lone pod wait for a place again, which has lost its devices."""
+        assert gang.released_at is not None
+        problem = messages.unbound(waiting, now - gang.released_at, cause=self._closed(gang, waiting))
+        self.refused.learn_displaced(gang, now)
+        gang.bound()
+        self.core.drop_plan(gang)
+        gang.waits()
+        self.core.decide(events.BindFailed(gang.key, problem), now)
+        self.core.executor.say_failed(gang, f"{problem}; kube-scheduler has freed its devices, and it is planned again")
+        self.core.registry.look_again(gang)
 
     def _is_lost(self, pod: pods.Pod, node: str) -> bool:
         """Return whether a released pod can't get its node any more: that is closed, or has been filled by other pods.

@@ -232,6 +232,14 @@ class Executor(gang_reports.GangReports):
         if pod.uid not in self._still_gated:
             self._later(f"release {pod.key}", release())
 
+    def unplan(self, pod: pods.Pod) -> None:
+        """Take its former place off a pod whose claim was freed: what it asks of nodes counts again."""
+
+        def holds() -> bool:
+            return self.known.pod((pod.namespace, pod.name)) is pod
+
+        self._until_written(f"unplan {pod.key}", lambda: self.writer.pods.unplan(pod), holds)
+
     def say_unranked(self, pod: pods.Pod, identity: observed_gangs.Identity, problem: str = "") -> None:
         """The pod is in no plan, whatever room there is. Its gang is not affected, so only the pod gets an Event.
 

@@ -28,7 +28,7 @@ from scheduler.kube.views import (
     scheduler_signs,
     workload_priorities,
 )
-from scheduler.kube.writer import devices_free
+from scheduler.kube.writer import devices_free, pins
 from scheduler.model import gangs
 
 NAMED = incomplete_gangs.NAMED
@@ -120,6 +120,10 @@ class GangUpdates:
     def _look(self, identity: observed_gangs.Identity, now: float) -> None:
         for pod in self.core.view.strays(identity):
             self.core.executor.let_go(pod)
+        known = self.core.known
+        for pod in known.gangs.members(identity.key) if identity.kind == "Pod" else ():
+            if pod.released and pod.uid not in known.planned and pins.is_displaced(pod, known):
+                self.core.executor.unplan(pod)
         seen = list(self.core.view.see(identity, self.core.compiled))
         self._stages(identity, seen, now)
         self._say_unranked(identity, seen, now)

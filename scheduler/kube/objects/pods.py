@@ -52,7 +52,8 @@ class Pod:
     nominated : str
         Where kube-scheduler makes room for it, "" for a pod that has a node or gets no room.
     pinned : str
-        The only node that its affinity admits by ``matchFields metadata.name``, "" without such a term.
+        The only node that its affinity admits by ``matchFields metadata.name``, "" without such a term. Of a `loose` pod,
+        the node for which it was released.
     affine : bool
         Whether it says on which nodes it must run by a required node affinity.
     group : str
@@ -170,6 +171,11 @@ class Pod:
         return names.PLANNED_RANK in self.annotations and names.GATE not in self.gates
 
     @property
+    def loose(self) -> bool:
+        """Return whether it was released without a pin, and has no node yet."""
+        return self.released and not self.node and names.PLANNED_NODE in self.annotations
+
+    @property
     def place(self) -> str:
         """Return the node on which it runs, or for which it was released; "" for none."""
         return self.node or (self.pinned if self.released else "")
@@ -200,7 +206,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         gates=tuple(gate["name"] for gate in spec.get("schedulingGates") or ()),
         node=spec.get("nodeName") or "",
         nominated="" if spec.get("nodeName") else status.get("nominatedNodeName") or "",
-        pinned=_pinned(spec),
+        pinned=_pinned(spec) or _loose_node(metadata, spec),
         affine=bool(_required(spec)),
         phase=status.get("phase") or "Pending",
         deleting="deletionTimestamp" in metadata,
@@ -300,6 +306,13 @@ def _planned(metadata: JsonObject, spec: JsonObject) -> bool:
     """Return whether a plan has pinned a pod: it does so, and writes the rank, with the same write that ungates it."""
     gated = any(gate["name"] == names.GATE for gate in spec.get("schedulingGates") or ())
     return names.PLANNED_RANK in (metadata.get("annotations") or {}) and bool(_pinned(spec)) and not gated
+
+
+def _loose_node(metadata: JsonObject, spec: JsonObject) -> str:
+    """Return the node for which a pod was released without a pin, "" for other pods."""
+    notes = metadata.get("annotations") or {}
+    released = names.PLANNED_RANK in notes and not spec.get("schedulingGates")
+    return str(notes.get(names.PLANNED_NODE, "")) if released else ""
 
 
 def _unbound(status: JsonObject) -> str:

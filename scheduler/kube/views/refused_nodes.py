@@ -106,6 +106,15 @@ class RefusedNodes:
                 node = ClosedNode(now + closed_s, self._pods_on(pod.node) - late, rejected, count > 1, reopens)
                 self._closed_nodes.setdefault(key, {})[pod.node] = node
 
+    def learn_displaced(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Remember the node of a lone pod whose claim kube-scheduler has freed, from the second time on.
+
+        The first time, kube-scheduler may only have been late to see that the node has room.
+        """
+        for pod in gang.plan.pods if gang.plan else ():
+            if self._rejected_again(pod.uid, pod.node, now) > 1:
+                self.learn(gang, (pod.uid,), now)
+
     def _rejected_again(self, key: str, node: Node, now: float) -> int:
         """Return how often in a row the kubelet of a node did not admit a pod of a gang; a long rest ends the row."""
         self._rejections = {row: last for row, last in self._rejections.items() if now < last[1] + 2 * FORGET_S}

@@ -16,11 +16,13 @@ def release(pod: JsonDict, gang: str, planned: plans.PlannedPod, size: int = 1, 
     """
     spec, metadata = pod["spec"], pod["metadata"]
     notes = metadata.setdefault("annotations", {})
+    notes.pop(names.PLANNED_NODE, None)
     notes.update(_annotations(planned, size) | _corrected(notes, domain))
     metadata.setdefault("labels", {})[names.GANG] = gang
     if gated(pod):
         ungate(pod)
-        node(spec, planned.node)
+        if planned.pinned:
+            node(spec, planned.node)
 
 
 def patch(pod: pods.Pod, gang: str, planned: plans.PlannedPod, size: int = 1, domain: str = "") -> JsonDict | None:
@@ -31,7 +33,8 @@ def patch(pod: pods.Pod, gang: str, planned: plans.PlannedPod, size: int = 1, do
     if names.GATE not in pod.gates or pod.affine or pod.node:
         return None
     spec: JsonDict = {"schedulingGates": [{"name": gate} for gate in pod.gates if gate != names.GATE]}
-    node(spec, planned.node)
+    if planned.pinned:
+        node(spec, planned.node)
     labels = {names.GANG: gang}
     notes = _annotations(planned, size) | _corrected(pod.annotations, domain)
     metadata = {"uid": pod.uid, "resourceVersion": pod.version, "labels": labels, "annotations": notes}
@@ -41,7 +44,13 @@ def patch(pod: pods.Pod, gang: str, planned: plans.PlannedPod, size: int = 1, do
 def _annotations(planned: plans.PlannedPod, size: int) -> dict[str, str]:
     devices = ",".join(row.device for claim in planned.claims for row in claim.rows)
     rank = {names.PLANNED_RANK: str(planned.rank), names.PLANNED_SIZE: str(size)}
-    return rank | {names.PLANNED_DEVICES: devices}
+    return rank | {names.PLANNED_DEVICES: devices} | ({} if planned.pinned else {names.PLANNED_NODE: planned.node})
+
+
+def unplanned(pod: pods.Pod) -> JsonDict:
+    """Return the merge patch that takes its place away from the known version of a pod without a pin."""
+    notes = dict.fromkeys((names.PLANNED_RANK, names.PLANNED_SIZE, names.PLANNED_DEVICES, names.PLANNED_NODE))
+    return {"metadata": {"uid": pod.uid, "resourceVersion": pod.version, "annotations": notes}}
 
 
 def _corrected(notes: Mapping[str, str], domain: str) -> dict[str, str]:

@@ -53,6 +53,16 @@ class PodWriter:
             if not error.missing:
                 raise
 
+    async def unplan(self, pod: pods.Pod) -> None:
+        """Take its former place off a pod without a pin, unless the pod has changed."""
+        try:
+            await self.api.patch(
+                paths.of("v1", "pods", pod.namespace, pod.name), pod_patch.unplanned(pod), client.MERGE
+            )
+        except errors.ApiError as error:
+            if not (error.missing or error.conflict):
+                raise
+
     async def set_scheduled(self, pod: pods.Pod, reason: str, text: str) -> None:
         """Say in the pod's status why it has no node."""
         condition = {"type": "PodScheduled", "status": "False", "reason": reason, "message": text}

@@ -6,7 +6,7 @@ from scheduler.apiserver.json_objects import JsonObject
 from scheduler.model import names
 
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
-PLANNED = (names.PLANNED_RANK, names.PLANNED_SIZE, names.PLANNED_DEVICES, names.TERM)
+PLANNED = (names.PLANNED_RANK, names.PLANNED_SIZE, names.PLANNED_DEVICES, names.PLANNED_NODE, names.TERM)
 """The stamp too: that of another cluster says nothing about the leaders of this one."""
 
 
@@ -17,7 +17,7 @@ def without(pod: JsonObject) -> JsonObject:
         return pod
     kept = {key: value for key, value in annotations.items() if key not in PLANNED}
     pod = {**pod, "metadata": {**pod["metadata"], "annotations": kept}}
-    if names.PLANNED_RANK not in annotations:
+    if names.PLANNED_RANK not in annotations or names.PLANNED_NODE in annotations:
         return pod
     spec, affinity = pod["spec"], pod["spec"].get("affinity") or {}
     nodes = affinity.get("nodeAffinity") or {}

@@ -322,7 +322,10 @@ def _waits(pod: JsonDict) -> bool:
 
 
 def pinned(pod: JsonDict) -> str | None:
-    """Return the node that a pod's required affinity names by ``metadata.name``, if it is exactly one."""
+    """Return the node that a pod's required affinity names by ``metadata.name``, if it is exactly one.
+
+    A pod that Muster has released without a pin names the node of its allocation.
+    """
     required = ((pod["spec"].get("affinity") or {}).get("nodeAffinity") or {}).get(
         "requiredDuringSchedulingIgnoredDuringExecution"
     )
@@ -331,7 +334,8 @@ def pinned(pod: JsonDict) -> str | None:
     for field in fields:
         if field["key"] == "metadata.name" and field["operator"] == "In" and len(field["values"]) == 1:
             return str(field["values"][0])
-    return None
+    planned: str | None = (pod["metadata"].get("annotations") or {}).get("muster.dev/planned-node")
+    return planned
 
 
 def claim_names(pod: JsonDict) -> list[str]:

@@ -44,11 +44,12 @@ spec:
   # field of each term, and a term of its own where the pod had none.
   - name: planned
     expression: >-
-      ['muster.dev/planned-rank', 'muster.dev/planned-size', 'muster.dev/planned-devices', 'muster.dev/term']
+      ['muster.dev/planned-rank', 'muster.dev/planned-size', 'muster.dev/planned-devices', 'muster.dev/planned-node',
+      'muster.dev/term']
       .filter(key, has(object.metadata.annotations) && key in object.metadata.annotations)
   - name: terms
     expression: >-
-      'muster.dev/planned-rank' in variables.planned
+      'muster.dev/planned-rank' in variables.planned && !('muster.dev/planned-node' in variables.planned)
       ? object.spec.?affinity.?nodeAffinity.?requiredDuringSchedulingIgnoredDuringExecution.?nodeSelectorTerms.orValue([]) : []
   - name: pinned
     expression: >-
