@@ -5,8 +5,10 @@ from __future__ import annotations
 import contextlib
 from collections.abc import AsyncIterator
 
+from scheduler.apiserver.json_objects import JsonDict
 from tests.live import teams, work
 from tests.live.decisions import test_waiting
+from tests.live.workloads import test_beside_others
 
 RACK, FABRIC = "e2e-b00-r00", "e2e-b01-r00"
 LONG_S = 60.0
@@ -46,13 +48,20 @@ async def runs(team: teams.Team, *wanted: str) -> dict[str, str]:
     return nodes
 
 
+def job(name: str) -> JsonDict:
+    """Return a Job as the examples have it: it makes the next pod only when the evicted one is reported as failed."""
+    made = work.job(name, 1, "four")
+    made["spec"] |= test_beside_others.SURVIVES
+    return made
+
+
 async def test_a_job_moves_so_that_a_gang_of_a_whole_machine_fits(team: teams.Team) -> None:
     async with two_machines(team):
         await team.create([work.pod("filler", "four")])
         await runs(team, "filler")
-        await team.apply(work.job("first", 1, "four"))
+        await team.apply(job("first"))
         await runs(team, "filler", "first")
-        await team.apply(work.job("last", 1, "four"))
+        await team.apply(job("last"))
         before = await runs(team, "filler", "first", "last")
         assert before["first"] == before["filler"] != before["last"]
         await team.api.delete(team.path("v1", "pods", "filler"), grace_s=0)

@@ -74,11 +74,32 @@ def arguments(kubeconfig: Path, config: Path, address: str) -> list[str]:
 
 
 def configuration(module: Path, without: Collection[str] = ()) -> str:
-    """Return kwok's configuration: its options, and the stages of `STAGES` as they are in its module."""
+    """Return kwok's configuration: its options, and the stages of `STAGES` in its module, and one that ends pods."""
     options = {"nodePlayStageParallelism": WORKERS, "podPlayStageParallelism": WORKERS, "nodeLeaseParallelism": WORKERS}
     first = {"apiVersion": "config.kwok.x-k8s.io/v1alpha1", "kind": "KwokConfiguration", "options": options}
     kept = [each for stage in STAGES for each in stages(module, stage) if each["metadata"]["name"] not in without]
+    for deletes in [each for each in kept if each["metadata"]["name"] == "pod-delete"]:
+        kept.append(_ending(deletes))
+        deletes["spec"]["selector"]["matchExpressions"].append(_phase("In"))
     return yaml.safe_dump_all([first, *kept])
+
+
+def _ending(deletes: dict[str, Any]) -> dict[str, Any]:
+    """Return the stage before a pod is deleted: a kubelet first reports it as failed, and not ready any more.
+
+    Until then a Job with a pod failure policy keeps its finalizer on the pod, and makes no other.
+    """
+    selector = {"matchExpressions": [*deletes["spec"]["selector"]["matchExpressions"], _phase("NotIn")]}
+    unready = [{"type": kind, "status": "False", "reason": "PodFailed"} for kind in ("Ready", "ContainersReady")]
+    status = yaml.safe_dump({"phase": "Failed", "conditions": unready})
+    patch = {"subresource": "status", "root": "status", "type": "strategic", "template": status}
+    spec = deletes["spec"] | {"selector": selector, "next": {"patches": [patch]}}
+    return deletes | {"metadata": {"name": "pod-end"}, "spec": spec}
+
+
+def _phase(operator: str) -> dict[str, Any]:
+    """Return the condition that a pod has ended, or has not."""
+    return {"key": ".status.phase", "operator": operator, "values": ["Succeeded", "Failed"]}
 
 
 def stages(module: Path, stage: str) -> list[dict[str, Any]]:
