@@ -299,13 +299,20 @@ class Executor(gang_reports.GangReports):
         ]
 
     def go_on_evicting(self, workload: observed_gangs.ObservedGang) -> None:
-        """Have what is left of an evicted gang deleted; a pod that was recreated, and has our gate yet, stays."""
+        """Have what is left of an evicted gang deleted; a pod that was recreated, and has our gate yet, stays.
+
+        A move waits for disruption budgets as long as no pod has left.
+        """
         alive = [member.pod for member in workload.members if not (member.pod.finished or member.pod.deleting)]
         beside = *self._without_devices(workload), *shared_claims.guests(workload, self.known)
         alive += [pod for pod in beside if pod.evicted and not pod.deleting]
         left = [pod for pod in alive if pod.evicted or names.GATE not in pod.gates]
         if left:
-            self._later(f"evict the rest of {workload.identity.key}", self.evictor.evict(left, workload.evicted))
+            unfinished = {member.pod.uid for member in workload.members if not member.pod.finished}
+            whole = not workload.missing and unfinished <= {pod.uid for pod in left}
+            politely = whole and workload.evicted == effects.Eviction.MOVED.value
+            rest = self.evictor.evict(left, workload.evicted, politely=politely)
+            self._later(f"evict the rest of {workload.identity.key}", rest)
 
     def replace(self, gang: tracked_gangs.TrackedGang, lost: Sequence[pods.Pod]) -> None:
         """Have some pods of a gang deleted whose nodes are gone, or can start nothing new; the others run on."""
