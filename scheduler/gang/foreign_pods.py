@@ -51,6 +51,8 @@ class ForeignPods:
         Holders that do not run yet.
     profiles : dict of holder to str
         Tainted partitions, with their MIG profiles.
+    _tainted : set of str
+        Holders that are taints.
     """
 
     short: set[str] = field(default_factory=set)
@@ -60,6 +62,7 @@ class ForeignPods:
     waiting: set[str] = field(default_factory=set)
     _yields: Counter[int] = field(default_factory=Counter)
     profiles: dict[str, str] = field(default_factory=dict)
+    _tainted: set[str] = field(default_factory=set)
 
     def __len__(self) -> int:
         return len(self._by_holder)
@@ -68,7 +71,7 @@ class ForeignPods:
         """Return holders of their own."""
         by_node = {node: dict(holders) for node, holders in self._by_node.items()}
         marks = set(self.short), dict(self._by_holder), by_node, set(self.ending), set(self.waiting)
-        return ForeignPods(*marks, self._yields.copy(), dict(self.profiles))
+        return ForeignPods(*marks, self._yields.copy(), dict(self.profiles), set(self._tainted))
 
     @property
     def least(self) -> float:
@@ -93,6 +96,8 @@ class ForeignPods:
         room = self.drop(snapshot, holder)
         self._by_node.setdefault(node, {})[holder] = None
         self._by_holder[holder] = pod
+        if taints:
+            self._tainted.add(holder)
         if waits is not None:
             self.waiting.add(holder)
         if self.waiting and not self.waiting.isdisjoint(self._by_node[node]):
@@ -151,6 +156,14 @@ class ForeignPods:
         )
         return {*tolerated, *(holder for holder in self.waiting if (self._by_holder[holder].waits or 0) < priority)}
 
+    def closed_gpus(self, tolerations: Sequence[node_admission.Toleration]) -> Iterator[tuple[str, int]]:
+        """Yield the whole GPUs that taints close to pods with some tolerations, each with its node."""
+        wanted = node_admission.Admission(tolerations=tuple(tolerations))
+        for pod in (self._by_holder[holder] for holder in sorted(self._tainted)):
+            if not (pod.wanted.partitions or wanted.tolerates(pod.taints)):
+                mask = pod.wanted.mask
+                yield from ((pod.node, gpu) for gpu in range(mask.bit_length()) if mask >> gpu & 1)
+
     def pressed(self, nodes: Iterable[str], priority: int) -> set[str]:
         """Return the holders on some nodes that kube-scheduler has leave for a pod of a priority if it lacks room there."""
         there = (holder for node in nodes for holder in self._by_node.get(node, ()))
@@ -184,6 +197,7 @@ class ForeignPods:
         self.ending.discard(holder)
         self.waiting.discard(holder)
         self.profiles.pop(holder, None)
+        self._tainted.discard(holder)
         if pod is None:
             return False
         self._count(pod.yields, -1)

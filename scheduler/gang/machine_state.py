@@ -294,6 +294,18 @@ class MachineState:
         """
         return self._entered(gang, self.foreign.without(self.snapshot, self._yielding(gang), given_back))
 
+    def idle_for(self, gang: gangs.Gang) -> snapshots.Snapshot | None:
+        """Return what would be free for a gang if nothing ran; None where that is the whole fleet."""
+        fleet, tainted = self.scoring.topology, set(self.foreign.closed_gpus(tolerated_by_all(gang)))
+        if not (self._down or self._failed_gpus or tainted):
+            return None
+        idle = snapshots.empty(fleet)
+        for node, gpu in sorted(tainted - self._failed_gpus):
+            if node in fleet.row and gpu < fleet.gpus[fleet.row[node]]:
+                idle.set_gpu_failed(fleet.row[node], gpu, True)
+        self.take_down(idle)
+        return self._entered(gang, idle)
+
     def _yielding(self, gang: gangs.Gang) -> set[str]:
         """Return the foreign holders that keep nothing from a gang."""
         yielding = self.foreign.yielding(tolerated_by_all(gang, self.config.edition), gang.in_pods)
@@ -445,7 +457,7 @@ class MachineState:
         refused = self._confined(entry.gang, refused)
         if self.config.mode != "quick":
             return replace(refused, gang=entry.gang.name)
-        details = [refused.detail, run_times.in_words(self.runs.expected_s(entry.gang))]
+        details = [refused.detail]
         if self.drain is not None and self.drain.gang == entry.gang.name and self.drain.nodes:
             details.append(f"kept for it as they get free: {self.drain}")
         return replace(refused, gang=entry.gang.name, detail=", ".join(filter(None, details)))

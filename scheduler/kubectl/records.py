@@ -5,7 +5,7 @@ from typing import Any
 from scheduler.apiserver import client, errors, paths
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kubectl import reach
-from scheduler.model import names
+from scheduler.model import names, reasons
 
 NOTE = (
     "from GangPlacements and Events: what waits without one, and who would have to make room, only the scheduler knows"
@@ -108,7 +108,7 @@ def line(item: JsonObject) -> reach.Answer:
         "level": plan.get("level", ""),
         "domain": plan.get("domain", ""),
         "bandwidthMbS": plan.get("bandwidthMBs", 0),
-        "why": status.get("message", ""),
+        "why": _why(status),
         "since": status.get("changedAt", ""),
     }
 
@@ -142,8 +142,15 @@ def _refusal(status: JsonObject) -> reach.Answer:
         "resource": "",
         "permanent": status.get("phase") == "Rejected",
         "detail": "",
-        "text": status.get("message", ""),
+        "text": _why(status),
     }
+
+
+def _why(status: JsonObject) -> str:
+    """Return the message as the scheduler says it: a refusal begins with its reason."""
+    reason, text = status.get("reason", ""), str(status.get("message", ""))
+    refused = reason in {each.value for each in reasons.Reason}
+    return f"{reason}: {text}" if refused and reason not in text else text
 
 
 def _planned(item: JsonObject) -> list[dict[str, Any]]:

@@ -65,8 +65,24 @@ class Rejection:
     confined: bool = False
 
     def __str__(self) -> str:
-        words = self._of_quota() if self.reason is Reason.QUOTA else self._of_room()
+        return self.around(self._words())
+
+    def around(self, words: str) -> str:
+        """Return words between the reason and the details."""
         return f"{self.reason.value}: {words}" + (f" ({self.detail})" if self.detail else "")
+
+    def _words(self) -> str:
+        """Say that room lacks only where that is known: a gang may wait beside free devices."""
+        match self.reason:
+            case Reason.QUOTA:
+                return self._of_quota()
+            case Reason.QUEUED:
+                return f"gang {self.gang} waits for its turn"
+            case Reason.SLOW:
+                return f"gang {self.gang} could start now, but on slow links"
+            case Reason.SEARCH_LIMIT:
+                return f"no place was found for gang {self.gang}, though there may be one"
+        return self._of_room()
 
     def _of_quota(self) -> str:
         lacks = f"lacks {amount(self.missing, self.resource)}" if self.missing else "is too small"

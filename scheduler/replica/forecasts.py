@@ -12,6 +12,7 @@ from scheduler.gang.forecasts import past_forecasts, past_gangs, start_times
 from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.loop import control_loop
 from scheduler.kube.objects import pods
+from scheduler.kube.reports import forecast_grounds
 from scheduler.kube.tracking import observers
 from scheduler.kube.views import remade_gangs
 from scheduler.kube.writer import devices_free
@@ -74,7 +75,8 @@ class Forecasts(observers.Listener):
             return
         left = {name for name in answer if (gang := self.loop.tracked.get(name)) and gang.left}
         waiting = {name: start for name, start in answer.items() if name in machine.queue.waiting and name not in left}
-        self.loop.expected = self.earlier.say(waiting, asked_at)
+        founded = forecast_grounds.founded(machine, waiting, self.past.ending)
+        self.loop.expected = self.earlier.say({name: waiting[name] for name in waiting if name in founded}, asked_at)
         self._write_news()
 
     def _ending(self) -> dict[str, float]:
@@ -105,9 +107,12 @@ class Forecasts(observers.Listener):
         return leaving
 
     def _write_news(self) -> None:
-        """Write down which gangs are expected at another time than was written."""
+        """Write down which gangs are expected at another time than was written, or not any more."""
         now, expected = self.loop.clock(), self.loop.expected
-        self._said = {name: start for name, start in self._said.items() if name in self.loop.machine.queue.waiting}
+        for name in self._said.keys() - expected.keys():
+            del self._said[name]
+            if name in self.loop.machine.queue.waiting and name in self.loop.tracked:
+                self.loop.executor.say_unexpected(self.loop.tracked[name])
         for name, start in expected.items():
             gang = self.loop.tracked.get(name)
             if gang is not None and _is_news(start, self._said.get(name), now):

@@ -84,7 +84,7 @@ async def refusal(scene: stage.Stage) -> None:
     act(3, "A gang of 5 x 8 GPUs in one rack: it can never run here")
     await scene.home.create(*(live.pod(f"huge-{i}", "huge", 5, required_level=RACK) for i in range(5)))
     record = await reported(scene, "gang-huge", "Rejected")
-    say(f"   {record['status']['message']}")
+    say(f"   {record['status']['reason']}: {record['status']['message']}")
 
 
 async def waiting(scene: stage.Stage) -> None:
@@ -92,7 +92,7 @@ async def waiting(scene: stage.Stage) -> None:
     act(4, "A gang of 6 x 8 GPUs while 4 nodes are free: it waits whole, and starts when the first one ends")
     await scene.home.create(*(live.pod(f"next-{i}", "next", 6) for i in range(6)))
     record = await reported(scene, "gang-next", "Waiting")
-    say(f"   {record['status']['message']}")
+    say(f"   {record['status']['reason']}: {record['status']['message']}")
     for rank in range(4):
         await scene.home.api.delete(f"/api/v1/namespaces/default/pods/train-workers-0-{rank}", grace_s=0)
     placed = await scene.home.bound(*(f"next-{i}" for i in range(6)))

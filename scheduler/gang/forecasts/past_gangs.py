@@ -111,7 +111,8 @@ class PastGangs:
         own = [seconds for seconds in self._ran_s.get(self.batch(gang.name), ()) if seconds > ran_s]
         if own:
             return sorted(own)
-        for kind in (*run_times.own_kinds(gang), *run_times.other_kinds(gang)):
+        others = () if gang.expected_s else run_times.other_kinds(gang)  # a declaration says more than other work
+        for kind in (*run_times.own_kinds(gang), *others):
             known = self._kinds.get(kind, ())
             if len(known) >= ENOUGH:
                 runs = (_median(self._ran_s[batch]) for batch in known if batch in self._ran_s)

@@ -15,6 +15,9 @@ from scheduler.model import gangs
 LATEST = 15
 """Runs of each kind that count. Odd, so that the median is one of them."""
 
+TELLING = 5
+"""Runs of other templates of a tenant from which on they tell something of a new one."""
+
 KINDS = 2000
 """Kinds of gangs that are remembered; the one that has not run for longest goes first."""
 
@@ -108,6 +111,14 @@ class RunTimes:
             return quantile(sorted(seconds for seconds in runs if seconds > ran_s) or [2 * ran_s], ran_s, share)
         return None
 
+    def tells_of(self, gang: gangs.Gang) -> bool:
+        """Return whether more than a guess can be said of a gang: by its template, its declaration, or its tenant's habits."""
+        if gang.expected_s or any(kind in self._runs for kind in own_kinds(gang)):
+            return True
+        return any(
+            kind.tenant == gang.tenant and len(self._runs.get(kind, ())) >= TELLING for kind in other_kinds(gang)
+        )
+
     def nearest(self, gang: gangs.Gang) -> list[float] | None:
         """Return the runs of a gang's nearest likes, shortest first; None if nothing is known of any."""
         return next(map(sorted, self._alike(gang)), None)
@@ -160,17 +171,6 @@ def other_kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
         return ()
     digits = gang.gpus.bit_length()
     return Kind(gang.tenant, digits), Kind("", digits), Kind("", ANY)
-
-
-def in_words(expected_s: float | None) -> str:
-    """Say for how long a gang is expected to run; the words may follow a sentence about other pods.
-
-    >>> in_words(5400)
-    'this gang is expected to run 90 min'
-    """
-    if expected_s is None:
-        return "nothing tells how long this gang runs"
-    return f"this gang is expected to run {span(expected_s)}"
 
 
 def span(seconds: float) -> str:

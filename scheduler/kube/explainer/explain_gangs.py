@@ -418,7 +418,7 @@ def refused(rejection: reasons.Rejection) -> answer_types.Refusal:
         resource=rejection.resource,
         permanent=rejection.permanent,
         detail=rejection.detail,
-        text=str(rejection),
+        text=messages.refusal_text(rejection),
     )
 
 

@@ -110,6 +110,7 @@ class ControlLoop:
     _reservations: reservation_requests.ReservationRequests = field(init=False)
     _asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
     _quotas: tuple[queue_config.Quota, ...] | None = None
+    _told_of: fleet.Compiled | None = None
 
     def __post_init__(self) -> None:
         record = self.executor.recorder.record if self.leads else verifiers.silent
@@ -307,12 +308,15 @@ class ControlLoop:
 
     def _search_room(self, now: float) -> None:
         """Say in a waiting gang's status what it lacks by now, and what would let it start."""
+        if self.core.compiled is not self._told_of:  # labels and states of nodes change words where no room changes
+            self._told_of = self.core.compiled
+            self.rooms.forget()
         for key, offer in self.rooms.turn(self.machine, now):
             gang, refusal = self.tracked.get(key), self.why(key)
             if gang is None or refusal is None:
                 continue
             if offer is not None:
-                self.executor.say_offered(gang, refusal, offer)
+                self.executor.say_offered(gang, refusal, offer, self.core.beside(gang, refusal))
             else:
                 self.executor.renew_waiting(gang, refusal, self.core.beside(gang, refusal))
 

@@ -13,7 +13,15 @@ from scheduler.kube.cluster import fleet, shared_claims, world
 from scheduler.kube.gangs import kueue_domains, marks, plans
 from scheduler.kube.loop import executors
 from scheduler.kube.objects import pods
-from scheduler.kube.reports import device_holders, empty_domains, reservation_answer, true_reasons
+from scheduler.kube.reports import (
+    device_holders,
+    empty_domains,
+    eviction_advice,
+    pod_rule_advice,
+    reservation_answer,
+    silent_nodes,
+    true_reasons,
+)
 from scheduler.kube.tracking import gang_registry, messages, overdue_pods, tracked_gangs
 from scheduler.kube.views import gang_views, node_demand, plan_builder, remade_gangs
 from scheduler.model import names, reasons
@@ -33,6 +41,9 @@ LEAVES_ROOM = effects.Evict | effects.Expire | effects.Refill
 
 TAKES_ROOM = events.Occupied | events.NodeCordoned
 """Events after which they may lack more, or something else."""
+
+NOT_FOR_ROOM = frozenset({reasons.Reason.QUOTA, reasons.Reason.QUEUED})
+"""Reasons to wait of which closed nodes are no part."""
 
 RENEW_S = 30.0
 """Their status says so after this: each renewal costs a search."""
@@ -229,9 +240,19 @@ class Decisions:
             holders += device_holders.too_few(self.machine, asked)
         empty = empty_domains.text(self.known, self.machine, asked, refusal) if asked else ""
         overdue = self.overdue.in_the_way(asked, self.compiled.topology) if asked else self.overdue.text()
-        closed = "" if refusal.reason is reasons.Reason.QUOTA else messages.closed(self.compiled, asked)
+        closed = "" if refusal.reason in NOT_FOR_ROOM else messages.closed(self.compiled, asked)
         kept = true_reasons.kept_nodes(self.machine, refusal)
-        return f"{holders}{empty}{kept}{closed}{overdue}{kueue_domains.advice(gang.workload, refusal)}"
+        staying = eviction_advice.text(self.machine, gang.workload, refusal)
+        return f"{holders}{empty}{kept}{staying}{closed}{overdue}{self._advice(gang, refusal)}"
+
+    def _advice(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> str:
+        """Say who has narrowed the nodes of a gang where its selectors have not, or that its tenant has no quota."""
+        asked = gang.workload.gang
+        if refusal.reason is reasons.Reason.QUOTA and asked and asked.tenant not in self.machine.ledger.quotas:
+            return f"; --quotas names no tenant {asked.tenant}: add it there, or choose one by the label {names.TENANT}"
+        rules = pod_rule_advice.text(self.compiled.topology, gang.workload, refusal)
+        silent = silent_nodes.text(self.known.live, self.compiled.topology, asked, refusal) if asked else ""
+        return rules + silent + kueue_domains.advice(gang.workload, refusal)
 
     def _apply(self, gang: tracked_gangs.TrackedGang, effect: effects.Effect, now: float) -> None:
         match effect:
@@ -248,9 +269,10 @@ class Decisions:
                 gang.refused(node_demand.would_end(rejection, self.compiled.topology.tree), now)
                 gang.rejected()
                 left_out = "" if rejection.reason is reasons.Reason.QUOTA else messages.left_out(self.compiled)
-                advice = kueue_domains.advice(gang.workload, rejection)
+                advice = self._advice(gang, rejection)
                 self.executor.say_rejected(gang, rejection, left_out + advice)
-                self._answer(gang, reservation_answer.Wait(f"{rejection}{advice}"))  # another fleet may hold it
+                text = messages.refusal_text(rejection) + advice
+                self._answer(gang, reservation_answer.Wait(text))  # another fleet may hold it
             case effects.Evict() if gang.plan is None:
                 gang.waits()  # its pods have nothing yet, and go on waiting
                 self.registry.look_again(gang)
@@ -349,7 +371,7 @@ class Decisions:
         beside = self.beside(gang, rejection)
         if not gang.left:
             self.executor.say_waiting(gang, rejection, beside)
-        self._answer(gang, reservation_answer.Wait(f"{rejection}{beside}"))
+        self._answer(gang, reservation_answer.Wait(messages.refusal_text(rejection) + beside))
 
     def _answer(self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer) -> None:
         if gang.reserver:

@@ -9,7 +9,7 @@ from scheduler.kube.gangs import identities, observed_gangs
 from scheduler.kube.loop import decisions, gang_updates, patience
 from scheduler.kube.objects import kueue, pods
 from scheduler.kube.reports import reservation_answer, true_reasons
-from scheduler.kube.tracking import tracked_gangs
+from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.model import gangs, names, reasons
 
 ASKS_AGAIN_S = 60.0
@@ -147,7 +147,8 @@ class ReservationRequests:
         if gang.placement is not None:
             self.core.executor.reserved(gang, more)
         elif refusal is not None:
-            self.core.answers[gang.key] = reservation_answer.Wait(f"{refusal}{self.core.beside(gang, refusal)}")
+            text = messages.refusal_text(refusal) + self.core.beside(gang, refusal)
+            self.core.answers[gang.key] = reservation_answer.Wait(text)
         elif not self.core.machine.knows(gang.key) and workload.gang is not None:
             gang.see(workload)
             self.core.decide(events.GangSubmitted(workload.gang), now)

@@ -34,7 +34,7 @@ class RoomSearch:
     _behind : list of str
         Gangs behind the first that are still to be told what they lack by now.
     _told_of : int
-        The fleet of which they are told, by the version of the snapshot.
+        The fleet of which they are told, by `_fleet`.
     """
 
     clock: Callable[[], float] = time.perf_counter
@@ -48,7 +48,7 @@ class RoomSearch:
     def due(self, core: decision_machine.Machine) -> float:
         """Return when the next search is due; infinite for never."""
         first = max(self._free_at, min((at for _, at in self._waiting(core)), default=math.inf))
-        news = len(core.queue.waiting) > LOOKED and self._told_of != core.snapshot.version
+        news = len(core.queue.waiting) > LOOKED and self._told_of != _fleet(core)
         return min(first, self._next_at) if news or self._behind else first
 
     def turn(self, core: decision_machine.Machine, now: float) -> Iterator[tuple[str, room_search.Offer | None]]:
@@ -74,8 +74,8 @@ class RoomSearch:
         """Return a gang behind the first that is to be told what it lacks by now, "" for none."""
         if now < self._next_at:
             return ""
-        if not self._behind and self._told_of != core.snapshot.version and len(core.queue.waiting) > LOOKED:
-            self._told_of = core.snapshot.version
+        if not self._behind and self._told_of != _fleet(core) and len(core.queue.waiting) > LOOKED:
+            self._told_of = _fleet(core)
             self._behind = [name for name in core.queue.waiting if name not in self._asked]
         while self._behind:
             name = self._behind.pop()
@@ -97,7 +97,18 @@ class RoomSearch:
                 yield entry.gang.name, at + AGAIN_S
 
 
+def _first(core: decision_machine.Machine) -> str:
+    """Return the gang that others are said to be behind; "" where they may overtake."""
+    head = core.queue.head() if core.config.mode in ("fifo", "easy") else None
+    return head.gang.name if head else ""
+
+
+def _fleet(core: decision_machine.Machine) -> int:
+    """Return a number that changes with what is free, and with who is first."""
+    return hash((core.snapshot.version, _first(core)))
+
+
 def _state(core: decision_machine.Machine) -> int:
-    """Return a number that changes with what is free or kept, and with who may leave: a running gang can get protected."""
+    """Return a number that changes with what is free or kept, with who is first, and with who may leave."""
     kept = core.drain and (core.drain.gang, core.drain.nodes), frozenset(core.kept_quotas)
-    return hash((core.snapshot.version, core.decisions, frozenset(core.budgets.items()), kept))
+    return hash((core.snapshot.version, core.decisions, frozenset(core.budgets.items()), kept, _first(core)))

@@ -1,6 +1,6 @@
 """Domains that a topology spread counts although its pods can't run there: they keep the pods out of all others."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 import numpy as np
 
@@ -8,13 +8,14 @@ from scheduler.gang import decision_machine
 from scheduler.gang.node_choice import closed_domains
 from scheduler.kube.cluster import world
 from scheduler.model import gangs, node_admission, reasons
+from scheduler.placement.feasibility import node_capacity
 
 NAMED = 3
 """Domains that are named."""
 
 
 def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:
-    """Name the emptiest domains of a spread that holds a gang back, if taints or a lack of GPUs keep them empty; "" else."""
+    """Name the emptiest domains of a spread that holds a gang back, if its pods have no room there; "" else."""
     fleet = machine.snapshot.topology
     for rule in gang.balances:
         if rule.soft or not rule.skew or fleet.tree.level_index(rule.level) is None:
@@ -33,7 +34,18 @@ def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang
         if said:
             remedy = "leave such nodes out with a nodeSelector, or tainted ones with nodeTaintsPolicy: Honor"
             return f"; its topology spread also counts {', '.join(said)}, where its pods can't run: {remedy}"
+        if refusal.reason is reasons.Reason.SPREAD and (full := _full(machine, gang, counts, least)):
+            return f"; its topology spread also counts {', '.join(full)}, where no pod of it has room now"
     return ""
+
+
+def _full(machine: decision_machine.Machine, gang: gangs.Gang, counts: Mapping[int, int], least: int) -> list[str]:
+    """Name the first of the emptiest domains that have room for no pod of a gang."""
+    tree, room = machine.snapshot.topology.tree, machine.open_to(gang)
+    asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
+    fit = sum(node_capacity.pods_that_fit(room, machine.scoring.demand(each)).astype(np.int64) for each in asked)
+    held = tree.sums(np.asarray(fit))
+    return [tree.names[vertex] for vertex, pods in counts.items() if pods == least and not held[vertex]][:NAMED]
 
 
 def _causes(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang, row: int) -> Iterator[str]:

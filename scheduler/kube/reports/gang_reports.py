@@ -83,22 +83,22 @@ class GangReports:
         if _lacks_a_part(gang) or (same and gang.plan is not None):
             self.renew_waiting(gang, rejection, closed)
             return
-        text = f"{messages.running(gang)}{rejection}{gang.avoided}{closed}{messages.older_pods(gang)}"
+        text = _waiting(gang, rejection, closed)
         self._say(gang, kubernetes_events.Reason.GANG_WAITING, rejection.reason.value, text)
 
     def renew_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> None:
         """The gang lacks something else than before: that is in its status, and no Event."""
-        text = f"{messages.running(gang)}{rejection}{gang.avoided}{closed}{messages.older_pods(gang)}"
+        text = _waiting(gang, rejection, closed)
         if not _lacks_a_part(gang) and gang.says(text):
             self._write_status(gang, rejection.reason.value, text)
 
     def say_offered(
-        self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, offer: room_search.Offer
+        self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, offer: room_search.Offer, closed: str = ""
     ) -> None:
         """There is no room for the gang now, but others could make some; who, is in the status, which is renewed."""
         if _lacks_a_part(gang):
             return
-        text = f"{rejection}; {messages.offered(offer)}{messages.older_pods(gang)}"
+        text = _waiting(gang, rejection, f"; {messages.offered(offer)}{closed}")
         reason, word, proposal = (
             kubernetes_events.Reason.ROOM_OFFERED,
             rejection.reason.value,
@@ -116,9 +116,14 @@ class GangReports:
             times = gang_placement.expected_start(expected, now)
             self._later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, times))
 
+    def say_unexpected(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Nothing tells any more when the gang starts."""
+        if gang.recorded:
+            self._later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, None))
+
     def say_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, left_out: str = "") -> None:
         """There never will be room for the gang, unless nodes come back that are left out now."""
-        text = f"{rejection}{messages.remedy(rejection)}{left_out}{messages.older_pods(gang)}"
+        text = f"{messages.refusal_text(rejection)}{messages.remedy(rejection)}{left_out}{messages.older_pods(gang)}"
         self._say_news(gang, kubernetes_events.Reason.GANG_REJECTED, rejection.reason.value, text)
 
     def say_problem(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
@@ -343,6 +348,11 @@ class GangReports:
         if not task.cancelled() and task.exception() is not None:
             log.error("a write ended in a defect", task=task.get_name(), exc_info=task.exception())
             raise task.exception()  # type: ignore[misc]
+
+
+def _waiting(gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> str:
+    why = messages.refusal_text(rejection)
+    return f"{messages.running(gang)}{why}{gang.avoided}{closed}{messages.older_pods(gang)}"
 
 
 def _lacks_a_part(gang: tracked_gangs.TrackedGang) -> bool:

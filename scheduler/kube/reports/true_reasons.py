@@ -10,7 +10,7 @@ import numpy as np
 
 from scheduler.gang import decision_machine, effects, events, queues, replacements
 from scheduler.gang.node_choice import closed_domains, followed_gangs, short_gangs
-from scheduler.model import gangs, reasons, requests
+from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.placement import alternatives, engine
 from scheduler.placement.feasibility import blocks, node_capacity, refusals, role_pools
 from scheduler.snapshot import admissions, trees
@@ -19,6 +19,8 @@ Reason = reasons.Reason
 
 SHORTAGES = refusals.SCARCE | {Reason.SHAPE, Reason.PARTITION, Reason.ACCELERATORS}
 """Reasons which say that the fleet has too little free."""
+
+IN_VAIN = "they could not hold it even if nothing ran"
 
 BY_LEADERS = frozenset({Reason.SEGMENT, Reason.SPREAD})
 """The rules as which the engine is told that a leader needs a domain for itself and its followers."""
@@ -57,15 +59,20 @@ def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> r
     if entry is None:
         return refusal
     if refusal.reason in BY_LEADERS:
-        return _of_leaders(machine, entry.gang, _with_usable_domain(machine, entry.gang, refusal))
+        return _of_spread(
+            entry.gang, _of_leaders(machine, entry.gang, _with_usable_domain(machine, entry.gang, refusal))
+        )
     if refusal.reason is Reason.SEARCH_LIMIT and any(role.followers for role in entry.gang.roles):
         refusal = _with_later_stages(machine, entry, refusal)
     refusal = _with_usable_domain(machine, entry.gang, refusal)
+    if refusal.reason is Reason.DOMAIN:
+        return _beside_devices(machine, entry, refusal)
     if refusal.reason is Reason.SEARCH_LIMIT:
         refusal = _on_usable_nodes(machine, entry, refusal)
     elif refusal.reason is Reason.GPUS and entry.gang.size > 1 and alternatives.exist(entry.gang):
         refusal = _by_any_alternative(machine, entry, refusal)
-    return _by_rule(machine, entry, refusal) if refusal.reason in SHORTAGES else refusal
+    refusal = _by_rule(machine, entry, refusal) if refusal.reason in SHORTAGES else refusal
+    return _by_closed_nodes(machine, entry.gang, refusal) if refusal.reason in SHORTAGES else refusal
 
 
 def kept_nodes(machine: decision_machine.Machine, refusal: reasons.Rejection) -> str:
@@ -111,6 +118,13 @@ def _of_leaders(machine: decision_machine.Machine, gang: gangs.Gang, refusal: re
     if own.reason is not Reason.DOMAIN or own.permanent != refusal.permanent:
         return refusal
     return replace(refusal, level=level, nearest=own.nearest, missing=own.missing, resource=own.resource)
+
+
+def _of_spread(gang: gangs.Gang, refusal: reasons.Rejection) -> reasons.Rejection:
+    """Return a refusal that does not read as if a gang had to fit into one of the domains over which it is spread."""
+    if refusal.reason is not Reason.SPREAD or refusal.nearest or refusal.level in ("", gang.constraint.required):
+        return refusal
+    return replace(refusal, level="", detail=blocks.join(f"at level {refusal.level}", refusal.detail))
 
 
 def _with_later_stages(
@@ -177,6 +191,22 @@ def _with_usable_domain(
     return replace(refusal, nearest=there.nearest, missing=there.missing, resource=there.resource)
 
 
+def _beside_devices(
+    machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection
+) -> reasons.Rejection:
+    """Return a lack of domains with what the nearest one lacks, if that is not devices: everybody looks at those."""
+    tree, asked = machine.scoring.topology.tree, machine.asked_whole(entry)
+    nearest = trees.vertices(tree).get(refusal.nearest)
+    if nearest is None or len(asked.roles) > 1 or not asked.gpus or alternatives.exist(asked):
+        return refusal
+    part = slice(int(tree.first_node[nearest]), int(tree.last_node[nearest]))
+    devices, *others = node_capacity.limits(machine.open_to(entry.gang), machine.scoring.demand(asked.roles[0].request))
+    pods = devices.pods[part]
+    short = [each.unit for each in others if np.minimum(each.pods[part], pods).sum() < asked.minimum <= pods.sum()]
+    detail = f"it has the devices, but not enough {' and '.join(short)} beside them" if short else ""
+    return replace(refusal, detail=blocks.join(detail, refusal.detail))
+
+
 def _by_rule(machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection) -> reasons.Rejection:
     """Return the rule that keeps a gang off nodes with room, if it would start there; else the shortage."""
     asked = machine.asked_whole(entry)
@@ -184,6 +214,36 @@ def _by_rule(machine: decision_machine.Machine, entry: queues.Waiting, refusal: 
     if opened == asked or not engine.fits(machine.open_to(entry.gang), opened, machine.scoring, machine.tiers):
         return refusal
     return _kept_off(machine, asked, refusal)
+
+
+def _by_closed_nodes(
+    machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection
+) -> reasons.Rejection:
+    """Return taints or closed nodes as the reason where the other nodes could not hold a gang even if they were idle.
+
+    Where they could, the gang waits for room: tainted nodes are mostly those of other people.
+    """
+    fleet, idle = machine.scoring.topology, machine.idle_for(gang)
+    if alternatives.exist(gang) or (idle is None and not admissions.tainted(fleet)):
+        return refusal
+
+    def holds(asked: gangs.Gang) -> bool:
+        wanted = [machine.scoring.demand(role.request) for role in asked.roles]
+        answer = refusals.refuse(idle or node_capacity.empty_fleet(fleet), asked, wanted)
+        return answer.permanent or answer.reason is Reason.SEARCH_LIMIT
+
+    anywhere = refusals.lasting(gang)
+    roles = (_tolerating(role, own.request.nodes) for role, own in zip(anywhere.roles, gang.roles, strict=True))
+    if holds(replace(anywhere, roles=tuple(roles))):
+        return refusal
+    reason = Reason.TAINTS if holds(anywhere) else Reason.CLOSED
+    return replace(refusal, reason=reason, detail=blocks.join(IN_VAIN, refusal.detail))
+
+
+def _tolerating(role: gangs.Role, own: node_admission.Admission) -> gangs.Role:
+    """Return a role that tolerates only what its pods do."""
+    nodes = replace(role.request.nodes, tolerations=own.tolerations)
+    return replace(role, request=replace(role.request, nodes=nodes))
 
 
 def _of_growth(

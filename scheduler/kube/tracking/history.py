@@ -116,7 +116,7 @@ def text(effect: effects.Effect) -> str:
         case effects.Refill(_, placement, ranks):
             return f"{len(ranks)} more {'pod' if len(ranks) == 1 else 'pods'}; now {messages.placed(placement)}"
         case effects.Wait(_, rejection) | effects.Reject(_, rejection):
-            return str(rejection)
+            return messages.refusal_text(rejection)
         case effects.Evict(_, placement, reason, _, lost_gpu_s, spared):
             return f"{messages.why_evicted(reason, lost_gpu_s, spared)}; it held {_held(placement)}"
         case effects.Expire(_, placement):

@@ -1,7 +1,7 @@
 """What users read about a gang, in plain sentences."""
 
 from collections import Counter
-from collections.abc import Container, Mapping
+from collections.abc import Container
 
 from scheduler.gang import effects, room_search
 from scheduler.kube.cluster import fleet
@@ -48,13 +48,29 @@ OFFERED = "it would start in"
 WORK = (("hour", 3600), ("minute", 60), ("second", 1))
 """Units of lost work; a larger one is used from two on."""
 
+WHOLE_FLEET = "cluster"
+"""The name of the domain that has all nodes."""
+
 NAMED = 6
 """Gangs that a sentence names."""
+
+EXAMPLES = 3
+"""Closed nodes that are named for each reason."""
 
 
 def no_nodes(why: str) -> str:
     """Say in the condition PodScheduled of a gated pod that it waits for nodes."""
     return f"{NO_NODES}. {why}" if why else NO_NODES
+
+
+def refusal_text(rejection: reasons.Rejection) -> str:
+    """Say a refusal. What the engine calls the cluster is only those nodes that are open to the gang."""
+    if rejection.nearest != WHOLE_FLEET or rejection.reason is reasons.Reason.QUOTA:
+        return str(rejection)
+    room = "room for " if rejection.resource == "pods" else ""
+    lacks = f"gang {rejection.gang} lacks {room}{reasons.amount(rejection.missing, rejection.resource)}"
+    where = f"{'among' if rejection.resource.startswith(requests.ONE_PER_NODE) else 'on'} the nodes that it may use"
+    return rejection.around(f"{lacks} {where}{', even when empty' * rejection.permanent}")
 
 
 def older_pods(gang: tracked_gangs.TrackedGang) -> str:
@@ -96,9 +112,10 @@ def grows(gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection
     """Say whether there is room for more pods of a gang that runs."""
     count = len(gang.plan.pods) if gang.plan else 0
     runs = reasons.counted(count, "pod runs", "pods run")
-    return (
-        f"{runs}, and there is no room for {more} more: {refusal}" if refusal else f"{runs}, and {more} more may come"
-    )
+    if refusal is None:
+        return f"{runs}, and {more} more may come"
+    lacking = "quota" if refusal.reason in (reasons.Reason.QUOTA, reasons.Reason.QUEUED) else "room"
+    return f"{runs}, and there is no {lacking} for {more} more: {refusal_text(refusal)}"
 
 
 def unreleased(waiting: list[pods.Pod], after_s: float, why: str) -> str:
@@ -187,17 +204,13 @@ def closed(compiled: fleet.Compiled, gang: gangs.Gang | None = None) -> str:
     """
     topology = compiled.topology
     wanted = _wanted(compiled, gang) if compiled.closed or compiled.closed_gpus_at else {}
-    nodes = Counter(
-        reason
+    nodes = [
+        (node, reason)
         for node, reason in compiled.closed.items()
         if node in topology.row and topology.gpus[topology.row[node]]
         if any(suits[topology.row[node]] and compiled.closes(node, asked) for asked, suits in wanted.items())
-    )
-    gpus = Counter(
-        reason
-        for node, reason in compiled.closed_gpus_at
-        if any(suits[topology.row[node]] for suits in wanted.values())
-    )
+    ]
+    gpus = [at for at in compiled.closed_gpus_at if any(suits[topology.row[at[0]]] for suits in wanted.values())]
     said = (("nodes with GPUs", nodes), ("GPUs", gpus))
     listed = (f"; {what} that take nothing new: {_counted(why)}" for what, why in said if why)
     return "".join(listed) + left_out(compiled)
@@ -216,9 +229,14 @@ def left_out(compiled: fleet.Compiled) -> str:
     return f"; nodes that are left out: {listed}" if listed else ""
 
 
-def _counted(why: Mapping[str, int]) -> str:
-    counts = sorted(why.items(), key=lambda entry: (-entry[1], entry[0]))
-    return _some([f"{count} ({reason})" for reason, count in counts])
+def _counted(why: list[tuple[str, str]]) -> str:
+    """Count nodes, or GPUs by their nodes, for each reason, and name the first nodes."""
+    said = []
+    for reason, count in sorted(Counter(reason for _, reason in why).items(), key=lambda each: (-each[1], each[0])):
+        nodes = sorted({node for node, its in why if its == reason})
+        some = ", ".join(nodes[:EXAMPLES] + ["..."] * (len(nodes) > EXAMPLES))
+        said.append(f"{count} ({reason}) [{some}]")
+    return _some(said)
 
 
 def unbound(waiting: list[pods.Pod], after_s: float, closed: str = "", cause: str = "") -> str:

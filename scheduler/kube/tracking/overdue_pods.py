@@ -14,7 +14,7 @@ from scheduler.apiserver import timestamps
 from scheduler.kube.cluster import mirror, world
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import pods
-from scheduler.model import gangs
+from scheduler.model import gangs, reasons
 from scheduler.snapshot import admissions, topologies
 
 LATE_S = 60.0
@@ -108,7 +108,8 @@ class OverduePods:
         """Say which pods keep their devices, of some pods or of all, and how that ends; "" for none."""
         keys = self._late if members is None else [(pod.namespace, pod.name) for pod in members]
         late = [self._late[key] for key in keys if key in self._late]
-        more = f"; {len(late) - NAMED} more pods don't end either" if len(late) > NAMED else ""
+        others = reasons.counted(len(late) - NAMED, "more pod does", "more pods do")
+        more = f"; {others} not end either" if len(late) > NAMED else ""
         return "".join(f"; {said}" for said in late[:NAMED]) + more
 
     def in_the_way(self, gang: gangs.Gang, fleet: topologies.Topology) -> str:

@@ -78,6 +78,7 @@ def status(item: Mapping[str, Any], phase: Phase, reason: str, text: str, offere
     runs = phase is Phase.RUNNING
     holds = {"Planned": bool(planned), "Allocated": runs, "Released": runs}
     why = reason or phase.value
+    text = text.replace(f"{why}: ", "", 1) if reason else text  # an Event has no other place for the reason
     return {
         "phase": phase.value,
         "reason": why,

@@ -101,8 +101,8 @@ class PlacementWriter:
                 await self.update_status(record, phase, reason, text)
         return record is not None
 
-    async def expect(self, identity: observed_gangs.Identity, times: JsonDict) -> None:
-        """Write when a gang is expected to start, unless it has a plan by now."""
+    async def expect(self, identity: observed_gangs.Identity, times: JsonDict | None) -> None:
+        """Write when a gang is expected to start, unless it has a plan by now; None takes the times away."""
         async with self._turn(identity):
             record = await self.read(identity)
             if record is not None and not record["spec"].get("plan"):

@@ -55,13 +55,14 @@ def short(
     row = _best_to_free(free_limits, empty) if enough else alone.index(min(alone))
     limit, nearest = free_limits[row], tree.names[domain] if domain >= 0 else ""
     held = None if limit.reason in DEVICES else _short_node(snapshot, free_limits, empty, row, domain)
-    if held is not None:
-        return held
     together = int(
         np.minimum.reduce([each.pods for each in free_limits])[inside(snapshot, domain) > 0].sum(dtype=np.int64)
     )
+    if held is not None:
+        more = f"for one more pod, and {need - together} pods lack room"
+        return replace(held, detail=more) if need - together > 1 else held
     if enough:
-        others = ", ".join(other.unit for other in free_limits if other is not limit and other.reason is not POD_SLOTS)
+        others = ", ".join(other.unit for other in free_limits if (other.pods < limit.pods).any())
         detail = f"enough {limit.unit} in all, but not on nodes with enough {others}" if others else ""
         return blocks.Block(limit.reason, nearest=nearest, missing=need - together, detail=detail)
     free, pods = _amounts(snapshot, limit, domain)
@@ -71,9 +72,6 @@ def short(
     if free < need * limit.each:
         return blocks.Block(limit.reason, nearest=nearest, missing=need * limit.each - free, resource=limit.unit)
     return blocks.Block(limit.reason, nearest=nearest, missing=need - pods)
-
-
-POD_SLOTS = reasons.Reason.PODS
 
 
 def _scattered(pod: demands.Demand, limit: node_capacity.Limit) -> str:

@@ -70,9 +70,8 @@ def no_room(
 ) -> reasons.Rejection:
     """Return the refusal of a gang for which a place lacks room: what the place lacks."""
     tree = snapshot.topology.tree
-    bound = reasons.counted(
-        need, f"pod of role {role.name} is bound to it", f"pods of role {role.name} are bound to it"
-    )
+    whose = f" of role {role.name}" if len(gang.roles) > 1 else ""
+    bound = f"it was assigned for {reasons.counted(need, 'pod')}{whose}"
     low, high = int(tree.first_node[vertex]), int(tree.last_node[vertex])
     free = node_capacity.pods_that_fit(snapshot, pod, low, high)
     level = int(tree.level[vertex])
@@ -93,7 +92,7 @@ def no_room(
 
 def not_there(gang: gangs.Gang, name: str) -> reasons.Rejection:
     """Return the refusal of a gang that is bound to a domain which the fleet does not have just now."""
-    detail = f"domain {name}, to which the gang is bound, is not in the fleet"
+    detail = f"domain {name}, to which the gang is assigned, is not in the fleet"
     return reasons.Rejection(gang.name, reasons.Reason.DOMAIN, nearest="", missing=gang.minimum, detail=detail)
 
 

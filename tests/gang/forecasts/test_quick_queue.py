@@ -119,14 +119,14 @@ def test_who_asks_hears_of_no_nodes_that_are_kept_no_more():
     assert after is not None and "closed to it" not in after.detail
 
 
-def test_a_waiting_gang_says_what_its_place_rests_on():
+def test_a_waiting_gang_says_what_is_kept_for_it():
     machine = core(mode="quick")
     submit(machine, 0, gang("all", 6, expected_s=10 * HOUR), gang("large", 6, expected_s=90 * 60.0))
     submit(machine, 6 * HOUR, gang("next", 1))
     large, late = machine.why("large"), machine.why("next")
     kept = "kept for it as they get free: r0n0, r0n1, r0n2, r1n0 and 2 more"
-    assert large is not None and large.detail.endswith(f"this gang is expected to run 90 min, {kept}")
-    assert late is not None and late.detail.endswith("nothing tells how long this gang runs")
+    assert large is not None and large.detail.endswith(kept)
+    assert late is not None and "run" not in late.detail + large.detail, "run times are guesses, and no reason to wait"
 
 
 def test_a_gang_is_due_later_the_longer_it_runs_and_within_a_week():

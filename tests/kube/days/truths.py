@@ -62,7 +62,7 @@ def records(town: towns.Town) -> dict[str, Record]:
     for item in town.of(RECORDS):
         status = item.get("status") or {}
         phase, message = status.get("phase", ""), status.get("message", "")
-        words = re.sub(r"lacks.*", "", message) if phase == "Rejected" else message
+        words = re.sub(r"lacks.*?(?=, even when empty|$)", "", message) if phase == "Rejected" else message
         words = re.sub(r"; nodes (with GPUs that take nothing new|that are left out).*| at a loss of [^;]*", "", words)
         statuses[item["metadata"]["name"]] = phase, status.get("reason", ""), words
     return statuses
@@ -177,6 +177,28 @@ def faults(town: towns.Town) -> Iterator[str]:
         if not any(record_of(town, gang) == name for gang in town.gangs.values()):
             yield f"record {name} of a gang that is gone: {written[name]}"
     yield from _waits_in_vain(town, waiting)
+    for gang, wait, workers in waiting:
+        if len(wait) == len(workers) and (record := written.get(record_of(town, gang))):
+            yield from (f"{gang.name}: {fault}: {record}" for fault in _untrue(town, gang, record))
+
+
+def _untrue(town: towns.Town, gang: towns.Gang, record: Record) -> Iterator[str]:
+    """Yield what is not so of that which the record of a waiting gang says."""
+    phase, reason, message = record
+    if f"{reason}: " in message:
+        yield "the message repeats the reason"
+    ahead = re.search(r"behind gang default/([\w-]+)", message)
+    if ahead and not ahead[1].startswith("pod-") and ahead[1] not in records(town):
+        yield "the gang before it is gone"
+    rooms = [len(devices) for node, devices in free(town).items() if gang.node in ("", node)]
+    lacks = re.search(r"lacks (\d+) GPUs? on the nodes that it may use", message)
+    truly = (gang.least or gang.size) * gang.gpus - sum(rooms)
+    if lacks and phase == "Waiting" and "closed to it" not in message and int(lacks[1]) != truly:
+        yield f"it lacks {truly} GPUs"
+    if reason == "GPUsTooScattered" and "closed to it" not in message and truly > 0:
+        yield f"it lacks {truly} GPUs, however they lie"
+    if reason in ("InsufficientGPUs", "GPUsTooScattered") and not rooms:
+        yield "no node is open to it"
 
 
 def _device_faults(town: towns.Town) -> Iterator[str]:

@@ -82,7 +82,7 @@ async def test_a_gang_of_which_no_pod_runs_waits_whole_and_holds_nothing(
             return record is not None and record["status"]["phase"] == "Waiting" and not record["spec"].get("plan")
 
         await home.until(waits)
-        await home.until(status(home, "job-first", "InsufficientGPUs"))
+        await home.until(status(home, "job-first", "NodesClosed"))
         await home.api.delete(f"{PODS}/other", grace_s=0)
         await home.api.patch(closed, {"spec": {"unschedulable": False}}, client.MERGE)
         await home.bound("new-0", "new-1")

@@ -111,7 +111,7 @@ async def test_a_job_that_grows_before_it_starts_is_asked_about_anew(
     await test_kueue_whole.job(home, "larger", pods)
     await home.api.patch(test_kueue_whole.workload_path("larger"), {"metadata": {"ownerReferences": [owner]}})
     await test_kueue_whole.admit(home, "larger", pods)
-    assert await test_kueue_whole.says(home, "larger", "4 pods" if answer == "Ready" else "fleet") == answer
+    assert await test_kueue_whole.says(home, "larger", "4 pods" if answer == "Ready" else "even when empty") == answer
 
 
 async def test_nothing_stays_kept_for_pods_that_come_with_other_demands(home: live.Cluster) -> None:

@@ -57,13 +57,13 @@ async def nodes(home: live.Cluster) -> list[str]:
 
 
 def status(home: live.Cluster, gang: str, text: str, whole: bool = False) -> Any:
-    """Return a question for `until`: the status of a gang once its message has some words, or only these."""
+    """Return a question for `until`: the status of a gang once reason and message have some words, or only these."""
 
     async def ask() -> Any:
         placement = await home.placement(gang) or {}
         status = placement.get("status") or {}
         message = status.get("message", "")
-        return status if (message == text if whole else text in message) else None
+        return status if (message == text if whole else text in f"{status.get('reason')}: {message}") else None
 
     return ask
 

@@ -154,7 +154,7 @@ async def test_tainted_nodes_are_for_pods_that_tolerate_the_taint(home: live.Clu
     await home.create(wanting("a", "able", 1, tolerations=tolerations))
     assert await home.bound("a") == {"a": last}
     await home.create(wanting("b", "barred", 1))
-    text = await reason(home, "gang-barred", "InsufficientGPUs")
+    text = await reason(home, "gang-barred", "TaintsNotTolerated")
     assert "taints keep it off 1: dedicated=ml:NoSchedule (1 node)" in text
     assert "nodes with GPUs that take nothing new: 3 (has taint nvidia.com/gpu=ml:NoSchedule)" in text
     for name in "cde":

@@ -138,7 +138,7 @@ def test_disks_are_the_reason_where_gpus_are_free(lived: Live, size: int, full: 
         for number in range(size):
             pod(town, f"w-{number}", "train", size, volumes=claim(town, f"data-{number}"))
         await asyncio.sleep(20)
-        assert said(town, "w-0").startswith(f"{reason}: the fleet cannot")
+        assert said(town, "w-0").startswith(f"{reason}: ")
 
     lived(play)
 
@@ -153,8 +153,8 @@ def test_closed_nodes_count_only_where_the_gang_would_go(lived: Live) -> None:
         town.submit(Gang("tied", "job", 1, 8, node=first))
         town.submit(Gang("free", "job", 1, 8))
         await asyncio.sleep(20)
-        assert said(town, "tied").endswith("take nothing new: 1 (is cordoned)")
-        assert "take nothing new: 2 (is cordoned); GPUs that take nothing new: 1" in said(town, "free")
+        assert said(town, "tied").endswith(f"take nothing new: 1 (is cordoned) [{first}]")
+        assert f"2 (is cordoned) [{first}, {second}]; GPUs that take nothing new: 1" in said(town, "free")
 
     lived(play)
 

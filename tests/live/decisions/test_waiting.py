@@ -85,10 +85,8 @@ async def test_gangs_that_never_fit_are_rejected_within_a_second(team: teams.Tea
         for size in (11, 12, 13):
             name, placement = f"h{size}", f"gang-h{size}"
             began = await last_made(team, work.gang(name, size))
-            nearest = f"nearest is cluster, which lacks {8 * size - 80} GPUs"
-            text = (
-                f"GangLargerThanCluster: the fleet cannot hold gang {team.name}/{placement} even when empty; {nearest}"
-            )
+            lacks = f"lacks {8 * size - 80} GPUs on the nodes that it may use, even when empty"
+            text = f"GangLargerThanCluster: gang {team.name}/{placement} {lacks}"
             took[name] = (
                 await seen_in(team, seen, placement, f"Pod/{name}-0", ("Rejected", "GangRejected"), text) - began
             )
@@ -188,8 +186,8 @@ async def report(team: teams.Team, claim: JsonDict, kind: str) -> None:
 
 
 def lacking(message: str) -> str:
-    """Return what a gang lacks without how long it is expected to run: that is learned from the tests before."""
-    return re.sub(r" \((this gang is expected to run [^)]*|nothing tells how long this gang runs)\)", "", message)
+    """Return what a gang lacks without the names of closed nodes."""
+    return re.sub(r" \[[^]]*\]$", "", message)
 
 
 async def last_made(team: teams.Team, gang: list[JsonDict]) -> float:
@@ -212,8 +210,8 @@ async def seen_in(
         return sightings if all(note for _, note in sightings) else None
 
     (status_at, message), (event_at, note) = await team.until(ask)
-    assert message == note
-    assert lacking(message) == text
+    assert message == note.partition(": ")[2]
+    assert lacking(note) == text
     return max(float(status_at), float(event_at))
 
 

@@ -39,11 +39,12 @@ async def refused(team: teams.Team, gang: str, word: str, reason: str, text: str
     Without taints kube-scheduler gives devices to pods that are not gated, whatever Muster says: then they are not
     `kept_off` the nodes.
     """
+    message = text.removeprefix(f"{reason}: ")
 
     async def says_so() -> Any:
         """Return the record once it says this: before the claims exist it calls them as the pods do."""
         placement = await team.phase(f"gang-{gang}", "Rejected")
-        return placement["status"]["message"] == text and placement
+        return placement["status"]["message"] == message and placement
 
     placement = await team.until(says_so)
     assert placement["status"]["reason"] == reason
@@ -51,7 +52,7 @@ async def refused(team: teams.Team, gang: str, word: str, reason: str, text: str
         (condition["status"], condition["reason"], condition["message"])
         for condition in placement["status"]["conditions"]
     ]
-    assert conditions == [("False", reason, text)] * 3
+    assert conditions == [("False", reason, message)] * 3
     assert await team.event_note(f"Pod/{gang}-0", word, text) == text
     if kept_off:
         assert await team.devices() == {}

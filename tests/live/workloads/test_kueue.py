@@ -55,7 +55,8 @@ async def test_a_jobset_without_room_is_told_what_is_missing_and_runs_later(team
         nearest = f"nearest is {test_waiting.RACK}, which lacks room for 1 pod; {shut}"
         text = f"NoDomainLargeEnough: no rack can hold gang {team.name}/jobset-train now; {nearest}"
         assert (test_waiting.lacking(entry["message"]), entry["requeueAfterSeconds"]) == (text, RETRY_S)
-        assert test_waiting.lacking((await team.phase("jobset-train", "Waiting"))["status"]["message"]) == text
+        status = (await team.phase("jobset-train", "Waiting"))["status"]
+        assert test_waiting.lacking(f"{status['reason']}: {status['message']}") == text
         assert test_waiting.lacking(await team.event_note("JobSet/train", "GangWaiting")) == text
         assert await team.pods() == [] and await team.devices() == {}
         await test_waiting.cordon(team, node, False)

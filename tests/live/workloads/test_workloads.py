@@ -66,7 +66,8 @@ async def test_a_jobset_of_trays_is_on_one_nvlink_domain(team: teams.Team) -> No
     async with test_waiting.cordoned(team, "e2e-b01-r00", 1) as [tray]:
         await team.apply(work.jobset("wide", {"workers": workers}))
         placement = await team.phase("jobset-wide", "Waiting")
-        assert placement["status"]["message"].startswith(f"NoDomainLargeEnough: no {levels.NVLINK_LEVEL} can hold gang")
+        assert placement["status"]["reason"] == "NoDomainLargeEnough"
+        assert placement["status"]["message"].startswith(f"no {levels.NVLINK_LEVEL} can hold gang")
         assert await team.devices() == {}
         await test_waiting.cordon(team, tray, False)
         pods = await team.planned("jobset-wide", 4)

@@ -72,7 +72,7 @@ def test_a_full_place_is_named_although_others_are_free() -> None:
     answer = place(gang(("n00", 1), ("n01", 1)), busy("n01"))
     assert isinstance(answer, reasons.Rejection) and not answer.permanent
     assert (answer.reason, answer.level, answer.nearest) == (reasons.Reason.GPUS, "node", "n01")
-    assert (answer.missing, answer.resource) == (1, "GPUs") and "1 pod of role w is bound to it" in answer.detail
+    assert (answer.missing, answer.resource) == (1, "GPUs") and "it was assigned for 1 pod" in answer.detail
     answer = place(gang(("b0/r1", 3), ("b0/r0", 1)), busy("n10", "n11"))
     assert isinstance(answer, reasons.Rejection)
     assert (answer.reason, answer.level, answer.nearest, answer.missing) == (reasons.Reason.GPUS, "rack", "b0/r1", 2)
@@ -81,7 +81,7 @@ def test_a_full_place_is_named_although_others_are_free() -> None:
 def test_a_place_that_is_not_there_is_waited_for() -> None:
     answer = place(gang(("n00", 1), ("n99", 1)))
     assert isinstance(answer, reasons.Rejection) and answer.reason is reasons.Reason.DOMAIN and not answer.permanent
-    assert "domain n99, to which the gang is bound, is not in the fleet" in str(answer)
+    assert "domain n99, to which the gang is assigned, is not in the fleet" in str(answer)
 
 
 def test_a_search_that_is_confined_elsewhere_finds_nothing() -> None:

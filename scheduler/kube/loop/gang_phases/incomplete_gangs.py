@@ -65,7 +65,9 @@ class IncompleteGangs:
 
     def refuse(self, gang: tracked_gangs.TrackedGang, problem: str, now: float) -> None:
         """Have a gang that contradicts itself wait no more, or that asks for something which is not there."""
-        if self.core.view.may_come(gang.workload, self.core.compiled):
+        view = self.core.view
+        nameless = any(True for _ in view.unmade_claims(gang.workload))  # the problem is said once, with their names
+        if nameless or view.may_come(gang.workload, self.core.compiled):
             due = gang.misses_objects(now) + patience.BEHIND_S
             if now < due:
                 self.core.registry.look_at(gang, due)

@@ -1,0 +1,37 @@
+"""Whether a forecast has grounds: futures let every gang end, also those of which nothing is known."""
+
+import math
+from collections.abc import Iterable, Mapping
+
+import numpy as np
+
+from scheduler.gang import machine_state
+from scheduler.model import node_admission
+from scheduler.snapshot import admissions
+
+
+def founded(state: machine_state.MachineState, waiting: Iterable[str], ending: Mapping[str, float]) -> set[str]:
+    """Return the waiting gangs on whose nodes the run times of at least half of the pods are known.
+
+    Parameters
+    ----------
+    ending : mapping of str to float
+        As `PastGangs.ending`. Gangs that never end count for neither half.
+    """
+    fleet = state.scoring.topology
+    lead = np.zeros(len(fleet.nodes), dtype=np.int64)
+    for holding in state.held:
+        if ending.get(holding.gang.name) != math.inf:
+            known = holding.gang.name in ending or state.runs.tells_of(holding.gang)
+            np.add.at(lead, [grant.node for grant in holding.placement.grants], 1 if known else -1)
+    judged: dict[frozenset[node_admission.Admission], bool] = {}
+
+    def has_grounds(name: str) -> bool:
+        asked = frozenset(role.request.nodes for role in state.queue.waiting[name].gang.roles)
+        if asked not in judged:
+            masks = (admissions.admitted(fleet, nodes) for nodes in asked)
+            usable = np.logical_or.reduce([mask.selected & mask.tolerated for mask in masks])
+            judged[asked] = int(lead[usable].sum()) >= 0
+        return judged[asked]
+
+    return set(filter(has_grounds, waiting))

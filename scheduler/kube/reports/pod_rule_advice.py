@@ -1,0 +1,28 @@
+"""Rules between pods that narrow the nodes of a gang, where its refusal shows only what follows from them."""
+
+from collections.abc import Iterator
+
+from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.objects import pods
+from scheduler.model import levels, reasons
+from scheduler.snapshot import admissions, topologies
+
+
+def text(fleet: topologies.Topology, workload: observed_gangs.ObservedGang, refusal: reasons.Rejection) -> str:
+    """Name the rules of a gang that its refusal comes from; "" for none."""
+    ruled = (member.pod for member in workload.members if member.pod.nodes.selector or member.pod.caps)
+    return "".join(sorted({f"; {words}" for pod in ruled for words in _rules(fleet, pod, refusal)}))
+
+
+def _rules(fleet: topologies.Topology, pod: pods.Pod, refusal: reasons.Rejection) -> Iterator[str]:
+    spreads = (*pod.spread, *(term for _, term in pod.spreads_of_others))
+    beside = (term for term in pod.affinity if not term.apart)
+    for rule, terms in (("topology spread", spreads), ("podAffinity", beside)):
+        for label in (term.topology for term in terms if term.topology != levels.HOSTNAME):
+            if label in refusal.detail and None in admissions.labelled(fleet, label).values:
+                yield f"its {rule} takes only nodes with the label {label}, its topologyKey"
+    if refusal.reason is reasons.Reason.SPREAD:
+        apart = {term.topology for term in pod.affinity if term.apart}
+        for label, most in pod.caps:
+            if label in apart and most == 1:
+                yield f"its podAntiAffinity allows one of its pods for each {label}"

@@ -1,0 +1,227 @@
+"""Everyday reasons to wait, read as a user reads them."""
+
+import asyncio
+import random
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.model import levels
+from tests.kube import live
+from tests.kube.days import clocks, days, test_later_runs, towns, truths
+from tests.kube.days.towns import Gang, Town
+from tests.testbed.embedded import controllers
+
+Play = Callable[[Town], Awaitable[None]]
+N0, N1, N2 = (f"sim-b00-r00-n0{number}" for number in range(3))
+OWN = {"labelSelector": {"matchLabels": {"gang": "w"}}}
+SPREAD = OWN | {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
+
+
+@pytest.fixture
+def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
+    return lambda play, **given: test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", **given)
+
+
+async def submit(town: Town, *several: Gang) -> None:
+    for gang in several:
+        town.submit(gang)
+        await asyncio.sleep(10)
+
+
+async def waits(town: Town, size: int = 2, gpus: int = 8, cpu: str = "1", level: str = "", **spec: Any) -> str:
+    """Submit gang w, and return what its status says."""
+    await asyncio.sleep(5)
+    for number in range(size):
+        pod = live.pod(f"w-{number}", "w", size, f"gpus-{gpus}", **({"required_level": level} if level else {}))
+        pod["metadata"]["labels"] = {"gang": "w"}
+        pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = cpu
+        town.create("pods", pod | {"spec": pod["spec"] | spec})
+    return await status(town)
+
+
+async def status(town: Town) -> str:
+    await asyncio.sleep(20)
+    record = town.store.get(towns.RECORDS, "default", "gang-w")
+    assert record is not None
+    return f"{record['status']['reason']} | {record['status']['message']}"
+
+
+def events(town: Town, reason: str) -> list[str]:
+    about = (event for event in town.of("events") if event["involvedObject"]["name"] == "w-0")
+    return [event["message"] for event in about if event["reason"] == reason]
+
+
+def test_a_gang_lacks_gpus_on_its_own_nodes_and_follows_their_labels(lived):
+    async def play(town: Town) -> None:
+        town.patch("nodes", N0, {"metadata": {"labels": {"pool": "x"}}})
+        await submit(town, Gang("a", "bare", 1, 8, node=N0), Gang("b", "bare", 1, 8, node=N1))
+        text = "gang default/gang-w lacks 2 GPUs on the nodes that it may use (1 of 3 nodes have pool=x)"
+        assert await waits(town, gpus=1, nodeSelector={"pool": "x"}) == f"InsufficientGPUs | {text}"
+        assert events(town, "GangWaiting") == [f"InsufficientGPUs: {text}"]
+        town.patch("nodes", N1, {"metadata": {"labels": {"pool": "x"}}})
+        assert "2 of 3 nodes" in await status(town)
+
+    lived(play, queue="quick")
+
+
+def test_closed_nodes_are_the_reason_only_where_waiting_does_not_help(lived):
+    async def play(town: Town) -> None:
+        await submit(town, Gang("a", "bare", 1, 8, node=N2))
+        town.taint(N0, towns.CORDONED, True)
+        assert (await waits(town)).startswith("InsufficientGPUs")
+        town.taint(N1, towns.CORDONED, True)
+        text = await status(town)
+        assert text.startswith("NodesClosed") and text.endswith(f"2 (is cordoned) [{N0}, {N1}]")
+        town.ready(N1, False)
+        town.taint(N1, towns.CORDONED, False)
+        assert f"1 (is not ready) [{N1}]" in await status(town)
+
+    lived(play)
+
+
+def test_tainted_gpus_are_not_called_scattered(lived):
+    async def play(town: Town) -> None:
+        town.taint_device(N0, True)
+        town.taint_device(N1, True)
+        text = await waits(town)
+        assert text.startswith("NodesClosed") and text.endswith(f"xid=79:NoSchedule) [{N0}, {N1}]")
+
+    lived(play)
+
+
+def test_a_gang_beside_free_gpus_waits_for_whoever_is_first_now(lived):
+    async def play(town: Town) -> None:
+        await submit(town, Gang("a", "bare", 2, 8), Gang("b", "bare", 3, 8), Gang("c", "bare", 3, 8))
+        assert (await waits(town, gpus=1)).endswith("waits for its turn (behind gang default/gang-b)")
+        town.end("b")
+        assert (await status(town)).endswith("(behind gang default/gang-c)")
+
+    lived(play, queue="fifo")
+
+
+@pytest.mark.parametrize(
+    ("asked", "words"),
+    [
+        ({"size": 3, "cpu": "150"}, "milli-CPU (for one more pod, and 3 pods lack room)"),
+        ({"gpus": 1, "cpu": "40", "level": "node"}, "it has the devices, but not enough milli-CPU"),
+    ],
+)
+def test_cpu_is_named_where_gpus_are_free(lived, asked, words):
+    async def play(town: Town) -> None:
+        for node in (N0, N1, N2):
+            container = {"name": "main", "image": "test", "resources": {"requests": {"cpu": "160"}}}
+            spec = {"nodeName": node, "containers": [container]}
+            town.create("pods", {"metadata": {"name": node, "labels": {"gang": "other"}}, "spec": spec})
+        assert words in await waits(town, **asked)
+
+    lived(play)
+
+
+APART = {"requiredDuringSchedulingIgnoredDuringExecution": [OWN | {"topologyKey": levels.HOSTNAME}]}
+
+
+@pytest.mark.parametrize(
+    ("rule", "words"),
+    [
+        (
+            {"topologySpreadConstraints": [SPREAD | {"topologyKey": "row"}]},
+            "spread takes only nodes with the label row",
+        ),
+        ({"topologySpreadConstraints": [SPREAD | {"topologyKey": levels.HOSTNAME}]}, f"{N0}, where no pod of it has"),
+        ({"affinity": {"podAntiAffinity": APART}}, "its podAntiAffinity allows one of its pods for each"),
+    ],
+)
+def test_a_rule_between_pods_is_named(lived, rule, words):
+    async def play(town: Town) -> None:
+        await submit(town, Gang("a", "bare", 1, 8, node=N0))
+        text = await waits(town, 4, 1, **rule)
+        assert words in text and "no node can" not in text
+
+    lived(play)
+
+
+def test_a_node_whose_driver_never_ran_is_named(lived):
+    async def play(town: Town) -> None:
+        town.withdraw(N0)
+        await town.restart()
+        assert (await waits(town, 3)).endswith(f"see whether their driver runs: {N0}")
+
+    lived(play)
+
+
+def test_a_tenant_without_a_quota_is_told_so(lived):
+    async def play(town: Town) -> None:
+        assert "--quotas names no tenant default" in await waits(town)
+
+    lived(play, quotas=True)
+
+
+def test_an_important_gang_learns_why_nobody_leaves_for_it(lived):
+    async def play(town: Town) -> None:
+        await submit(town, Gang("a", "bare", 3, 8))
+        text = await waits(town, priority=9, preemptionPolicy="Never")
+        assert text.endswith("less important gangs stay (it has preemptionPolicy: Never): default/gang-a")
+
+    lived(play, preempt="execute")
+
+
+def test_an_offer_does_not_hide_closed_nodes(lived):
+    async def play(town: Town) -> None:
+        await submit(town, Gang("a", "bare", 1, 8, node=N2))
+        town.taint(N0, towns.CORDONED, True)
+        text = await waits(town, priority=9)
+        assert "if others were evicted" in text and f"(is cordoned) [{N0}]" in text
+
+    lived(play, preempt="offer")
+
+
+def test_an_invalid_claim_is_told_once(lived, monkeypatch):
+    """The claim controller is a moment behind the pods."""
+    make = controllers.Controllers._claims
+    monkeypatch.setattr(
+        controllers.Controllers, "_claims", lambda *given: asyncio.get_running_loop().call_later(1, make, *given)
+    )
+
+    async def play(town: Town) -> None:
+        town.create(towns.TEMPLATES, live.template("gpus-99", 99))
+        await waits(town, gpus=99)
+        [text] = events(town, "GangInvalid")
+        assert "claim w-0-" in text
+
+    lived(play)
+
+
+@clocks.virtual
+async def test_no_start_is_promised_by_the_run_of_an_unrelated_gang(tmp_path, monkeypatch):
+    towns.quiet_scheduler(monkeypatch, looks_ahead=True)
+    async with days.lived_in(tmp_path, "hgx-h100=2", {"queue": "quick"}) as town:
+        await submit(town, Gang("short", "job", 1, 1))
+        for pod in town.pods("short"):
+            town.patch("pods", pod["metadata"]["name"], {"status": {"phase": "Succeeded"}}, "status")
+        await submit(town, Gang("long", "job", 2, 8))
+        assert "expected" not in await waits(town)
+        assert not events(town, "StartExpected")
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_statuses_agree_with_a_count_of_the_cluster(lived, seed):
+    """Soon after each change, not only when the cluster has settled."""
+    dice = random.Random(seed)
+
+    async def play(town: Town) -> None:
+        for step in range(12):
+            node, there = dice.choice((N0, N1, N2)), dice.random() < 0.6
+            if step % 2:
+                town.submit(Gang(f"g{step}", "bare", 2, dice.choice((2, 4, 8)), node=dice.choice(("", "", node))))
+            elif step % 4:
+                town.taint(node, dice.choice((towns.CORDONED, towns.SERVICE)), there)
+            else:
+                town.taint_device(node, there)
+                town.end(dice.choice([*town.gangs, ""]))
+            await asyncio.sleep(200)
+            assert not list(truths.faults(town))
+
+    lived(play, queue=("skip", "fifo", "skip")[seed])
