@@ -27,6 +27,23 @@ EXPECTED_S = "muster.dev/expected-seconds"
 PREEMPTIBLE = "muster.dev/preemptible"
 CHECKPOINT = "muster.dev/last-checkpoint"
 
+# How pods name their gang for other projects, where the webhook has to know it too.
+JOBSET_NAME = "jobset.sigs.k8s.io/jobset-name"
+SIGS_GROUP = "scheduling.x-k8s.io/pod-group"
+TASK_GROUP = "yunikorn.apache.org/task-group-name"
+TASK_GROUPS = "yunikorn.apache.org/task-groups"
+COUNTED_GROUPS = (
+    "pod-group.scheduling.sigs.k8s.io/name",
+    "pod-group.scheduling.x-k8s.io/name",
+    "pod-group.scheduling.sigs.k8s.io",
+    "gang.scheduling.koordinator.sh/name",
+    "armadaproject.io/gangId",
+)
+"""Of early coscheduling, Koordinator and Armada, whose pods may also say how many the group needs."""
+
+GROUPED = frozenset({GANG_NAME, JOBSET_NAME, SIGS_GROUP, TASK_GROUP, TASK_GROUPS, *COUNTED_GROUPS})
+"""Labels and annotations of which a pod without claims has one if it may have to wait for its gang."""
+
 TENANT = "muster.dev/tenant"
 """Label of namespaces, workloads and pods; a pod without one is of its namespace's tenant, else of the namespace's name."""
 

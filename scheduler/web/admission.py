@@ -32,7 +32,7 @@ from scheduler.web.pod_rules import (
 CLAIM = "ResourceClaim"
 TEMPLATE = "ResourceClaimTemplate"
 
-GROUPED = frozenset({names.GANG_NAME, "scheduling.x-k8s.io/pod-group", "jobset.sigs.k8s.io/jobset-name"})
+GROUPED = names.GROUPED
 """Only pods with one of these are read whole for their gang, if they have no claims: all others are to cost nothing."""
 
 Operation = dict[str, Any]

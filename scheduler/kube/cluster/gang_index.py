@@ -47,6 +47,7 @@ class GangIndex:
     _grouped: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _sharing: dict[mirror.Key, Counter[str]] = field(default_factory=dict)
     _single: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
+    _revisions: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _identity: dict[mirror.Key, observed_gangs.Identity] = field(default_factory=dict)
     _members: dict[str, dict[mirror.Key, pods.Pod]] = field(default_factory=dict)
     _known: dict[str, observed_gangs.Identity] = field(default_factory=dict)
@@ -77,6 +78,11 @@ class GangIndex:
             case "jobs" if (own := group_rules.share(change.after))[0] and own != group_rules.share(change.before):
                 self._regroup(self._grouped.get((change.key[0], own[0]), ()))
                 self._mark(self._named.get(change.key, ()))
+            case "podgroups.x-k8s.io":
+                self._mark(sorted(self._sharing.get((change.key[0], group_rules.sigs(change.key[1])), ())))
+                self._mark(self._named.get(change.key, ()))
+            case "revisions":
+                self._revision(change)
             case kind if kind in OWNERS:
                 self._mark(self._named.get(change.key, ()))
 
@@ -120,10 +126,14 @@ class GangIndex:
         return min(self._single.get((namespace, group), ()), default="")
 
     def sharing(self, namespace: str, group: str) -> list[list[pods.Pod]]:
-        """Return the pods of a PodGroup by gang, if they are of several."""
+        """Return the pods of a group by gang, if they are of several; `group` as `group_rules.key_of` says it."""
         gangs = self._sharing.get((namespace, group), ())
         several = sorted(gangs) if len(gangs) > 1 else []
-        return [[pod for pod in self._members[gang].values() if pod.group == group] for gang in several]
+        return [[pod for pod in self._members[gang].values() if group_rules.key_of(pod) == group] for gang in several]
+
+    def revisions(self, namespace: str, owner: str) -> list[mirror.Key]:
+        """Return the ControllerRevisions of a LeaderWorkerSet."""
+        return sorted(self._revisions.get((namespace, owner), ()))
 
     def users(self, claim: claims.Claim) -> list[mirror.Key]:
         """Return the pods that name a claim, and the one that it was made for."""
@@ -139,11 +149,12 @@ class GangIndex:
         old, new = self._identity.pop(key, None), None
         if after is not None:  # it exists, so its set has numbered it or never will
             new = group_rules.gang_of(after, self.objects) or identities.lone(*key)
-        if after is not None and after.group:
-            self._grouped[key[0], after.group].add(key)
-        elif before is not None and before.group:
-            _discard(self._grouped, (key[0], before.group), key)
-        if old != new or _for_quorum(before) != _for_quorum(after):
+        had, has = _for_quorum(before), _for_quorum(after)
+        if had:
+            _discard(self._grouped, (key[0], had[0]), key)
+        if has:
+            self._grouped[key[0], has[0]].add(key)
+        if old != new or had != has:
             self._count_sharing(before, old, -1)
             self._count_sharing(after, new, +1)
         if old is not None and old != new:
@@ -169,10 +180,10 @@ class GangIndex:
             self.dirty[new.key] = new
 
     def _count_sharing(self, pod: pods.Pod | None, gang: observed_gangs.Identity | None, change: int) -> None:
-        """Count a pod of a PodGroup, and have the other gangs of that group looked at again: its minimum is for all."""
-        if pod is None or gang is None or not pod.group:
+        """Count a pod of a group, and have the other gangs of that group looked at again: its minimum is for all."""
+        if pod is None or gang is None or not (name := group_rules.key_of(pod)):
             return
-        group = pod.namespace, pod.group
+        group = pod.namespace, name
         gangs = self._sharing.setdefault(group, Counter())
         gangs[gang.key] += change
         if gangs[gang.key] <= 0:
@@ -193,6 +204,17 @@ class GangIndex:
             _discard(self._single, group, pod.name)
         if group not in self._single or len(self._single[group]) == 1:
             self._mark(self._named.get(group, ()))
+
+    def _revision(self, change: mirror.Change) -> None:
+        """Take note of a revision of a LeaderWorkerSet, and have the replicas of that set looked at again."""
+        had, has = (
+            (change.key[0], outlines.labels(item or {}).get(marks.LWS_NAME, ""))
+            for item in (change.before, change.after)
+        )
+        _discard(self._revisions, had, change.key)
+        if change.after is not None:
+            self._revisions[has].add(change.key)
+        self._mark(self._named.get(has if change.after is not None else had, ()))
 
     def _regroup(self, keys: Collection[mirror.Key]) -> None:
         """Find out anew of which gangs some pods are, and have these looked at again."""
@@ -256,6 +278,8 @@ def _alike(before: Any, after: Any, *but: str) -> bool:
     return bool(replace(before, **{name: getattr(after, name) for name in but}) == after)
 
 
-def _for_quorum(pod: pods.Pod | None) -> tuple[object, ...]:
-    """Return what other gangs of a pod's PodGroup read of it."""
-    return (pod.group, pod.finished, bool(pod.place)) if pod is not None and pod.group else ()
+def _for_quorum(pod: pods.Pod | None) -> tuple[str, bool, bool] | None:
+    """Return the group of a pod, and what other gangs of that group read of it; None for a pod of no group."""
+    if pod is None or not (group := group_rules.key_of(pod)):
+        return None
+    return group, pod.finished, bool(pod.place)

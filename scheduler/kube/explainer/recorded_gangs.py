@@ -26,6 +26,7 @@ KINDS = {
     "compositepodgroup": "CompositePodGroup",
     "sigs-podgroup": "SigsPodGroup",
     "kueue-podgroup": "KueuePodGroup",
+    "group": "Group",
     "gang": "Annotated",
     "pod": "Pod",
 }

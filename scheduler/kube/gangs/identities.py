@@ -13,7 +13,8 @@ The first that applies counts:
 7. A plain pod group of Kueue, annotation before label as there. Not for the pods of a StatefulSet that Kueue admits
    before all exist, as it does those that it marks by itself: where the set makes a pod only after the one before is
    ready, a gang of all its pods would wait for ever.
-8. The pod alone; so are the pods of Deployments and StatefulSets.
+8. A group of another scheduler whose pods say how many it needs (`group_marks`).
+9. The pod alone; so are the pods of Deployments and StatefulSets.
 
 Names are made to fit a label value (63 characters) and an object name at once; one that does not fit, or has other
 characters, is cut and gets eight digits of its SHA-256, so that two long names stay two.
@@ -26,6 +27,7 @@ from dataclasses import replace
 
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import marks, observed_gangs
+from scheduler.kube.gangs.owners import group_marks
 from scheduler.kube.objects import pods
 from scheduler.model import names
 
@@ -57,7 +59,7 @@ def of(pod: pods.Pod) -> observed_gangs.Identity | None:
             return identity
     if marks.LWS_NAME in pod.labels:
         return None
-    for find in (_wider_group, _job, _pod_group, _sigs_group, _kueue_group):
+    for find in (_wider_group, _job, _pod_group, _sigs_group, _kueue_group, _marked_group):
         identity = find(pod)
         if identity is not None:
             return identity
@@ -182,6 +184,11 @@ def _kueue_group(pod: pods.Pod) -> observed_gangs.Identity | None:
     if not name or (pod.owner.kind == "StatefulSet" and not _admitted_whole(pod)):
         return None
     return _made(pod.namespace, "kueue-podgroup", "KueuePodGroup", name)
+
+
+def _marked_group(pod: pods.Pod) -> observed_gangs.Identity | None:
+    name = group_marks.counted(pod.labels, pod.annotations)
+    return _made(pod.namespace, "group", marks.MARKED_GROUP, name) if name else None
 
 
 def _admitted_whole(pod: pods.Pod) -> bool:

@@ -1,5 +1,7 @@
 """The labels, annotations and kinds by which other projects mark their pods; each block names its project."""
 
+from scheduler.model import names
+
 # Kinds of owner objects, as `objects` is asked for them.
 JOBSET = "JobSet"
 JOB = "Job"
@@ -7,16 +9,20 @@ LWS = "LeaderWorkerSet"
 POD_GROUP = "PodGroup"
 COMPOSITE_POD_GROUP = "CompositePodGroup"
 SIGS_POD_GROUP = "SigsPodGroup"
+MARKED_GROUP = "Group"
+"""Only a kind of gangs: no object stands for pods that name their group in the way of another scheduler."""
 WORKLOAD = "Workload"
 """Of Kueue."""
+REVISIONS = "Revisions"
+"""By the name of a LeaderWorkerSet: its ControllerRevisions, as ``items``."""
 NAMESPACE = "Namespace"
 SINGLE_POD = "SinglePod"
 """By the name of a pod group of Kueue: one of its pods that is placed alone."""
 SHARED_GROUP = "SharedGroup"
-"""By the name of a PodGroup of Kubernetes whose pods are of several gangs: these pods, in a list for each gang."""
+"""By the `group_rules.key_of` of a group whose pods are of several gangs: these pods, in a list for each gang."""
 
 # JobSet; labels of its Jobs and their pods.
-JOBSET_NAME = "jobset.sigs.k8s.io/jobset-name"
+JOBSET_NAME = names.JOBSET_NAME
 JOBSET_UID = "jobset.sigs.k8s.io/jobset-uid"
 JOBSET_ROLE = "jobset.sigs.k8s.io/replicatedjob-name"
 JOBSET_JOB = "jobset.sigs.k8s.io/job-index"
@@ -66,21 +72,24 @@ SAFE_TO_EVICT = "cluster-autoscaler.kubernetes.io/safe-to-evict"
 DO_NOT_DISRUPT = "karpenter.sh/do-not-disrupt"
 
 # scheduling.x-k8s.io (coscheduling of scheduler-plugins); label of pods.
-SIGS_GROUP = "scheduling.x-k8s.io/pod-group"
+SIGS_GROUP = names.SIGS_GROUP
 
 # Other batch schedulers.
 LINKED_GROUPS = "gang.scheduling.koordinator.sh/groups"
-"""Annotation of PodGroups of scheduling.x-k8s.io: a JSON list of the groups that start together."""
-OTHER_GANGS = (
-    "scheduling.k8s.io/group-name",
-    "scheduling.volcano.sh/group-name",
-    "pod-group-name",
-    "yunikorn.apache.org/task-group-name",
-    "gang.scheduling.koordinator.sh/name",
-    "pod-group.scheduling.sigs.k8s.io",
-    "pod-group.scheduling.sigs.k8s.io/name",
+"""Annotation of pods, and of PodGroups of scheduling.x-k8s.io: a JSON list of the groups that start together."""
+MINIMUMS = (
+    "pod-group.scheduling.sigs.k8s.io/min-available",
+    "pod-group.scheduling.x-k8s.io/min-available",
+    "gang.scheduling.koordinator.sh/min-available",
+    "armadaproject.io/gangCardinality",
 )
-"""Annotations and labels by which pods name a gang for Volcano, KAI, YuniKorn, Koordinator and early coscheduling."""
+"""Labels and annotations of pods: how many a group of `names.COUNTED_GROUPS` needs."""
+APPLICATIONS = ("yunikorn.apache.org/app-id", "applicationId", "spark-app-selector")
+"""By the first of these that a pod has, YuniKorn knows whose task groups start together."""
+UNREAD_GROUPS = ("scheduling.k8s.io/group-name", "scheduling.volcano.sh/group-name", "pod-group-name")
+"""Annotations by which pods name a PodGroup of Volcano, kube-batch or KAI."""
+OTHER_GANGS = (*UNREAD_GROUPS, names.TASK_GROUP, *names.COUNTED_GROUPS)
+"""All annotations and labels by which pods name a gang for another batch scheduler."""
 
 # Kueue.
 KUEUE_GROUP = "kueue.x-k8s.io/pod-group-name"

@@ -24,7 +24,7 @@ class Identity:
         Name of the GangPlacement: ``jobset-x``, ``job-x``, ``lws-x-0``, ``podgroup-x``, ``gang-x``, ``pod-x``.
     kind : str
         ``JobSet``, ``Job``, ``LeaderWorkerSet``, ``PodGroup``, ``CompositePodGroup``, ``SigsPodGroup``
-        (scheduling.x-k8s.io), ``KueuePodGroup``, ``Annotated``, ``Pod``.
+        (scheduling.x-k8s.io), ``KueuePodGroup``, ``Group`` (of another scheduler), ``Annotated``, ``Pod``.
     owner : str
         Name of the object that describes the gang (the JobSet, say).
     """
@@ -96,6 +96,23 @@ class AssignedDomain:
 
 
 @dataclass(frozen=True, slots=True)
+class Share:
+    """What a gang lacks of the minimum of a group that it shares with other gangs.
+
+    Attributes
+    ----------
+    group, where : str
+        The group as `group_rules.key_of` says it, and as users call it.
+    others : int
+        So many pods of other gangs have to start with it, or run.
+    """
+
+    group: str
+    where: str
+    others: int
+
+
+@dataclass(frozen=True, slots=True)
 class ObservedGang:
     """What is known of a gang now.
 
@@ -122,6 +139,8 @@ class ObservedGang:
         bind them, or an earlier stage has to start first.
     of_jobs : frozenset of str
         Roles of several Jobs, each of which has its own affinity or spread by ``matchLabelKeys``.
+    share : Share or None
+        None for a gang that may start by itself.
     """
 
     identity: Identity
@@ -135,6 +154,7 @@ class ObservedGang:
     min_member: int = 0
     unbindable: bool = False
     of_jobs: frozenset[str] = frozenset()
+    share: Share | None = None
 
     @property
     def lone(self) -> bool:

@@ -24,7 +24,16 @@ from scheduler.kube.gangs import (
     roles,
     unlike_followers,
 )
-from scheduler.kube.gangs.owners import composite_pod_groups, group_rules, jobs, jobsets, leader_worker_sets, pod_groups
+from scheduler.kube.gangs.owners import (
+    composite_pod_groups,
+    group_rules,
+    jobs,
+    jobsets,
+    leader_worker_sets,
+    marked_groups,
+    pod_groups,
+    shared_groups,
+)
 from scheduler.kube.objects import pods
 from scheduler.model import names, requests
 
@@ -41,6 +50,7 @@ READERS: Mapping[str, Reader] = {
     "CompositePodGroup": composite_pod_groups.read,
     "SigsPodGroup": pod_groups.sigs,
     "KueuePodGroup": pod_groups.kueue,
+    "Group": marked_groups.read,
     "Annotated": pod_groups.annotated,
     "Pod": pod_groups.lone,
 }
@@ -80,6 +90,8 @@ def recognize(
     ordered = sorted(members, key=lambda pod: (pod.name, pod.uid))
     try:
         stages = _outlined(identity, ordered, objects)
+        marked_groups.check(stages, ordered)
+        share = shared_groups.share(stages, ordered, objects)
     except outlines.NotYet as missing:
         return (observed_gangs.ObservedGang(identity, pods.Owner(), None, _present(ordered), waiting_for=str(missing)),)
     except ValueError as problem:
@@ -93,6 +105,8 @@ def recognize(
     everyone = [seat.pod for stage in stages for part in stage.parts for seat in part.seated]
     seen = [_workload(stage, everyone, objects, request_of, foresee, hopeless) for stage in stages]
     seen = _with_kept_ranks(stages, seen)
+    if share is not None:
+        seen[0] = replace(seen[0], share=share)
     behind = jobsets.behind_first(stages) if identity.kind == "JobSet" else []
     start = f"the start of the first stage, {identity.name}"
     return tuple(

@@ -303,6 +303,7 @@ class Decisions:
         assert gang.placement is not None
         same = gang.workload.complete and gang.workload.gang == gang.placement.gang
         first = gang.plan is None and any(names.GATE in pod.gates for pod in self.view.companions(gang.workload))
+        first |= gang.plan is None and gang.workload.share is not None  # it starts only with other gangs of its group
         if first:
             self.registry.look_again(gang)  # pods without devices go first: kube-scheduler may have no room for them
         if same and not first and self.view.writable(gang, self.compiled):

@@ -19,7 +19,14 @@ from scheduler.kube.loop import (
     patience,
     usage_updates,
 )
-from scheduler.kube.loop.gang_phases import gang_ends, gated_members, incomplete_gangs, running_gangs, unplaced_members
+from scheduler.kube.loop.gang_phases import (
+    fellow_gangs,
+    gang_ends,
+    gated_members,
+    incomplete_gangs,
+    running_gangs,
+    unplaced_members,
+)
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.kube.views import (
@@ -61,9 +68,11 @@ class GangUpdates:
     _ends: gang_ends.GangEnds = field(init=False)
     _running: running_gangs.RunningGangs = field(init=False)
     _incomplete: incomplete_gangs.IncompleteGangs = field(init=False)
+    _fellows: fellow_gangs.FellowGangs = field(init=False)
 
     def __post_init__(self) -> None:
         self._missing = missing_pods.MissingPods(self.core, self.patience)
+        self._fellows = fellow_gangs.FellowGangs(self.core)
         self._ends = gang_ends.GangEnds(self.core, self.usage, self._missing)
         self._running = running_gangs.RunningGangs(self.core, self._missing, self.refused, self.priorities)
         self._incomplete = incomplete_gangs.IncompleteGangs(
@@ -246,7 +255,7 @@ class GangUpdates:
         gang = self.track(workload)
         if gang.plan is None and workload.gang is not None:
             self.core.registry.look_at(gang, self.refused.opens_at(workload))
-        workload = unplaced_members.awaited(self.core, gang, workload, now)
+        workload = self._fellows.awaited(gang, unplaced_members.awaited(self.core, gang, workload, now), now)
         gang.see(workload)
         gang.avoids(*self.refused.avoided(workload, now))
         if renewed:

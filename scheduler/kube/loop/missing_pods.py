@@ -103,6 +103,8 @@ class MissingPods:
         lost = [pod.name for pod in planned if pod.uid not in there]
         if not lost or not any(member.pod.released and not member.pod.deleting for member in gang.workload.members):
             return False
+        if group_minimums.count_new(gang) >= len(lost):  # each has its successor, whatever the minimum says
+            return False
         lacking = pod_groups.lacking(identity, self.core.known.gangs.members(identity.key), self.core.view.object)
         if not lacking:
             return False
@@ -122,7 +124,7 @@ class MissingPods:
     def below_minimum(self, gang: tracked_gangs.TrackedGang) -> str:
         """Say that a PodGroup runs with fewer pods than its minimum, and keeps nothing for others; "" if it does not."""
         identity, members = gang.workload.identity, [member.pod for member in gang.workload.members]
-        if identity.kind not in pod_groups.KINDS or gang.plan is None or set(gang.uids) != set(gang.ranked):
+        if identity.kind not in pod_groups.WITH_MINIMUM or gang.plan is None or set(gang.uids) != set(gang.ranked):
             return ""
         if not all(pod.node for pod in members) or all(pod.deleting for pod in members):
             return ""

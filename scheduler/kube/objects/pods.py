@@ -156,6 +156,11 @@ class Pod:
         return (*(volume.claim for volume in self.volumes), *(name for name, _ in self.disks))
 
     @property
+    def drawn(self) -> bool:
+        """Return whether it has a required affinity to other pods."""
+        return any(not term.apart for term in self.affinity)
+
+    @property
     def finished(self) -> bool:
         """Return whether its containers will not run again."""
         return self.phase in FINISHED

@@ -6,29 +6,16 @@ The webhook refuses misspelt ones; this is for gangs that came past it: a policy
 from collections.abc import Iterator, Mapping
 
 from scheduler.kube.cluster import served_pools, world
-from scheduler.kube.gangs import marks, observed_gangs
+from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.views import gang_views
-from scheduler.model import annotations, names
+from scheduler.model import annotations
 
 
 def unread(known: world.World, workload: observed_gangs.ObservedGang) -> list[str]:
     """Return a sentence for each annotation of the gang's pods and owners that is not read."""
     members = [member.pod for member in workload.members]
     texts = {text for notes in annotations_of(known, workload) for text in annotations.unread(notes)}
-    return sorted(texts.union(served_pools.unread(members, known), _other_gangs(workload)))
-
-
-def _other_gangs(workload: observed_gangs.ObservedGang) -> Iterator[str]:
-    """Yield a sentence for each gang of another scheduler that pods name which are in no group that Muster reads."""
-    remedy = f"for a gang, annotate its pods with {names.GANG_NAME} and {names.GANG_SIZE}"
-    kind = workload.identity.kind
-    so = (
-        "this pod starts alone" if kind == "Pod" else f"{workload.identity.where} waits for no other pods of that group"
-    )
-    for member in workload.members if kind in ("Pod", marks.JOB, marks.JOBSET, marks.LWS) else ():
-        for key in marks.OTHER_GANGS:
-            if key in member.pod.annotations or key in member.pod.labels:
-                yield f"{key} makes no gang for Muster, so {so}; {remedy}"
+    return sorted(texts.union(served_pools.unread(members, known)))
 
 
 def annotations_of(known: world.World, workload: observed_gangs.ObservedGang) -> Iterator[Mapping[str, str]]:

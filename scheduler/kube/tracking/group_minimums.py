@@ -8,13 +8,17 @@ from scheduler.model import reasons
 FIELDS = {marks.SIGS_POD_GROUP: "spec.minMember", marks.POD_GROUP: pod_groups.MIN_COUNT}
 
 
-def new_pods(gang: tracked_gangs.TrackedGang) -> str:
-    """Say after a semicolon when the new pods of a group start that keeps the devices of lost ones; "" for none."""
+def count_new(gang: tracked_gangs.TrackedGang) -> int:
+    """Return how many pods of a gang wait, and are in no plan."""
     planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
     members = (member.pod for member in gang.workload.members)
-    new = sum(pod.uid not in planned and not (pod.node or pod.gone or pod.deleting) for pod in members)
-    when = "when the others are there"
-    if gang.workload.identity.kind == marks.SIGS_POD_GROUP:  # kube-scheduler binds no pod of its own groups before
+    return sum(pod.uid not in planned and not (pod.node or pod.gone or pod.deleting) for pod in members)
+
+
+def new_pods(gang: tracked_gangs.TrackedGang) -> str:
+    """Say after a semicolon when the new pods of a group start that keeps the devices of lost ones; "" for none."""
+    new, when = count_new(gang), "when the others are there"
+    if gang.workload.identity.kind != marks.POD_GROUP:  # kube-scheduler binds no pod of its own groups before
         when += ", or after that time"
     return f"; {reasons.counted(new, 'new pod starts', 'new pods start')} {when}" if new else ""
 

@@ -353,7 +353,7 @@ class GangView:
             return roles.has_devices(asked or self._asked(pod, compiled))
 
         part = self._part(workload, there, compiled)
-        groups = marks.POD_GROUP, marks.COMPOSITE_POD_GROUP, marks.SIGS_POD_GROUP
+        groups = marks.POD_GROUP, marks.COMPOSITE_POD_GROUP, marks.SIGS_POD_GROUP, marks.MARKED_GROUP
         if part is None or part.gang is None or workload.identity.kind not in groups:
             return part
         least = workload.gang.minimum if workload.gang is not None else workload.min_member or math.inf
@@ -509,6 +509,10 @@ class GangView:
             return None if labels is None else {"metadata": {"name": name, "labels": labels}}
         if kind == marks.SHARED_GROUP:
             return {"gangs": self.known.gangs.sharing(namespace, name)}
+        if kind == marks.REVISIONS:
+            return {
+                "items": [self.known.store["revisions"][key] for key in self.known.gangs.revisions(namespace, name)]
+            }
         if kind == marks.SINGLE_POD:
             single = self.known.gangs.single(namespace, name)
             return {"metadata": {"namespace": namespace, "name": single}} if single else None

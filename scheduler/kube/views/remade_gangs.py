@@ -52,7 +52,7 @@ def successors(
         if not _has_group(view, identity):
             return Successors.NONE
         return Successors.SOON if owned else Successors.UNKNOWN
-    if identity.kind != "Annotated":
+    if identity.kind not in ("Annotated", marks.MARKED_GROUP):
         return Successors.UNKNOWN
     if any(kind in marks.REPLACING for kind, _ in owners):
         return Successors.AT_ONCE

@@ -60,6 +60,11 @@ def test_pods_that_wait_for_a_stale_minimum_are_told_so(tmp_path: Path, monkeypa
         )
         await asyncio.sleep(110)
         assert running(town, "group") == 2
+        town.delete("pods", town.pods("group")[1]["metadata"]["name"])
+        await asyncio.sleep(10)
+        town._make(group)
+        await asyncio.sleep(5)
+        assert running(town, "group") == 2, "all lost pods have their successors"
         for pod in town.pods("group"):
             town.delete("pods", pod["metadata"]["name"])
         await asyncio.sleep(60)

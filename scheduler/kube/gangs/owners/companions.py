@@ -6,7 +6,7 @@ from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import identities, marks
 from scheduler.kube.objects import pods
 
-KINDS = ("Annotated", marks.SIGS_POD_GROUP)
+KINDS = ("Annotated", marks.SIGS_POD_GROUP, marks.MARKED_GROUP)
 """Gangs whose first pod does not tell whether others will have devices. PodGroups of Kubernetes wait by themselves, and
 the leader of a LeaderWorkerSet may have to run before its workers are made.
 """

@@ -9,7 +9,7 @@ from dataclasses import replace
 from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import identities, marks, observed_gangs, outlines
-from scheduler.kube.gangs.owners import composite_pod_groups
+from scheduler.kube.gangs.owners import composite_pod_groups, group_marks
 from scheduler.kube.objects import pods
 
 Key = tuple[str, str, str]
@@ -38,15 +38,35 @@ def gang_of(pod: pods.Pod, objects: outlines.Objects) -> observed_gangs.Identity
     return identity and composite_pod_groups.joined(identity, objects)
 
 
+def key_of(pod: pods.Pod) -> str:
+    """Return the name of a pod's PodGroup, else what stands for another group with a minimum; "" for neither."""
+    other = sigs(pod.labels.get(marks.SIGS_GROUP, ""))
+    return pod.group or other or marked(group_marks.counted(pod.labels, pod.annotations))
+
+
+def sigs(name: str) -> str:
+    """Return the `key_of` of a PodGroup of scheduling.x-k8s.io."""
+    return name and f"sigs/{name}"
+
+
+def marked(name: str) -> str:
+    """Return the `key_of` of a group of another scheduler; no PodGroup has a slash in its name."""
+    return name and f"marked/{name}"
+
+
 def share(job: JsonObject | None) -> tuple[str, int]:
-    """Return the PodGroup that the template of a Job names, "" for none, and how many pods the Job runs at once."""
+    """Return the `key_of` of the group that the template of a Job names, and how many pods the Job runs at once."""
     spec = (job or {}).get("spec") or {}
-    return _written(spec.get("template") or {}), spec.get("parallelism", 1)
+    template = spec.get("template") or {}
+    group = _written(template) or marked(group_marks.counted(outlines.labels(template), outlines.annotations(template)))
+    return group, spec.get("parallelism", 1)
 
 
 def is_part(pod: pods.Pod, objects: outlines.Objects) -> bool:
-    """Return whether kube-scheduler binds the pods of a pod's Job only together with others."""
-    own = objects(marks.POD_GROUP, pod.namespace, pod.group) if pod.group else None
+    """Return whether the pods of a pod's Job are to start only together with others."""
+    if not pod.group:
+        return _is_marked_part(pod, objects)
+    own = objects(marks.POD_GROUP, pod.namespace, pod.group)
     if own is None:
         return False
     parent = (own.get("spec") or {}).get("parentCompositePodGroupName")
@@ -56,8 +76,20 @@ def is_part(pod: pods.Pod, objects: outlines.Objects) -> bool:
     return group == pod.group and 0 < count < (outlines.gang_rule(own).get("minCount") or 0)
 
 
+def _is_marked_part(pod: pods.Pod, objects: outlines.Objects) -> bool:
+    """Return whether a Job has fewer pods than its group of another scheduler needs, or does not say how many that is."""
+    if marks.SIGS_GROUP in pod.labels or not (own := key_of(pod)):
+        return False
+    group, count = share(objects(marks.JOB, pod.namespace, pod.owner.name))
+    try:
+        least = group_marks.least(pod)
+    except ValueError:
+        return False  # the Job is refused for it
+    return group == own and count > 0 and (least is None or count < least)
+
+
 def beside(namespace: str, group: str, members: Iterable[pods.Pod], objects: outlines.Objects) -> list[pods.Pod]:
-    """Return the living pods of a PodGroup that are of other gangs than some pods; kube-scheduler counts them too."""
+    """Return the living pods of a group that are of other gangs than some pods; they count for its minimum too."""
     gangs = (objects(marks.SHARED_GROUP, namespace, group) or {}).get("gangs") or ()
     own = {pod.uid for pod in members} if gangs else set()
     return [pod for gang in gangs if own.isdisjoint(pod.uid for pod in gang) for pod in gang if not pod.finished]

@@ -6,18 +6,18 @@ size but a minimum. Its gang is what exists, from the minimum on, and grows with
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler import bad_input
-from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import marks, observed_gangs, outlines, ranks
-from scheduler.kube.gangs.owners import composite_pod_groups, disruptions, group_rules, namesakes
+from scheduler.kube.gangs.owners import composite_pod_groups, disruptions, group_marks, group_rules, namesakes
 from scheduler.kube.objects import pods
 from scheduler.model import names, reasons
 
 MIN_COUNT = "spec.schedulingPolicy.gang.minCount"
 KINDS = (marks.POD_GROUP, marks.SIGS_POD_GROUP)
+WITH_MINIMUM = (*KINDS, marks.MARKED_GROUP)
 
 
 def native(
@@ -33,7 +33,7 @@ def native(
     # kube-scheduler counts no pod that has ended, and binds none below the minimum.
     waits = any(not (member.node or member.gone) for member in members)
     # The API server counts no generations of this kind. New pods wait for a raised minimum anyway, by `keeps`.
-    whole = _grown(identity, members, where, least, keeps=waits, edited=False)
+    whole = grown(identity, members, where, least, keeps=waits, edited=False)
     if disruptions.only_whole(spec):
         whole = replace(whole, min_member=max(whole.min_member, disruptions.running(members)))
     return (
@@ -49,9 +49,8 @@ def native(
 
 def _placed_beside(identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
     """Return how many pods of a PodGroup have their place as other gangs, such as a Job that has the minimum by itself."""
-    if identity.kind != marks.POD_GROUP:
-        return 0
-    return sum(bool(pod.place) for pod in group_rules.beside(identity.namespace, identity.owner, members, objects))
+    group = identity.owner if identity.kind == marks.POD_GROUP else group_rules.sigs(identity.owner)
+    return sum(bool(pod.place) for pod in group_rules.beside(identity.namespace, group, members, objects))
 
 
 def sigs(
@@ -61,17 +60,18 @@ def sigs(
     item = outlines.required(objects, marks.SIGS_POD_GROUP, identity.namespace, identity.owner)
     where = f"PodGroup {identity.namespace}/{identity.owner}"
     if not any(member.released for member in members if not member.gone):
-        _check_unlinked(identity, item, where)
+        check_unlinked(identity.namespace, identity.owner, outlines.annotations(item), where)
     least = outlines.amount((item.get("spec") or {}).get("minMember"), 1, where, "spec.minMember") or 1
+    least = max(1, least - _placed_beside(identity, members, objects))
     owner = outlines.owner_of(item, "scheduling.x-k8s.io/v1alpha1", "PodGroup")
     edited, members = item["metadata"].get("generation") != 1, namesakes.without_former(members, item)
-    return (replace(_grown(identity, members, where, least, edited=edited), owner=owner, item=item),)
+    return (replace(grown(identity, members, where, least, edited=edited), owner=owner, item=item),)
 
 
-def _check_unlinked(identity: observed_gangs.Identity, item: JsonObject, where: str) -> None:
-    """Refuse a PodGroup that has to start with others: halves of two such sets would keep each other waiting for ever."""
-    linked = re.findall(r'"([^"]+)"', outlines.annotations(item).get(marks.LINKED_GROUPS, ""))
-    others = sorted(set(linked) - {identity.owner, f"{identity.namespace}/{identity.owner}"})
+def check_unlinked(namespace: str, name: str, notes: Mapping[str, str], where: str) -> None:
+    """Refuse a group that has to start with others: halves of two such sets would keep each other waiting for ever."""
+    linked = re.findall(r'"([^"]+)"', notes.get(marks.LINKED_GROUPS, ""))
+    others = sorted(set(linked) - {name, f"{namespace}/{name}"})
     if others:
         raise bad_input.BadInput(
             f"has the group start together with {others[0]}, which Muster does not plan",
@@ -83,15 +83,24 @@ def _check_unlinked(identity: observed_gangs.Identity, item: JsonObject, where: 
 
 
 def lacking(identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
-    """Return by how many pods a PodGroup is below its minimum, 0 for other gangs; pods that succeeded count."""
-    is_group = identity.kind in KINDS
-    item = objects(identity.kind, identity.namespace, identity.owner) if is_group else None
-    if item is None:
+    """Return by how many pods a group is below its minimum, 0 for other gangs; pods that succeeded count."""
+    item = objects(identity.kind, identity.namespace, identity.owner) if identity.kind in KINDS else None
+    if item is not None:
+        least = int((item.get("spec") or {}).get("minMember") or outlines.gang_rule(item).get("minCount") or 1)
+        least = max(1, least - _placed_beside(identity, members, objects))
+    elif identity.kind != marks.MARKED_GROUP or not (least := _marked_minimum(identity, members, objects)):
         return 0
-    least = (item.get("spec") or {}).get("minMember") or outlines.gang_rule(item).get("minCount") or 1
-    least = max(1, int(least) - _placed_beside(identity, members, objects))
     members = _latest_run(namesakes.without_former(members, item), lambda _: least)
     return max(0, least - sum(not member.gone or outlines.has_succeeded(member) for member in members))
+
+
+def _marked_minimum(identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
+    """Return the minimum that the pods of a group carry; 0 where it can't be read, which the gang's status says."""
+    beside = group_rules.beside(identity.namespace, group_rules.marked(identity.owner), members, objects)
+    try:
+        return group_marks.needed(members, beside) or 0
+    except ValueError:
+        return 0
 
 
 def kueue(
@@ -128,7 +137,7 @@ def annotated(
     living = sum(not member.gone and not member.deleting for member in members)
     least = 0 if living <= size or any(names.MIN_MEMBER in member.annotations for member in members) else max(1, size)
     part = replace(_mixed(where, seated, max(living, size)), full=size)
-    return (outlines.GangOutline(identity, _eldest(members), where, (part,), min_member=least),)
+    return (outlines.GangOutline(identity, eldest(members), where, (part,), min_member=least),)
 
 
 def lone(
@@ -148,7 +157,7 @@ def as_owner(pod: pods.Pod) -> pods.Owner:
     return pods.Owner("v1", "Pod", pod.name, pod.uid)
 
 
-def _grown(
+def grown(
     identity: observed_gangs.Identity,
     members: Sequence[pods.Pod],
     where: str,
@@ -232,10 +241,10 @@ def _sized(
             field=f"metadata.annotations[{key}]",
             remedy="raise the size, or delete the pods that are too many",
         )
-    return outlines.GangOutline(identity, _eldest([seat.pod for seat in seated]), where, (_mixed(where, seated, size),))
+    return outlines.GangOutline(identity, eldest([seat.pod for seat in seated]), where, (_mixed(where, seated, size),))
 
 
-def _eldest(members: Sequence[pods.Pod]) -> pods.Owner:
+def eldest(members: Sequence[pods.Pod]) -> pods.Owner:
     """Return the pod with which the record of a group goes that no object stands for."""
     return as_owner(min(members, key=lambda pod: (pod.created, pod.name))) if members else pods.Owner()
 

@@ -3,10 +3,13 @@
 import time
 
 from scheduler.apiserver import timestamps
-from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import pods
 from scheduler.model import names
+
+GROUPS = (marks.SIGS_POD_GROUP, marks.MARKED_GROUP)
+"""Gangs of which their own schedulers start no pod below the minimum, not even one without devices."""
 
 
 def is_gated(pod: pods.Pod) -> bool:
@@ -23,7 +26,7 @@ def release(core: decisions.Decisions, identity: observed_gangs.Identity, now: f
     if not (identity.key in core.machine.held or any(pod.place for pod in living)):
         gang = core.registry.gangs.get(identity.key)
         workload = gang.workload if gang is not None and gang.workload.members else None
-        if workload is not None and workload.complete and not _needs_them_first(workload):
+        if workload is not None and _can_wait(workload) and not _needs_them_first(workload):
             return
         # A driver may be the one that makes the other pods, as in Spark: it waits only while they are still coming.
         left_s = timestamps.seconds(pods.newest_created(living)) + patience.BEHIND_S - time.time()
@@ -34,9 +37,15 @@ def release(core: decisions.Decisions, identity: observed_gangs.Identity, now: f
         core.executor.let_go(pod)
 
 
+def _can_wait(workload: observed_gangs.ObservedGang) -> bool:
+    """Return whether a gang is whole, or a group below its minimum whose pods with devices are made by somebody else."""
+    others_made = workload.identity.kind in GROUPS and any(member.pod.claims for member in workload.members)
+    return workload.complete or (others_made and bool(workload.missing))
+
+
 def _needs_them_first(workload: observed_gangs.ObservedGang) -> bool:
     """Return whether the places of pods with devices may follow from those of the others."""
-    return any(not term.apart for member in workload.members for term in member.pod.affinity)
+    return any(member.pod.drawn for member in workload.members)
 
 
 def _is_forming(

@@ -62,7 +62,7 @@ def _may_evict(core: decisions.Decisions, workload: observed_gangs.ObservedGang)
 
 def _waits_alone(pod: pods.Pod) -> bool:
     """Return whether a pod without devices lacks a node, and can get one before the rest of its gang does."""
-    beside_others = pod.group or pod.spread or any(not term.apart for term in pod.affinity)
+    beside_others = pod.group or pod.spread or pod.drawn
     return not (pod.claims or pod.node or set(pod.gates) - {names.GATE} or beside_others)
 
 

@@ -1,0 +1,116 @@
+"""The group that a pod names in the way of another scheduler, and how many pods it says the group needs.
+
+Early coscheduling, Koordinator, Armada and YuniKorn have that number on pods. Volcano, kube-batch and KAI have it in a PodGroup
+of their own, which Muster does not watch.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+import orjson
+
+from scheduler import bad_input
+from scheduler.kube.gangs import marks, outlines
+from scheduler.kube.objects import pods
+from scheduler.model import names
+
+Entries = Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class Mark:
+    """A label or annotation that names a group.
+
+    Attributes
+    ----------
+    counted : bool
+        Whether the pods of the group say how many it needs.
+    """
+
+    key: str
+    name: str
+    counted: bool
+
+
+def of(labels: Entries, notes: Entries) -> Mark | None:
+    """Return the mark of a pod or template; None for none, and for a group that needs only one pod."""
+    for key in names.COUNTED_GROUPS:
+        if name := labels.get(key) or notes.get(key):
+            written = _minimum(labels, notes)
+            alone = written is not None and written[1] in ("0", "1") and marks.LINKED_GROUPS not in notes
+            return None if alone else Mark(key, name, written is not None)
+    if notes.get(names.TASK_GROUP) or notes.get(names.TASK_GROUPS):
+        named = (entries.get(key) for key in marks.APPLICATIONS for entries in (labels, notes))
+        application = next(filter(None, named), "")
+        return Mark(names.TASK_GROUP, application or notes.get(names.TASK_GROUP, ""), bool(application))
+    for key in marks.UNREAD_GROUPS:
+        if name := notes.get(key):
+            return Mark(key, name, False)
+    return None
+
+
+def counted(labels: Entries, notes: Entries) -> str:
+    """Return the name of a group whose pods say how many it needs; "" for none."""
+    mark = of(labels, notes)
+    return mark.name if mark is not None and mark.counted else ""
+
+
+def least(pod: pods.Pod) -> int | None:
+    """Return how many pods a pod says its group needs; of YuniKorn's pods only the first has to say it.
+
+    Raises
+    ------
+    BadInput
+        That can't be read.
+    """
+    if (written := _minimum(pod.labels, pod.annotations)) is not None:
+        return outlines.written(written[1], f"pod {pod.key}", field(pod, written[0]), least=0)
+    return sum(task_groups(pod).values()) or None
+
+
+def needed(members: Sequence[pods.Pod], beside: Sequence[pods.Pod]) -> int | None:
+    """Return the minimum of a gang, less the pods `beside` it that have their place; None where no pod says it.
+
+    Where pods differ, the largest number counts, and that of the newest pod once the gang has started.
+
+    Raises
+    ------
+    BadInput
+    """
+    living = [pod for pod in members if not pod.gone]
+    said = {pod.uid: number for pod in (*(living or members), *beside) if (number := least(pod)) is not None}
+    if not said:
+        return None
+    newest = outlines.latest(pod for pod in living if pod.uid in said)
+    number = said[newest.uid] if newest else max(said.values())
+    return max(1, number - sum(bool(pod.place) for pod in beside))
+
+
+def task_groups(pod: pods.Pod) -> dict[str, int]:
+    """Return the minimum of each task group of YuniKorn that a pod lists.
+
+    Raises
+    ------
+    BadInput
+        That can't be read.
+    """
+    where, place = f"pod {pod.key}", field(pod, names.TASK_GROUPS)
+    try:
+        listed = [
+            (each["name"], each["minMember"]) for each in orjson.loads(pod.annotations.get(names.TASK_GROUPS) or "[]")
+        ]
+    except (ValueError, LookupError, TypeError):
+        remedy = "write a JSON list of objects, each with name and minMember"
+        raise bad_input.BadInput("is no list of task groups", file=where, field=place, remedy=remedy) from None
+    return {str(name): outlines.amount(count, 0, where, place) for name, count in listed}
+
+
+def field(pod: pods.Pod, key: str) -> str:
+    """Return where a pod has a key, for messages."""
+    return f"metadata.{'labels' if key in pod.labels else 'annotations'}[{key}]"
+
+
+def _minimum(labels: Entries, notes: Entries) -> tuple[str, str] | None:
+    """Return key and text of a written minimum; Koordinator takes that of one project beside the name of another."""
+    minimums = ((key, entries[key]) for key in marks.MINIMUMS for entries in (labels, notes) if key in entries)
+    return next(minimums, None)

@@ -1,0 +1,106 @@
+"""Starts gangs together that reach the minimum of their group only together.
+
+Each waits in the queue by itself. Its devices are kept, and not written, until enough of the others have theirs. Two groups
+that each kept a part would wait for each other for ever: only the first of them keeps devices for long.
+"""
+
+from dataclasses import dataclass, field, replace
+
+from scheduler.kube.gangs import marks, observed_gangs
+from scheduler.kube.gangs.owners import group_rules, pod_groups
+from scheduler.kube.loop import decisions, patience
+from scheduler.kube.objects import pods
+from scheduler.kube.tracking import tracked_gangs
+from scheduler.model import reasons
+
+PAUSE_S = 60.0
+"""A gang that has left its devices to another group asks again after this: its own group may fit beside that one by then."""
+
+GROUP_GANGS = (*pod_groups.WITH_MINIMUM, marks.COMPOSITE_POD_GROUP)
+"""Gangs of the group's other pods. They are whole only when the gangs beside them run, so nobody waits for them."""
+
+Turn = tuple[int, str, str]
+"""Orders groups: the more important first, then the older."""
+
+
+@dataclass(slots=True, eq=False)
+class FellowGangs:
+    """Holds gangs back for the others of their group.
+
+    Attributes
+    ----------
+    _keeping : dict of gang key to Turn
+        Gangs that keep devices while others of their group have none.
+    _paused : dict of gang key to float
+        Until when a gang stays out of the queue.
+    """
+
+    core: decisions.Decisions
+    _keeping: dict[str, Turn] = field(default_factory=dict)
+    _paused: dict[str, float] = field(default_factory=dict)
+
+    def awaited(
+        self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, now: float
+    ) -> observed_gangs.ObservedGang:
+        """Return a gang that has not started as one that still waits, if its group would stay below its minimum."""
+        self._keeping.pop(gang.key, None)
+        share = workload.share
+        if share is None or gang.plan is not None or not workload.complete or workload.gang is None:
+            return workload
+        own = [member.pod for member in workload.members]
+        beside = group_rules.beside(workload.identity.namespace, share.group, own, self.core.view.object)
+        others = [pod for pod in beside if not pod.deleting]
+        lacks = share.others - sum(map(self._has_room, others))
+        if lacks <= 0:
+            return workload
+        self.core.registry.look_at(gang, now + patience.BEHIND_S)  # nothing tells it when another gang gets devices
+        if (absent := share.others - sum(map(self._may_start, others))) > 0:
+            why = (
+                f"{reasons.counted(absent, 'more pod')} of {share.where} that can start: the gang is below its minimum"
+            )
+            return replace(workload, waiting_for=why, unbindable=True)
+        why = f"room for {reasons.counted(lacks, 'more pod')} of {share.where}, which are of other gangs"
+        if self._yields(gang, workload, others, now):
+            return replace(workload, waiting_for=why, unbindable=True)
+        if self.core.holding(gang) is None:
+            return workload
+        self._keeping[gang.key] = _turn(workload, others)
+        return replace(workload, waiting_for=f"{why}; its own devices are kept")
+
+    def _yields(
+        self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, others: list[pods.Pod], now: float
+    ) -> bool:
+        """Return whether a gang leaves the room to one that has the minimum by itself, or to a group before its own."""
+        fellows = filter(None, (self._gang_of(pod) for pod in others if not self._has_room(pod)))
+        if any(each.workload.share is None and self.core.machine.knows(each.key) for each in fellows):
+            return True
+        held, holding = self.core.machine.held, self.core.holding(gang)
+        self._keeping = {key: turn for key, turn in self._keeping.items() if key in held}
+        self._paused = {key: until for key, until in self._paused.items() if now < until}
+        turn = _turn(workload, others)
+        before = any(other < turn and other[-1] != turn[-1] for other in self._keeping.values())
+        if before and holding is not None and now >= holding.since + patience.BEHIND_S:
+            self._paused[gang.key] = now + PAUSE_S
+        return gang.key in self._paused
+
+    def _has_room(self, pod: pods.Pod) -> bool:
+        """Return whether a pod of another gang has devices, or nobody waits until it has."""
+        identity = self.core.known.gangs.gang_of((pod.namespace, pod.name))
+        if pod.place or not pod.claims or identity is None or identity.kind in GROUP_GANGS:
+            return True
+        gang = self.core.registry.gangs.get(identity.key)
+        return gang is not None and self.core.holding(gang) is not None
+
+    def _may_start(self, pod: pods.Pod) -> bool:
+        gang = self._gang_of(pod)
+        return gang is None or gang.state is not tracked_gangs.State.REJECTED
+
+    def _gang_of(self, pod: pods.Pod) -> tracked_gangs.TrackedGang | None:
+        identity = self.core.known.gangs.gang_of((pod.namespace, pod.name))
+        return self.core.registry.gangs.get(identity.key) if identity is not None else None
+
+
+def _turn(workload: observed_gangs.ObservedGang, others: list[pods.Pod]) -> Turn:
+    assert workload.share is not None
+    everyone = [*(member.pod for member in workload.members), *others]
+    return -min(pod.priority for pod in everyone), min(pod.created for pod in everyone), workload.share.where

@@ -1,0 +1,208 @@
+"""Pods that name their group in the way of another scheduler start together, or are refused."""
+
+import asyncio
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.kube.gangs import marks
+from scheduler.kube.objects import pods
+from scheduler.model import names
+from tests.kube import live
+from tests.kube.days import test_later_runs, towns, truths
+from tests.kube.gangs import bodies
+from tests.kube.tracking.groups import job, running
+
+EARLY, KOORDINATOR, YUNIKORN = (
+    "pod-group.scheduling.sigs.k8s.io",
+    "gang.scheduling.koordinator.sh",
+    "yunikorn.apache.org",
+)
+VOLCANO = "scheduling.k8s.io/group-name"
+
+
+def early(least: object, prefix: str = EARLY) -> dict[str, str]:
+    return {f"{prefix}/name": "g", f"{prefix}/min-available": str(least)}
+
+
+def tasks(own: str, **minimums: int) -> dict[str, str]:
+    listed = json.dumps([{"name": name, "minMember": least} for name, least in minimums.items()])
+    return {f"{YUNIKORN}/app-id": "g", names.TASK_GROUP: own} | ({names.TASK_GROUPS: listed} if minimums else {})
+
+
+@pytest.mark.parametrize(
+    "marked",
+    [
+        {"labels": early(2)},
+        {"labels": early(2, "pod-group.scheduling.x-k8s.io")},
+        {"annotations": early(2, KOORDINATOR)},
+        {"labels": {EARLY: "g"}, "annotations": {f"{KOORDINATOR}/min-available": "2"}},
+        {"annotations": {"armadaproject.io/gangId": "g", "armadaproject.io/gangCardinality": "2"}},
+        {"annotations": tasks("workers", workers=2)},
+    ],
+)
+def test_pods_that_carry_their_minimum_are_one_gang(marked: dict[str, Any]) -> None:
+    members = [bodies.pod(name, **marked) for name in "abc"]
+    assert bodies.Cluster().gang(members[0]).waiting_for == "1 of 2 pods"
+    whole = bodies.Cluster().gang(*members)
+    assert (
+        whole.complete and whole.gang and (whole.gang.name, whole.gang.size, whole.gang.minimum) == ("ml/group-g", 3, 2)
+    )
+
+
+def test_each_task_group_starts_with_its_own_minimum() -> None:
+    claims = (pods.ClaimRef("devices", "claim"),)
+    first = bodies.pod("first", annotations=tasks("a", a=1, b=1), claims=claims)
+    second, third = (bodies.pod(f"of-{own}", annotations=tasks(own), claims=claims) for own in "ab")
+    assert names.TASK_GROUPS in bodies.Cluster().gang(second).waiting_for
+    assert bodies.Cluster().gang(first, second).waiting_for == "1 of 1 pods of task group b"
+    whole = bodies.Cluster().gang(first, second, third)
+    assert whole.complete and whole.gang and whole.gang.minimum == 3
+
+
+@pytest.mark.parametrize(
+    ("notes", "words"),
+    [
+        *(({key: "g"}, "whose size is not on its pods") for key in (*marks.UNREAD_GROUPS, *names.COUNTED_GROUPS)),
+        (early("half"), "is no number of pods"),
+        (early(1, KOORDINATOR) | {marks.LINKED_GROUPS: '["ml/g", "ml/h"]'}, "together with ml/h"),
+        (tasks("a") | {names.TASK_GROUPS: '{"a": 2}'}, "is no list of task groups"),
+        (tasks("a", a=2) | {f"{YUNIKORN}/app-id": ""}, "nothing names its application"),
+    ],
+)
+def test_a_group_that_can_not_be_planned_is_refused(notes: dict[str, str], words: str) -> None:
+    assert words in bodies.Cluster().gang(bodies.pod("a", annotations=notes)).problem
+
+
+def test_pods_that_need_no_others_or_run_already_are_left_as_they_are() -> None:
+    runs = bodies.pod("a", annotations={VOLCANO: "g", names.PLANNED_RANK: "0"}, gates=(), node="n")
+    named = bodies.pod("a", annotations={VOLCANO: "g", names.GANG_NAME: "a", names.GANG_SIZE: "1"})
+    for pod in (runs, named, bodies.pod("a", labels=early(1))):
+        seen = bodies.Cluster().gang(pod)
+        assert seen.complete and seen.identity.owner == "a"
+
+
+@pytest.mark.parametrize(
+    ("notes", "gang", "refused"),
+    [
+        (early(2), "job-train", False),
+        (early(3), "group-g", False),
+        ({VOLCANO: "train"}, "job-train", False),
+        ({VOLCANO: "g"}, "job-train", True),
+    ],
+)
+def test_a_job_is_its_own_gang_unless_its_group_needs_more(notes: dict[str, str], gang: str, refused: bool) -> None:
+    cluster = bodies.Cluster(bodies.job("train", bodies.job_spec(2, notes=notes)))
+    seen = cluster.gang(*bodies.job_pods("train", range(2), annotations=notes))
+    assert (seen.identity.name, bool(seen.problem)) == (gang, refused)
+
+
+@pytest.mark.parametrize(("notes", "others"), [(early(2), 0), (early(5), 3), ({VOLCANO: "decode-1-a"}, 0)])
+def test_a_replica_that_is_less_than_its_group_needs_others(notes: dict[str, str], others: int) -> None:
+    cluster, members = bodies.Cluster(bodies.lws(2)), bodies.lws_pods(1, range(2), 2, annotations=notes)
+    seen = cluster.gang(*members)
+    assert seen.complete and (seen.share.others if seen.share else 0) == others
+
+
+def job_in(town: towns.Town, name: str, size: int, labels: dict[str, str]) -> None:
+    template = {"metadata": {"labels": labels}, "spec": {"containers": []}}
+    spec = {"parallelism": size, "completions": size, "template": template}
+    uid = town.create("jobs.batch", {"metadata": {"name": name}, "spec": spec})["metadata"]["uid"]
+    for index in range(size):
+        pod = live.pod(f"{name}-{index}")
+        owner = {"apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": uid, "controller": True}
+        pod["metadata"] |= {"labels": {"gang": "g", **labels}, "ownerReferences": [owner]}
+        town.create("pods", pod)
+
+
+def test_two_jobs_of_one_group_start_together(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        await job(town, "first")
+        job_in(town, "learner", 1, early(3))
+        await asyncio.sleep(10)
+        job_in(town, "actors", 2, early(3))
+        await asyncio.sleep(10)
+        assert running(town) == 0
+        town.delete("jobs.batch", "first")
+        del town.gangs["first"]
+        town.delete("pods", town.pods("first")[0]["metadata"]["name"])
+        await asyncio.sleep(30)
+        assert running(town) == 3
+        await town.restart()
+        await job(town, "next")
+        lost = town.pods("g")[0]["metadata"]
+        town.delete("pods", lost["name"])
+        await asyncio.sleep(30)
+        assert not running(town, "next"), "its devices are kept"
+        again = live.pod("again")
+        again["metadata"] |= {"labels": {"gang": "g", **early(3)}, "ownerReferences": lost["ownerReferences"]}
+        town.create("pods", again)
+        await asyncio.sleep(10)
+        assert running(town) == 3
+        for pod in town.pods("g"):
+            town.delete("pods", pod["metadata"]["name"])
+        await asyncio.sleep(60)
+        assert running(town, "next")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+def test_a_small_job_starts_beside_one_that_has_the_minimum(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        job_in(town, "learner", 1, early(2))
+        await asyncio.sleep(10)
+        assert running(town) == 0
+        job_in(town, "actors", 2, early(2))
+        await asyncio.sleep(10)
+        assert running(town) == 3
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_the_head_of_an_incomplete_group_starts_only_if_it_may_be_the_one_that_makes_the_others(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        def make(name: str) -> None:
+            pod = live.pod(name)
+            pod["metadata"]["labels"] = {"gang": "g", **early(3)}
+            if name == "head":
+                del pod["spec"]["resourceClaims"]
+            town.create("pods", pod)
+
+        def is_gated() -> bool:
+            return any(
+                pod["spec"].get("schedulingGates") for pod in town.pods("g") if pod["metadata"]["name"] == "head"
+            )
+
+        for name in ("head", "w-0")[: 1 + workers]:
+            make(name)
+        await asyncio.sleep(60)
+        assert is_gated() is bool(workers)
+        for name in ("w-0", "w-1")[workers:]:
+            make(name)
+        await asyncio.sleep(10)
+        assert running(town) == 2 and not is_gated()
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_jobs_that_an_older_release_started_apart_run_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        with monkeypatch.context() as older:
+            older.setattr(names, "COUNTED_GROUPS", ())
+            job_in(town, "learner", 1, early(3))
+            job_in(town, "actors", 2, early(3))
+            await asyncio.sleep(10)
+            before = {pod["metadata"]["uid"] for pod in town.pods("g")}
+        await town.restart()
+        await job(town, "next")
+        await asyncio.sleep(200)
+        assert running(town) == 3 and {pod["metadata"]["uid"] for pod in town.pods("g")} == before
+        assert not running(town, "next")
+        assert {name for name, record in truths.records(town).items() if "Running" in record} == {"group-g"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
