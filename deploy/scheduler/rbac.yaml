@@ -52,6 +52,10 @@ rules:
   - apiGroups: [leaderworkerset.x-k8s.io]
     resources: [leaderworkersets]
     verbs: [list, watch]
+  # The templates of a LeaderWorkerSet's replicas that are not updated yet. Only revisions with its label are asked for.
+  - apiGroups: [apps]
+    resources: [controllerrevisions]
+    verbs: [list, watch]
   - apiGroups: [scheduling.k8s.io]
     resources: [podgroups, compositepodgroups]
     verbs: [list, watch]

@@ -38,6 +38,8 @@ class Kind:
         It only makes plans better: the start does not wait for a list of it, since the scheduler may lack the right.
     missing : callable
         Returns what a deleted object is while it may come back, None for one that is gone at once.
+    label : str
+        Only objects with this label are watched; "" for all.
     """
 
     name: str
@@ -46,6 +48,7 @@ class Kind:
     required: bool = False
     spare: bool = False
     missing: Callable[[Any], Any] = lambda _: None
+    label: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,9 +164,10 @@ class Mirror:
 
     async def _watched(self, kind: Kind) -> bool:
         """Watch in the first version that is served, until it is served no more; return False where none is."""
+        only: dict[str, Any] = {"labelSelector": kind.label} if kind.label else {}
         for path in kind.paths:
             try:
-                async for event in watch.follow(self.api, path):
+                async for event in watch.follow(self.api, path, **only):
                     if kind.spare and isinstance(event, watch.Interrupted) and kind.name not in self.served:
                         self._refused(kind, event.cause)
                         return False

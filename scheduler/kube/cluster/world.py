@@ -11,7 +11,7 @@ from scheduler.apiserver import client, paths
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.cluster import fleet, gang_index, mirror, node_volumes
 from scheduler.kube.device_requests import claim_drivers
-from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.objects import (
     claims,
     device_classes,
@@ -87,6 +87,7 @@ KINDS = (
     mirror.Kind("jobsets", _each("jobset.x-k8s.io", "jobsets", "v1alpha2"), mirror.raw),
     mirror.Kind("jobs", _each("batch", "jobs", "v1"), mirror.raw, required=True),
     mirror.Kind("leaderworkersets", _each("leaderworkerset.x-k8s.io", "leaderworkersets", "v1"), mirror.raw),
+    mirror.Kind("revisions", _each("apps", "controllerrevisions", "v1"), mirror.raw, spare=True, label=marks.LWS_NAME),
     mirror.Kind(
         "podgroups", _each("scheduling.k8s.io", "podgroups", "v1", "v1beta1", "v1alpha3", "v1alpha2"), mirror.raw
     ),

@@ -1,5 +1,6 @@
 """A leader that starts before its workers needs room for them, also where they ask for other devices than it."""
 
+import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +11,7 @@ from scheduler.kube.gangs import marks
 from scheduler.kube.gangs.owners import leader_worker_sets
 from scheduler.model import names
 from tests.kube import live
+from tests.kube.days import clocks
 from tests.kube.gangs import bodies
 from tests.kube.gangs.test_kept_devices import created, member
 from tests.kube.gangs.test_subgroups import POOL, pooled
@@ -62,6 +64,32 @@ async def test_the_leader_waits_until_its_workers_have_room(tmp_path: Path) -> N
         await home.bound("other")
         await home.create(pod(await with_workers(home, 2, POOL), 0))
         await home.until(status(home, "lws-first-0", "GPU"))
+        assert set(await home.claims()) == {"other"}
+        await home.api.delete(paths.of("v1", "pods", "default", "other"), grace_s=0)
+        await home.bound("first-0-0")
+
+
+@clocks.virtual
+async def test_an_old_leader_needs_room_for_the_workers_of_its_own_revision(tmp_path: Path) -> None:
+    """Below a partition it gets workers with eight GPUs, although those of the set have one by now."""
+    async with live.cluster(tmp_path, "hgx-h100=3") as home:
+        await pooled(home, 3)
+        for revision, claim in (("old", "eight"), ("new", "one")):
+            leader, worker = ({"spec": live.pod("x", claim=each)["spec"]} for each in ("one", claim))
+            data = {"spec": {"leaderWorkerTemplate": {"leaderTemplate": leader, "workerTemplate": worker}}}
+            metadata = {
+                "name": f"first-{revision}-1",
+                "labels": {marks.LWS_NAME: "first", marks.LWS_REVISION: revision},
+            }
+            item = {"apiVersion": "apps/v1", "kind": "ControllerRevision", "metadata": metadata, "data": data}
+            await home.api.create(paths.of("apps/v1", "controllerrevisions", "default"), item)
+        await home.start(level_labels=POOL)
+        await home.create(live.pod("other"))
+        await home.bound("other")
+        old = pod(await with_workers(home, 2, POOL, "one"), 0)
+        old["metadata"]["labels"][marks.LWS_REVISION] = "old"
+        await home.create(old)
+        await asyncio.sleep(5)
         assert set(await home.claims()) == {"other"}
         await home.api.delete(paths.of("v1", "pods", "default", "other"), grace_s=0)
         await home.bound("first-0-0")

@@ -43,7 +43,8 @@ def read(
     item = outlines.required(objects, marks.LWS, identity.namespace, identity.owner)
     where = f"LeaderWorkerSet {identity.namespace}/{identity.owner}"
     spec = item["spec"]
-    group = _group(spec.get("leaderWorkerTemplate") or {}, where, members)
+    revisions = (objects(marks.REVISIONS, identity.namespace, identity.owner) or {}).get("items") or ()
+    group = _group(spec.get("leaderWorkerTemplate") or {}, where, members, revisions)
     exclusive = outlines.annotations(item).get(marks.LWS_EXCLUSIVE, "")
     owner = outlines.owner_of(item, API, "LeaderWorkerSet")
     level = _subgroup_level(item, members)
@@ -68,7 +69,7 @@ class _Group:
     seated: tuple[outlines.IndexedPod, ...]
 
 
-def _group(template: JsonObject, where: str, members: Sequence[pods.Pod]) -> _Group:
+def _group(template: JsonObject, where: str, members: Sequence[pods.Pod], revisions: Sequence[JsonObject]) -> _Group:
     """Put a group together; while a new size is rolled out, groups that are still old keep theirs."""
     seated = tuple(outlines.IndexedPod(outlines.index(member, marks.LWS_WORKER), member) for member in members)
     leader = max(
@@ -79,7 +80,20 @@ def _group(template: JsonObject, where: str, members: Sequence[pods.Pod]) -> _Gr
         revision = leader.labels.get(marks.LWS_REVISION)
         seated = tuple(seat for seat in seated if seat.pod.labels.get(marks.LWS_REVISION) == revision)
         size = _size(leader, [seat.pod for seat in seated if seat.index], size)
+        template = _as_of(revision, template, revisions)
     return _Group(template, where, size, tuple(replace(seat, pod=_undrawn(seat.pod, leader)) for seat in seated))
+
+
+def _as_of(revision: str | None, template: JsonObject, revisions: Sequence[JsonObject]) -> JsonObject:
+    """Return a set's ``leaderWorkerTemplate`` with the pod templates of a revision, if that is known.
+
+    Workers are made from the revision of their leader. Below a ``partition`` that may be an old one for good.
+    """
+    for item in revisions:
+        then = ((item.get("data") or {}).get("spec") or {}).get("leaderWorkerTemplate")
+        if then and outlines.labels(item).get(marks.LWS_REVISION) == revision:
+            return {**template, **{key: then.get(key) for key in ("leaderTemplate", "workerTemplate")}}
+    return template
 
 
 def _size(leader: pods.Pod, workers: Sequence[pods.Pod], wanted: int) -> int:
