@@ -102,6 +102,7 @@ class QueueConfig:
         - up to 9: roles that are together too large for the nodes that they may use wait, and hold up the queue.
         - up to 10: of many possible victims more may leave than have to, above all for shares, partitions, CPU and memory.
           Gangs of a tenant that takes back quota leave also where they borrow the same devices at once.
+          Less important gangs take the first part of the room for which a gang waits while pods end, and are evicted then.
     """
 
     mode: Mode = "skip"

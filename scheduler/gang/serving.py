@@ -334,8 +334,10 @@ class Service:
         followed = gang.size > entry.gang.size
         gang = state.ledger.startable(gang, own=True)
         holders = state.holders(self.now, entry.gang)
-        if not gang.preempts or self._fits_soon(gang, holders.held_back is not None):
+        if not gang.preempts:
             return False
+        if self._fits_soon(gang, holders.held_back is not None):
+            return not (pressing or followed or holders.held_back) and self._take_soon(entry, gang)
         enough_ends = holders.held_back is None and self._fits_after_ending_gangs(gang)
         for reason, able in room_search.victim_sets(gang, holders, widely=True) if state.config.preempt else ():
             weaker = [each for each in able if state.held[each.gang.name].ending] if enough_ends else able
@@ -355,6 +357,22 @@ class Service:
             return False
         moved = state.config.defragment and not (followed or holders.held_back) and self._move(entry)
         return moved or (state.config.preempt and state.press(gang, everywhere=True) and self._make_room(entry, True))
+
+    def _take_soon(self, entry: queues.Waiting, gang: gangs.Gang) -> bool:
+        """Give a gang the places that pods still have which end now, if less important gangs wait; return whether it got them.
+
+        Those would take each part that gets free before the rest, and be evicted for it then.
+        """
+        state = self.state
+        if state.config.edition <= 10 or not state.config.preempt:
+            return False
+        if not any(other.gang.priority < gang.priority for other in state.queue.waiting.values()):
+            return False
+        answer = separate_roles.place(state.search.on(state.open_soon(gang)), gang, state.held)
+        if isinstance(answer, reasons.Rejection):
+            return False
+        state.start(entry, replace(answer, gang=entry.gang), self.now)
+        return True
 
     def _victims(
         self,

@@ -81,6 +81,26 @@ def test_nobody_has_to_leave_for_a_gang_that_fits_when_pods_are_gone_that_end_no
     machine.check_invariants()
 
 
+@pytest.mark.parametrize(("edition", "leaving"), [(10, ["low"]), (11, [])])
+def test_a_less_important_gang_does_not_start_on_room_that_gets_free_bit_by_bit(
+    edition: int, leaving: list[str]
+) -> None:
+    """As for a new leader, which does not know for whom the pods were evicted."""
+    machine = core(preempt=True, edition=edition)
+    for node in NAMES:
+        machine.handle(events.Occupied(f"claim/{node}", node, test_machine_live.gpus(0b1111, pods=0)), 0)
+    for node in NAMES[:2]:
+        machine.handle(events.Ending(f"claim/{node}"), 0)
+    follow: list[events.Event] = [
+        events.GangSubmitted(gang("high", 2, priority=5)),
+        events.GangSubmitted(gang("low", 1)),
+    ]
+    follow += [events.Vacated(f"claim/{node}") for node in NAMES[:2]]
+    assert [name for event in follow for name in evicted(machine.handle(event, 1))] == leaving
+    assert [holding.gang.name for holding in machine.held] == ["high"]
+    machine.check_invariants()
+
+
 @pytest.mark.parametrize("edition", [4, 5])
 def test_a_gang_that_waits_for_its_victims_gives_their_devices_to_a_more_important_one(edition: int) -> None:
     machine = core(preempt=True, edition=edition)
