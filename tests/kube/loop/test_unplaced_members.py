@@ -65,7 +65,7 @@ async def test_a_gang_leaves_the_queue_when_its_head_loses_its_room(tmp_path: Pa
     ("pod", "verdict"),
     [
         (head(), ""),
-        (head(), "0/4 nodes are available: pre-filter pod head cannot find enough sibling pods"),
+        (head(), f"0/4 nodes are available: pre-filter pod head cannot proceed due to gated pods. preemption: {FULL}"),
         (head(affinity={"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [BESIDE]}}), FULL),
         (head(size=1), FULL),
     ],
@@ -192,6 +192,43 @@ async def test_a_gate_that_a_policy_protects_is_tried_again_after_pauses(tmp_pat
         monkeypatch.setattr(pod_writer.PodWriter, "let_go", original)
         await asyncio.sleep(patience.BEHIND_S + 1)
         assert not await is_gated(home, "head")
+
+
+@pytest.mark.parametrize("gate", [marks.KUEUE_ADMISSION_GATE, marks.KUEUE_TOPOLOGY_GATE])
+@clocks.virtual
+async def test_a_head_waits_on_while_kueue_holds_its_workers(tmp_path: Path, gate) -> None:
+    async with live.cluster(tmp_path) as home:
+        await home.start()
+        await fill(home)
+        worker = live.pod("w", "ray", 2)
+        worker["spec"]["schedulingGates"].append({"name": gate})
+        await home.create(gated_head(), worker)
+        await asyncio.sleep(60)
+        await home.api.patch("/api/v1/namespaces/default/pods/w", {"spec": {"schedulingGates": [{"name": names.GATE}]}})
+        await asyncio.sleep(10)
+        assert await is_gated(home, "head")
+        await home.api.delete("/api/v1/namespaces/default/pods/other-0", grace_s=0)
+        await home.bound("w")
+        assert not await is_gated(home, "head")
+
+
+@pytest.mark.parametrize(
+    "why",
+    [
+        "4 node(s) didn't have free ports for the requested pod ports.",
+        "4 node(s) didn't match pod anti-affinity rules. preemption: 0/4 nodes are available: 4 No preemption victims",
+    ],
+    ids=["ports", "anti-affinity"],
+)
+@clocks.virtual
+async def test_workers_wait_for_a_head_that_any_filter_keeps_off_all_nodes(tmp_path: Path, why) -> None:
+    async with live.cluster(tmp_path) as home:
+        await home.start()
+        await home.create(head())
+        await home.refuse("head", f"0/4 nodes are available: {why}")
+        await home.create(live.pod("w", "ray", 2))
+        await asyncio.sleep(unplaced_members.VERDICT_S + 1)
+        assert free_gpus(home) == 32
 
 
 def member(labels=None, annotations=None, **spec):

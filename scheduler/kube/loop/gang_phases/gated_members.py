@@ -11,6 +11,9 @@ from scheduler.model import names
 GROUPS = (marks.SIGS_POD_GROUP, marks.MARKED_GROUP)
 """Gangs of which their own schedulers start no pod below the minimum, not even one without devices."""
 
+KUEUE_GATES = frozenset({marks.KUEUE_ADMISSION_GATE, marks.KUEUE_TOPOLOGY_GATE})
+"""Kueue takes these off whether or not other pods of the gang run. Of other gates that is not known."""
+
 
 def is_gated(pod: pods.Pod) -> bool:
     """Return whether a pod waits for its gang, and needs no plan of its own."""
@@ -39,6 +42,8 @@ def release(core: decisions.Decisions, identity: observed_gangs.Identity, now: f
 
 def _can_wait(workload: observed_gangs.ObservedGang) -> bool:
     """Return whether a gang is whole, or a group below its minimum whose pods with devices are made by somebody else."""
+    if not (workload.missing or workload.problem) and any(KUEUE_GATES & {*each.pod.gates} for each in workload.members):
+        return True
     others_made = workload.identity.kind in GROUPS and any(member.pod.claims for member in workload.members)
     return workload.complete or (others_made and bool(workload.missing))
 

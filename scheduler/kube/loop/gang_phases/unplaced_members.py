@@ -1,5 +1,6 @@
 """Keeps a gang from starting while kube-scheduler has no room for a member without devices, such as the head of Ray."""
 
+import re
 import time
 from dataclasses import replace
 
@@ -13,8 +14,10 @@ from scheduler.model import names
 VERDICT_S = 2.0
 """kube-scheduler binds or refuses a new pod within milliseconds, and the time of its creation is in whole seconds."""
 
-NO_ROOM = ("Insufficient ", "Too many pods", "node affinity/selector", "untolerated taint", "were unschedulable")
-"""Words of kube-scheduler's node filters. Other refusals, as those of its gang plugins, may wait for the gang itself."""
+NO_ROOM = re.compile(r"0/\d+ nodes are available: \d+ ")
+"""kube-scheduler counts nodes by reason where its filters have refused them. What it refuses before it looks at nodes, as
+its gang plugins do, may wait for the gang itself.
+"""
 
 
 def awaited(
@@ -28,7 +31,7 @@ def awaited(
     spare = max(0, len(living) - _least(workload, living)) if unplaced else 0
     if len(unplaced) <= spare or _may_evict(core, workload):
         return workload
-    refused = [pod for pod in unplaced if any(words in pod.unbound for words in NO_ROOM)]
+    refused = [pod for pod in unplaced if NO_ROOM.match(pod.unbound)]
     if len(refused) > spare:
         why = f"room for pod {refused[0].name}, which needs no devices; kube-scheduler says: {refused[0].unbound}"
         return replace(workload, waiting_for=why, unbindable=True)
