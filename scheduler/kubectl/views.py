@@ -249,8 +249,8 @@ def _role(role: Answer) -> str:
 
 
 def _refusal(paper: tables.Paper, refusal: Answer | None) -> None:
-    if refusal is None or not refusal["nearest"]:
-        return
+    if refusal is None or not (refusal["nearest"] and refusal["level"]):
+        return  # neither the fleet nor a tenant is a domain that comes near
     lacks = reasons.amount(refusal["missing"], refusal["resource"])
     paper.line(f"  Nearest is {refusal['nearest']}, which lacks {lacks}.")
 

@@ -86,7 +86,8 @@ async def test_programs_read_the_answer_as_the_scheduler_gives_it(home: live.Clu
 async def test_a_gang_and_a_pod_are_explained(home: live.Cluster, server: str) -> None:
     nodes = await two_gangs(home)
     text = "\n".join(plain(await plugin.call("explain", "gang", "second", "-n", "default", "--server", server)))
-    assert "which lacks 8 GPUs" in text and "Why not there:" in text and "holds 1 of 2 pods" in text
+    assert "lacks 8 GPUs" in text and "Why not there:" in text and "holds 1 of 2 pods" in text
+    assert "Nearest is cluster" not in text
     text = "\n".join(plain(await plugin.call("explain", "gang", "first", "-n", "default", "--server", server)))
     assert "gpu-0,gpu-1,gpu-2,gpu-3,gpu-4,gpu-5,gpu-6,gpu-7" in text and all(node in text for node in nodes.values())
     text = "\n".join(plain(await plugin.call("explain", "pod", "first-1", "-n", "default", "--server", server)))

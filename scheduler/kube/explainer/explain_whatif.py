@@ -125,7 +125,7 @@ class Trial:
             level=place.level if place else "",
             domain=place.domain if place else "",
             bandwidth_mb_s=place.bandwidth_mb_s if place else 0,
-            text=messages.placed(place) if place else str(why),
+            text=messages.placed(place) if place else messages.refusal_text(why) if why else "",
             roles=explain_gangs.roles(gang),
             members=names.members(asked, place) if place else [],
             compared=[explain_gangs.candidate(each) for each in story.compared] if place else [],

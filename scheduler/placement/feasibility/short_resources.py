@@ -14,6 +14,8 @@ Limits = Sequence[node_capacity.Limit]
 
 DEVICES = (reasons.Reason.GPUS, reasons.Reason.PARTITION, reasons.Reason.SHAPE)
 
+POD_SLOTS = reasons.Reason.PODS
+
 
 def short(
     snapshot: snapshots.Snapshot,

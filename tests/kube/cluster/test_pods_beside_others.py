@@ -470,7 +470,7 @@ async def test_a_tainted_device_is_for_claims_that_tolerate_the_taint(home: live
     await home.api.create(paths.of(paths.RESOURCE, "devicetaintrules"), rule)
     await home.start()
     await home.create(live.pod("plain", claim="one"))
-    assert "InsufficientGPUs" in " ".join(await home.until(lambda: notes(home, "plain")))
+    assert "NodesClosed" in " ".join(await home.until(lambda: notes(home, "plain")))
     await home.create(live.template("burn-in", 8, tolerations=[{**taint, "operator": "Exists"}]))
     await home.create(live.pod("tolerant", claim="burn-in"))
     await home.bound("tolerant")

@@ -800,7 +800,8 @@ async def test_a_pod_above_the_size_of_a_gang_waits_in_words_and_takes_the_place
     await home.create(*(live.pod(f"w-{i}", "web", 4) for i in range(4)))
     await home.bound(*(f"w-{i}" for i in range(4)))
     await home.create(live.pod("w-4", "web", 4))
-    said = await home.until(status(home, "gang-web", "4 pods run, 1 more waits: InsufficientGPUs"))
+    said = await home.until(status(home, "gang-web", "4 pods run, 1 more waits: "))
+    assert said["reason"] == "InsufficientGPUs"
     assert said["phase"] == "Running"
     await home.api.delete("/api/v1/namespaces/default/pods/w-0", grace_s=0)
     await home.bound("w-4")
@@ -835,7 +836,8 @@ async def test_a_replacement_has_the_completion_index_as_its_rank(home: live.Clu
 async def test_a_gang_that_grows_without_room_says_what_the_rest_waits_for(home: live.Cluster) -> None:
     await home.start()
     await home.create(*(live.pod(f"w-{i}", "train", 5, min_member="4") for i in range(5)))
-    said = await home.until(status(home, "gang-train", "4 pods run, 1 more waits: InsufficientGPUs"))
+    said = await home.until(status(home, "gang-train", "4 pods run, 1 more waits: "))
+    assert said["reason"] == "InsufficientGPUs"
     assert said["phase"] == "Running"
 
 
