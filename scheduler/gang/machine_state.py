@@ -309,6 +309,7 @@ class MachineState:
     def _yielding(self, gang: gangs.Gang) -> set[str]:
         """Return the foreign holders that keep nothing from a gang."""
         yielding = self.foreign.yielding(tolerated_by_all(gang, self.config.edition), gang.in_pods)
+        yielding |= self.foreign.of_other_profiles(gang)
         return yielding | self.pressed if gang.name == self.pressing else yielding
 
     def press(self, gang: gangs.Gang, everywhere: bool = False) -> bool:
@@ -362,7 +363,8 @@ class MachineState:
         contested = (
             self.foreign.waiting or (self.foreign.ending and self.config.edition > 4) or gang.name == self.pressing
         )
-        nodes = self._nodes(grants) if contested or tolerated_by_all(gang, self.config.edition) else ()
+        tolerates = self.foreign.profiles or tolerated_by_all(gang, self.config.edition)
+        nodes = self._nodes(grants) if contested or tolerates else ()
         for node in nodes:
             self.foreign.leave(self.snapshot, node)
         down = (

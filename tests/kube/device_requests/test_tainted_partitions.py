@@ -12,6 +12,7 @@ from scheduler.model.nodes import NodeTopology
 from scheduler.model.resource_slices import node_slices
 from tests.kube import live
 from tests.kube.cluster.test_pods_beside_others import SLICES, nodes, notes
+from tests.kube.days import clocks
 
 BROKEN = {"key": "example.com/broken", "effect": "NoSchedule"}
 PROFILES = ("1g.10gb", "2g.20gb", "3g.40gb")
@@ -26,7 +27,7 @@ async def start(home: Any, taints: Callable[[NodeTopology], Any]) -> NodeTopolog
     machine = replace(machine, gpus=tuple(replace(gpu, mig_enabled=gpu.index == 0) for gpu in machine.gpus))
     for item in node_slices.encode(machine, taints=taints(machine)):
         await home.api.create(SLICES, item)
-    for profile in PROFILES:
+    for profile in (*PROFILES, "4g.40gb"):
         selectors = [{"cel": {"expression": f"device.attributes['gpu.muster.dev'].profile == '{profile}'"}}]
         await home.create(live.template(profile, 1, "mig.muster.dev", selectors=selectors))
     await home.start()
@@ -56,3 +57,19 @@ async def test_one_tainted_partition_is_given_to_nobody_and_smaller_ones_in_it_a
         await home.create(live.pod("c", claim="2g.20gb"))
         await home.bound("c")
         assert "b" not in {name for name, devices in (await home.claims()).items() if devices}
+
+
+@clocks.virtual
+async def test_a_partition_of_another_profile_gets_the_slices_of_a_tainted_one(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await start(home, lambda _: {"gpu-0-mig-3g40gb-9-0": [BROKEN]})
+        await home.create(live.pod("four", claim="4g.40gb"))
+        await home.bound("four")
+        await home.api.delete("/api/v1/namespaces/default/pods/four")
+        await home.create(live.pod("a", claim="3g.40gb"))
+        await home.bound("a")
+        await home.create(live.pod("b", claim="3g.40gb"))
+        await home.until(lambda: notes(home, "b"))
+        await home.create(live.pod("again", claim="4g.40gb"))
+        await home.bound("again")
+        assert (await home.claims()).keys() == {"a", "again"}
