@@ -24,6 +24,7 @@ from scheduler.kube.reports import (
 )
 from scheduler.kube.tracking import gang_registry, messages, overdue_pods, tracked_gangs
 from scheduler.kube.views import gang_views, node_demand, plan_builder, remade_gangs
+from scheduler.kube.writer import pins
 from scheduler.model import names, reasons
 from scheduler.record import journals
 
@@ -79,9 +80,11 @@ class Decisions:
     room_appeared: bool = False
     evicted: list[pods.Pod] = field(default_factory=list)
     overdue: overdue_pods.OverduePods = field(init=False)
+    _pins: pins.Pins = field(init=False)
 
     def __post_init__(self) -> None:
         self.overdue = overdue_pods.OverduePods(self.known)
+        self._pins = pins.Pins(self.known)
 
     @property
     def machine(self) -> decision_machine.Machine:
@@ -165,6 +168,7 @@ class Decisions:
         except plan_builder.Unplannable as problem:
             self._unplannable(gang, str(problem), now)
             return
+        plan = self._pins.loosened(plan, gang.workload, self.machine.foreign.short)
         before = gang.plan
         changed = self.view.unwritten(plan, before)
         if changed:

@@ -273,7 +273,7 @@ class GangView:
         while no scheduler led.
         """
         planned = names.PLANNED_RANK in pod.annotations if pod.node else pod.uid in self.known.planned
-        if pod.gone or planned or self.known.live.node(pod.place) is None:
+        if pod.gone or planned or pod.loose or self.known.live.node(pod.place) is None:
             return False
         own = (self.known.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, self.known))
         return any(claim is None or claim.rows is None for claim in own)

@@ -1,0 +1,95 @@
+"""A lone pod without a controller has no pin, and gets another node when its own fails before the binding."""
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.apiserver import paths
+from scheduler.kube.writer import pins
+from scheduler.model import names
+from scheduler.web.pod_rules import former_places
+from tests.kube import live
+from tests.kube.days import clocks
+from tests.kube.loop import test_members_and_bindings
+
+CLAIMS = paths.of(paths.RESOURCE, "resourceclaims", "default")
+
+
+@pytest.fixture(autouse=True)
+def unbound(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Bind no pod."""
+    monkeypatch.setattr("tests.testbed.embedded.controllers.Controllers._schedule", lambda *_: None)
+
+
+async def own_devices(home: live.Cluster) -> None:
+    spec = {"deviceSelector": {"driver": "gpu.muster.dev"}, "taint": {"key": names.OWNED, "effect": "NoSchedule"}}
+    rule = {"apiVersion": paths.RESOURCE, "kind": "DeviceTaintRule", "metadata": {"name": "owned"}, "spec": spec}
+    await home.api.create(paths.of(paths.RESOURCE, "devicetaintrules"), rule)
+
+
+async def released(home: live.Cluster, pod: dict[str, Any]) -> dict[str, Any]:
+    await home.start()
+    await home.create(pod)
+    await asyncio.sleep(1)
+    seen = (await home.pods())["p"]
+    assert not seen["spec"].get("schedulingGates")
+    return seen
+
+
+async def free(home: live.Cluster) -> None:
+    """Do what kube-scheduler does with a claim whose node does not take its pod."""
+    [claim], _ = await home.api.list(CLAIMS)
+    await home.api.replace(f"{CLAIMS}/{claim['metadata']['name']}/status", claim | {"status": {}})
+
+
+async def node_after(home: live.Cluster, seconds: float) -> str:
+    await asyncio.sleep(seconds)
+    node = (await home.claims()).get("p", [""])[0].partition("/")[0]
+    assert (await home.pods())["p"]["metadata"]["annotations"].get(names.PLANNED_NODE, "") == node
+    return node
+
+
+@pytest.mark.parametrize("leader", ["same", "next"])
+@pytest.mark.parametrize("change", [{"unschedulable": True}, {"taints": [{"key": "a", "effect": "NoSchedule"}]}])
+@clocks.virtual
+async def test_it_is_planned_again_as_it_is(tmp_path: Path, change: dict[str, Any], leader: str) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=2") as home:
+        await own_devices(home)
+        pod = await released(home, live.pod("p"))
+        assert "affinity" not in pod["spec"]
+        assert not former_places.without(pod)["metadata"]["annotations"]
+        first = await node_after(home, 0)
+        if leader == "next":
+            await home.stop()
+        await home.api.patch(f"/api/v1/nodes/{first}", {"spec": change})
+        await free(home)
+        if leader == "next":
+            await home.start()
+        assert await node_after(home, 15) not in ("", first)
+        assert (await home.pods())["p"]["metadata"]["uid"] == pod["metadata"]["uid"]
+
+
+@clocks.virtual
+async def test_a_node_that_fails_it_for_no_known_reason_gets_one_more_try(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await own_devices(home)
+        await released(home, live.pod("p"))
+        await free(home)
+        assert await node_after(home, 15)
+        await free(home)
+        assert not await node_after(home, 60)
+
+
+@pytest.mark.parametrize("why", ["controller", "gang", "many nodes", "devices are not owned", "tolerates"])
+@clocks.virtual
+async def test_other_pods_are_pinned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, why: str) -> None:
+    monkeypatch.setattr(pins, "MOST_NODES", 1 if why == "many nodes" else 2)
+    async with live.cluster(tmp_path, "hgx-h100=2") as home:
+        if why != "devices are not owned":
+            await own_devices(home)
+        await home.create(live.template("tolerant", 1, tolerations=[{"operator": "Exists"}]))
+        pod = live.pod("p", "g" if why == "gang" else "", 1, "tolerant" if why == "tolerates" else "one")
+        pod = await test_members_and_bindings.owned(home, "p") if why == "controller" else pod
+        assert "affinity" in (await released(home, pod))["spec"]
