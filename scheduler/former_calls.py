@@ -9,10 +9,12 @@ from typing import Any
 
 from scheduler.apiserver import timestamps
 from scheduler.gang import events, quotas, room_search
+from scheduler.gang.forecasts import run_times
 from scheduler.kube.cluster import foreign_usage
 from scheduler.kube.device_requests import claim_drivers, device_assignment, device_catalog
 from scheduler.kube.kueue_admission import check_controller
 from scheduler.kube.writer import event_recorder, evictors, fenced_client
+from scheduler.model import reasons
 from scheduler.placement import bandwidths, searches
 from scheduler.placement.evictions import defragmentation, victim_search
 from scheduler.placement.packing import bound_gangs, default_rule, role_choice
@@ -21,6 +23,14 @@ CHECK_AGAIN_S = (check_controller.PAUSES.first_s, check_controller.PAUSES.longes
 EVENT_AGAIN_S = event_recorder.PAUSES.first_s
 EVICTION_AGAIN_S = (evictors.PAUSES.first_s, evictors.PAUSES.longest_s)
 FIRST_WAIT_S, LONGEST_WAIT_S = fenced_client.PAUSES.first_s, fenced_client.PAUSES.longest_s
+POD_SLOTS = reasons.Reason.PODS
+
+
+def run_time_in_words(expected_s: float | None) -> str:
+    """Say for how long a gang is expected to run."""
+    if expected_s is None:
+        return "nothing tells how long this gang runs"
+    return f"this gang is expected to run {run_times.span(expected_s)}"
 
 
 def timestamp(now: float) -> str:

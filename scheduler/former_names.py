@@ -324,6 +324,7 @@ NAMES: dict[str, dict[str, str]] = {
         "Explainer(shell)": "loop",
     },
     "scheduler.gang.backfill": {"beside(found)": "placement"},
+    "scheduler.gang.forecasts.run_times": {"in_words": "scheduler.former_calls.run_time_in_words"},
     "scheduler.gang.foreign_pods": {"Stranger": "ForeignPod", "Strangers": "ForeignPods"},
     "scheduler.gang.holdings": {
         "Holdings.add(one)": "holding",
@@ -642,9 +643,8 @@ NAMES: dict[str, dict[str, str]] = {
     "scheduler.model.resource_slices.nvidia_reader": {"topology(found)": "published"},
     "scheduler.placement.evictions.defragmentation": {"defragment": "scheduler.former_calls.defragment"},
     "scheduler.placement.evictions.victim_search": {"Spent": "SearchLimit"},
-    "scheduler.placement.feasibility.refusals": {
-        "POD_SLOTS": "scheduler.placement.feasibility.short_resources.POD_SLOTS"
-    },
+    "scheduler.placement.feasibility.refusals": {"POD_SLOTS": "scheduler.former_calls.POD_SLOTS"},
+    "scheduler.placement.feasibility.short_resources": {"POD_SLOTS": "scheduler.former_calls.POD_SLOTS"},
     "scheduler.placement.packing.assigned_domains": {"vertices(fabric_tree)": "tree", "found": "places"},
     "scheduler.placement.packing.bound_gangs": {"place": "scheduler.former_calls.place_bound"},
     "scheduler.placement.packing.default_rule": {"opportunity_cost": "scheduler.former_calls.opportunity_cost"},

@@ -81,8 +81,8 @@ def _longer_s(expected_s: float, best_mb_s: int, free_mb_s: int) -> float:
 def _bandwidth_at(state: machine_state.MachineState, entry: queues.Waiting, time: float) -> int:
     """Return the bandwidth that a gang would have once all have ended that are expected to end by a time."""
     room = state.open_to(entry.gang).copy()
-    known = (holding for holding in state.held if state.runs.expected_s(holding.gang) is not None)
-    ended = {holding.gang.name: holding for holding in known if state.expected_end(holding) <= time}
+    soon = (holding for holding in state.held if state.expected_end(holding) <= time)
+    ended = {holding.gang.name: holding for holding in soon if state.runs.expected_s(holding.gang) is not None}
     bulk.release_all(room, [grant for holding in ended.values() for grant in holding.placement.grants])
     if state.config.edition > 9:  # the engine alone knows nothing of local disks, spreads and roles that keep apart
         staying = (holding for holding in state.held if holding.gang.name not in ended)

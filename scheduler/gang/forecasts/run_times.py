@@ -9,6 +9,7 @@ import statistics
 from collections import OrderedDict, deque
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 
 from scheduler.model import gangs
 
@@ -160,17 +161,22 @@ def quantile(runs: Sequence[float], ran_s: float, share: float) -> float:
 
 def own_kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
     """Return the kinds of a gang's own template, nearest first."""
-    if not gang.template:
-        return ()
-    return Kind(gang.tenant, gang.gpus, gang.template), Kind(gang.tenant, ANY, gang.template)
+    return _own_kinds(gang.tenant, gang.gpus, gang.template) if gang.template else ()
+
+
+@lru_cache(maxsize=KINDS)
+def _own_kinds(tenant: str, gpus: int, template: str) -> tuple[Kind, ...]:
+    return Kind(tenant, gpus, template), Kind(tenant, ANY, template)
 
 
 def other_kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
     """Return the kinds that a gang has in common with gangs of other templates, nearest first."""
-    if gang.serves:
-        return ()
-    digits = gang.gpus.bit_length()
-    return Kind(gang.tenant, digits), Kind("", digits), Kind("", ANY)
+    return () if gang.serves else _other_kinds(gang.tenant, gang.gpus.bit_length())
+
+
+@lru_cache(maxsize=KINDS)
+def _other_kinds(tenant: str, digits: int) -> tuple[Kind, ...]:
+    return Kind(tenant, digits), Kind("", digits), Kind("", ANY)
 
 
 def span(seconds: float) -> str:

@@ -1,8 +1,10 @@
 """Which pods make which gang, which claims they have, and which gangs a change concerns."""
 
+import operator
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterator
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass, field, fields
+from functools import cache
 from typing import Any, TypeVar
 
 from scheduler.kube.cluster import mirror
@@ -32,6 +34,8 @@ class GangIndex:
     ----------
     dirty : dict of key to Identity
         Gangs to look at again, in the order of what happened.
+    starting : dict of key to dict of UID to Pod
+        Pods that run, and of which nothing has changed but `pods.PROGRESS`. Their gangs are what they were.
     sensitive : set of key
         Gangs whose places depend on other pods, or on volumes.
     by_node : set of key
@@ -44,6 +48,7 @@ class GangIndex:
     sensitive: set[str] = field(default_factory=set)
     by_node: set[str] = field(default_factory=set)
     objects: outlines.Objects = nothing
+    starting: dict[str, dict[str, pods.Pod]] = field(default_factory=dict)
     _grouped: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _sharing: dict[mirror.Key, Counter[str]] = field(default_factory=dict)
     _single: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
@@ -60,7 +65,7 @@ class GangIndex:
             case "pods":
                 self._pod(change.key, change.before, change.after)
             case "claims" if not _alike(change.before, change.after, "version", "finalizers"):
-                self._claim(change.key, change.after or change.before)
+                self._claim(change)
             case "templates":
                 self._mark(self._of_template(*change.key))
             case "namespaces" if change.before != change.after:
@@ -149,6 +154,8 @@ class GangIndex:
         old, new = self._identity.pop(key, None), None
         if after is not None:  # it exists, so its set has numbered it or never will
             new = group_rules.gang_of(after, self.objects) or identities.lone(*key)
+        if old is not None and before is not None:  # what is known of its start is outdated
+            self.starting.get(old.key, {}).pop(before.uid, None)
         had, has = _for_quorum(before), _for_quorum(after)
         if had:
             _discard(self._grouped, (key[0], had[0]), key)
@@ -176,8 +183,11 @@ class GangIndex:
         for ref in after.claims:
             if ref.claim:
                 self._users[key[0], ref.claim].add(key)
-        if old != new or not _alike(before, after, "version"):
+        runs = bool(after.node) and not (after.finished or after.deleting)
+        if old != new or not _alike(before, after, "version", *(pods.PROGRESS if runs else ())):
             self.dirty[new.key] = new
+        elif runs:
+            self.starting.setdefault(new.key, {})[after.uid] = after
 
     def _count_sharing(self, pod: pods.Pod | None, gang: observed_gangs.Identity | None, change: int) -> None:
         """Count a pod of a group, and have the other gangs of that group looked at again: its minimum is for all."""
@@ -246,10 +256,14 @@ class GangIndex:
             self._known.pop(gang.key, None)
             self.sensitive.discard(gang.key)
             self.by_node.discard(gang.key)
+            self.starting.pop(gang.key, None)
             _discard(self._named, (gang.namespace, gang.owner), gang.key)
 
-    def _claim(self, key: mirror.Key, claim: claims.Claim) -> None:
-        for user in (*self._users.get(key, ()), (key[0], claim.owner.name)):
+    def _claim(self, change: mirror.Change) -> None:
+        """Have the gangs of a claim looked at again; a new one counts for its pod only when that names it."""
+        key, claim = change.key, change.after or change.before
+        owners = () if change.before is None and claim.rows is None else ((key[0], claim.owner.name),)
+        for user in (*self._users.get(key, ()), *owners):
             identity = self._identity.get(user)
             if identity is not None:
                 self.dirty[identity.key] = identity
@@ -275,7 +289,13 @@ def _alike(before: Any, after: Any, *but: str) -> bool:
     """Return whether an object is what it was but for some fields, which say nothing about its gang."""
     if before is None or after is None:
         return False
-    return bool(replace(before, **{name: getattr(after, name) for name in but}) == after)
+    rest = _fields_but(type(before), but)
+    return bool(rest(before) == rest(after))
+
+
+@cache
+def _fields_but(kind: Any, but: tuple[str, ...]) -> Callable[[Any], Any]:
+    return operator.attrgetter(*(each.name for each in fields(kind) if each.compare and each.name not in but))
 
 
 def _for_quorum(pod: pods.Pod | None) -> tuple[str, bool, bool] | None:

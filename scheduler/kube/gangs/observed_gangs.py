@@ -1,6 +1,7 @@
 """A gang as it is found in the cluster: the model's gang, its pods by rank, and what is still missing."""
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
 
 from scheduler.kube.objects import pods
 from scheduler.model import gangs
@@ -179,3 +180,12 @@ class ObservedGang:
     def complete(self) -> bool:
         """Return whether the gang may be planned."""
         return self.gang is not None and not (self.missing or self.waiting_for or self.problem)
+
+    def with_progress(self, newer: Mapping[str, pods.Pod]) -> "ObservedGang":
+        """Return the gang with the `pods.PROGRESS` of some of its pods, by UID."""
+
+        def renewed(member: Member) -> Member:
+            fresh = {name: getattr(newer[member.pod.uid], name) for name in ("version", *pods.PROGRESS)}
+            return replace(member, pod=replace(member.pod, **fresh))
+
+        return replace(self, members=tuple(renewed(each) if each.pod.uid in newer else each for each in self.members))

@@ -2,7 +2,7 @@
 
 import math
 import time
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from dataclasses import dataclass, field, replace
 
 from scheduler.apiserver import timestamps
@@ -108,6 +108,7 @@ class GangUpdates:
         self.core.registry.wake(now)
         self._incomplete.holders().forget(now)
         changed, self.core.known.gangs.dirty = self.core.known.gangs.dirty, {}
+        self._follow_starts(changed, now)
         held = self.core.machine.held
         # Gangs that run come first: what is free may be what one of them has lacked since before this leader. The others come
         # in the order of the queue, which the first list of a new leader does not have: each may start before the next is seen.
@@ -116,6 +117,14 @@ class GangUpdates:
         for identity in sorted(changed.values(), key=lambda identity: turn[identity.key]):
             self.budgets.update(now)  # the gang before may have made others leave
             self._look(identity, now)
+
+    def _follow_starts(self, changed: Container[str], now: float) -> None:
+        """Take note of pods that have started or become ready. To read their gangs anew would be most of a turn's work."""
+        starting, self.core.known.gangs.starting = self.core.known.gangs.starting, {}
+        for key, started in starting.items():
+            for gang in self.core.registry.stages(key) if key not in changed else ():
+                gang.workload = gang.workload.with_progress(started)
+                self.budgets.update_gang(gang, now)
 
     def catch_up(self, workload: observed_gangs.ObservedGang, now: float) -> None:
         """Look at once at a gang that is asked about, and at those that run, if something happened to them.

@@ -9,6 +9,9 @@ from scheduler.model import gangs, names, node_admission
 
 FINISHED = ("Succeeded", "Failed")
 
+PROGRESS = ("phase", "started", "ready")
+"""Fields of a `Pod` that change while its containers start."""
+
 
 @dataclass(frozen=True, slots=True)
 class Owner:

@@ -61,9 +61,14 @@ class GangRegistry:
         self.short.discard(gang.key)
         self.hidden.discard(gang.key)
 
+    def stages(self, key: str) -> list[tracked_gangs.TrackedGang]:
+        """Return all stages of a gang, by the key of the first."""
+        return [self.gangs[stage] for stage in sorted(self._stages.get(key, ()))]
+
     def ended_stages(self, identity: observed_gangs.Identity, seen: Iterable[str]) -> list[tracked_gangs.TrackedGang]:
         """Return the stages of a gang that are not among those seen."""
-        return [self.gangs[key] for key in sorted(self._stages.get(identity.key, set()) - set(seen))]
+        present = set(seen)
+        return [gang for gang in self.stages(identity.key) if gang.key not in present]
 
     def reserved_for(self, reserver: str) -> list[tracked_gangs.TrackedGang]:
         """Return the gangs that are kept for a Workload of Kueue."""

@@ -43,6 +43,28 @@ def test_whatever_a_gang_can_see_of_a_pod_is_news() -> None:
     assert len(index.dirty) == 1
 
 
+def test_the_start_of_a_bound_pod_is_no_news_but_its_end_is() -> None:
+    index, bound = settled(), replace(POD, node="n", gates=(), ready=False)
+    index.change(mirror.Change("pods", ("ml", "w"), POD, bound))
+    [key] = index.dirty
+    index.dirty.clear()
+    running = replace(bound, phase="Running", started="2026-01-01T00:00:00Z", ready=True)
+    index.change(mirror.Change("pods", ("ml", "w"), bound, running))
+    assert (index.dirty, index.starting) == ({}, {key: {"uid-w": running}})
+    index.change(mirror.Change("pods", ("ml", "w"), running, replace(running, phase="Failed")))
+    assert (list(index.dirty), index.starting) == ([key], {key: {}})
+
+
+def test_a_new_claim_is_news_once_its_pod_names_it() -> None:
+    index, unnamed = gang_index.GangIndex(), replace(POD, claims=(pods.ClaimRef("gpus", "t"),))
+    index.change(mirror.Change("pods", ("ml", "w"), None, unnamed))
+    index.dirty.clear()
+    index.change(mirror.Change("claims", ("ml", "c"), None, CLAIM))
+    assert not index.dirty
+    index.change(mirror.Change("pods", ("ml", "w"), unnamed, POD))
+    assert index.dirty
+
+
 def test_of_a_claim_neither_version_nor_finalizers_are_news_but_its_devices_are() -> None:
     index, ours = settled(), replace(CLAIM, version="2", finalizers=("f",))
     index.change(mirror.Change("claims", ("ml", "c"), CLAIM, ours))

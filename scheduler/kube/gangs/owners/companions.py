@@ -12,7 +12,7 @@ the leader of a LeaderWorkerSet may have to run before its workers are made.
 """
 
 
-def waits(pod: pods.Pod, jobsets: Mapping[tuple[str, str], JsonObject], claimed: Collection[str]) -> bool:
+def waits(pod: pods.Pod, jobsets: Mapping[tuple[str, str], JsonObject], claimed: Collection[str] = ()) -> bool:
     """Return whether a pod without claims is made together with others of its gang that may have some.
 
     `claimed` are the extended resources that become claims.
