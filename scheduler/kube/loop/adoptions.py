@@ -12,6 +12,7 @@ from scheduler.kube.cluster import foreign_usage
 from scheduler.kube.gangs import observed_gangs, plans
 from scheduler.kube.loop import decisions
 from scheduler.kube.tracking import tracked_gangs
+from scheduler.kube.views import running_parts
 from scheduler.model import names
 
 log = structlog.get_logger()
@@ -43,6 +44,8 @@ class Adoptions:
             grants = view.grants(running, compiled) if running is not workload else None
         if grants is None or running.gang is None or self._has_left(running):
             return False
+        if (pods := _kept_pods(running)) < len(running.members):
+            running, grants = running_parts.some(running, running.members[:pods]), grants[:pods]
         gated = self.leads and any(names.GATE in member.pod.gates for member in running.members)
         plan = view.standing(running, compiled)
         gang.adopted(plan, now, gated)
@@ -92,6 +95,16 @@ class Adoptions:
         for _, claim in executor.seen_claims(namespace, planned):
             gone += self.foreign.claim(claim, True, self.core.known.live)
         yield from (event.holder for event in gone if isinstance(event, events.Vacated))
+
+
+def _kept_pods(running: observed_gangs.ObservedGang) -> int:
+    """Return how many pods a gang has without the last ones above its minimum that are being deleted.
+
+    The leader before may have given their devices to another gang, for which this one would have to leave once more.
+    """
+    staying = [turn for turn, member in enumerate(running.members, 1) if not member.pod.deleting]
+    enough = staying and running.gang is not None and staying[-1] >= running.gang.minimum
+    return staying[-1] if enough else len(running.members)
 
 
 def _ran_s(workload: observed_gangs.ObservedGang) -> float:

@@ -136,3 +136,20 @@ def test_nobody_waits_for_ever_behind_a_gang_whose_pods_hang(other, tmp_path, mo
         assert [_staying(town, gang) for gang in ("low", "other", "high")] == ([3, 0, 2] if other else [1, 2, 2])
 
     _play(tmp_path, monkeypatch, 7, play)
+
+
+@pytest.mark.parametrize("kind", ["bare", "job"])
+def test_a_new_leader_counts_pods_that_a_gang_has_given_up_as_leaving(kind, tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(towns.Gang("low", kind, 4, 8, 0, least=1))
+        await asyncio.sleep(10)
+        before = {pod["metadata"]["uid"] for pod in town.pods("low")}
+        town.submit(towns.Gang("high", "job", 2, 8, 100))
+        await asyncio.sleep(3)
+        await town.restart()
+        await asyncio.sleep(60)
+        assert len(before & {pod["metadata"]["uid"] for pod in town.pods("low") if truths.alive(pod)}) == 2
+        assert _staying(town, "high") == 2
+
+    monkeypatch.setattr(towns, "END_S", 28.0)
+    _play(tmp_path, monkeypatch, 4, play)
