@@ -46,7 +46,7 @@ class Adoptions:
             return False
         if (pods := _kept_pods(running)) < len(running.members):
             running, grants = running_parts.some(running, running.members[:pods]), grants[:pods]
-            assert running.gang is not None
+        assert running.gang is not None
         gated = self.leads and any(names.GATE in member.pod.gates for member in running.members)
         plan = view.standing(running, compiled)
         gang.adopted(plan, now, gated)
