@@ -289,12 +289,13 @@ def _alike(before: Any, after: Any, *but: str) -> bool:
     """Return whether an object is what it was but for some fields, which say nothing about its gang."""
     if before is None or after is None:
         return False
-    rest = _fields_but(type(before), but)
+    kind: type = type(before)
+    rest = _fields_but(kind, but)
     return bool(rest(before) == rest(after))
 
 
 @cache
-def _fields_but(kind: Any, but: tuple[str, ...]) -> Callable[[Any], Any]:
+def _fields_but(kind: type, but: tuple[str, ...]) -> Callable[[Any], Any]:
     return operator.attrgetter(*(each.name for each in fields(kind) if each.compare and each.name not in but))
 
 
