@@ -53,6 +53,10 @@ class Refused(Exception):
     """The objects are not as the plan needs them."""
 
 
+class Gone(Refused):
+    """An object is being deleted, or another one has its name."""
+
+
 def in_words(error: BaseException) -> str:
     """Say why a request failed, for users: a timeout has no text of its own."""
     if isinstance(error, errors.ApiError) and error.missing:
@@ -193,7 +197,7 @@ class FencedClient:
         """
         self.check(item)
         if item["metadata"]["uid"] != uid or "deletionTimestamp" in item["metadata"]:
-            raise Refused(f"{path.rpartition('namespaces/')[2]} is another one by now, or is being deleted")
+            raise Gone(f"{path.rpartition('namespaces/')[2]} is another one by now, or is being deleted")
 
     async def _write(self, ask: Callable[[], Awaitable[Any]]) -> Any:
         async def once() -> Any:

@@ -37,7 +37,13 @@ class PodWriter:
         await self.api.all(self._release(whole, pod) for pod in planned)
 
     async def let_go(self, pod: pods.Pod) -> None:
-        """Take our gate off a pod and change nothing else of it."""
+        """Take our gate off a pod and change nothing else of it; one that is gone or leaves needs nothing.
+
+        Raises
+        ------
+        ApiError, Refused
+            The pod still has the gate.
+        """
 
         def change(item: JsonDict) -> bool:
             was_gated = pod_patch.gated(item)
@@ -47,7 +53,7 @@ class PodWriter:
         try:
             if await self._change(paths.of("v1", "pods", pod.namespace, pod.name), pod.uid, change):
                 faultpoint.reach("gate-dropped")
-        except fenced_client.Refused:
+        except fenced_client.Gone:
             return
         except errors.ApiError as error:
             if not error.missing:

@@ -11,7 +11,7 @@ from scheduler.kube.cluster import webhook_lookup
 from scheduler.kube.gangs import marks
 from scheduler.kube.loop import patience
 from scheduler.kube.loop.gang_phases import unplaced_members
-from scheduler.kube.writer import pod_writer
+from scheduler.kube.writer import fenced_client, pod_writer
 from scheduler.model import names
 from scheduler.web import admission, review
 from tests.kube import live
@@ -190,6 +190,27 @@ async def test_a_gate_that_a_policy_protects_is_tried_again_after_pauses(tmp_pat
         events, _ = await home.api.list("/apis/events.k8s.io/v1/events")
         assert any("label team is missing" in each["note"] and each["regarding"]["name"] == "head" for each in events)
         monkeypatch.setattr(pod_writer.PodWriter, "let_go", original)
+        await asyncio.sleep(patience.BEHIND_S + 1)
+        assert not await is_gated(home, "head")
+
+
+@clocks.virtual
+async def test_a_pod_that_changes_under_every_try_loses_its_gate_later(tmp_path: Path, monkeypatch) -> None:
+    original = fenced_client.FencedClient.replace
+
+    async def conflict(self, path, *rest):
+        if path.endswith("/pods/head"):
+            raise errors.ApiError(409, "Conflict", "the object has been modified")
+        return await original(self, path, *rest)
+
+    monkeypatch.setattr(fenced_client.FencedClient, "replace", conflict)
+    async with live.cluster(tmp_path) as home:
+        await home.start()
+        await home.create(gated_head(size=1))
+        await asyncio.sleep(4 * patience.BEHIND_S)
+        events, _ = await home.api.list("/apis/events.k8s.io/v1/events")
+        assert any("changed under every try" in each["note"] for each in events)
+        monkeypatch.setattr(fenced_client.FencedClient, "replace", original)
         await asyncio.sleep(patience.BEHIND_S + 1)
         assert not await is_gated(home, "head")
 
