@@ -86,6 +86,9 @@ MINIMUMS = (
 """Labels and annotations of pods: how many a group of `names.COUNTED_GROUPS` needs."""
 APPLICATIONS = ("yunikorn.apache.org/app-id", "applicationId", "spark-app-selector")
 """By the first of these that a pod has, YuniKorn knows whose task groups start together."""
+OWN_APPLICATION = "-uniqueautogen"
+"""With this at the end of that name, each pod is an application of its own."""
+SPARK_ROLE = "spark-role"
 UNREAD_GROUPS = ("scheduling.k8s.io/group-name", "scheduling.volcano.sh/group-name", "pod-group-name")
 """Annotations by which pods name a PodGroup of Volcano, kube-batch or KAI."""
 OTHER_GANGS = (*UNREAD_GROUPS, names.TASK_GROUP, *names.COUNTED_GROUPS)

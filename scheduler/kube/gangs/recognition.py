@@ -90,7 +90,6 @@ def recognize(
     ordered = sorted(members, key=lambda pod: (pod.name, pod.uid))
     try:
         stages = _outlined(identity, ordered, objects)
-        marked_groups.check(stages, ordered)
         share = shared_groups.share(stages, ordered, objects)
     except outlines.NotYet as missing:
         return (observed_gangs.ObservedGang(identity, pods.Owner(), None, _present(ordered), waiting_for=str(missing)),)

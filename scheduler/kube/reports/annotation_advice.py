@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 
 from scheduler.kube.cluster import served_pools, world
 from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.gangs.owners import marked_groups
 from scheduler.kube.views import gang_views
 from scheduler.model import annotations
 
@@ -15,7 +16,7 @@ def unread(known: world.World, workload: observed_gangs.ObservedGang) -> list[st
     """Return a sentence for each annotation of the gang's pods and owners that is not read."""
     members = [member.pod for member in workload.members]
     texts = {text for notes in annotations_of(known, workload) for text in annotations.unread(notes)}
-    return sorted(texts.union(served_pools.unread(members, known)))
+    return sorted(texts.union(served_pools.unread(members, known), marked_groups.unread(workload)))
 
 
 def annotations_of(known: world.World, workload: observed_gangs.ObservedGang) -> Iterator[Mapping[str, str]]:

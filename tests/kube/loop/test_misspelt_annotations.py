@@ -9,6 +9,7 @@ from scheduler.model import names
 from tests.kube import live
 
 MISSPELT = {"muster.dev/requierd-level": "rack"}
+EARLY_GROUP = "pod-group.scheduling.sigs.k8s.io/name"
 
 
 async def test_the_annotation_that_was_meant_is_named(tmp_path: Path) -> None:
@@ -21,7 +22,7 @@ async def test_the_annotation_that_was_meant_is_named(tmp_path: Path) -> None:
         job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": {"parallelism": 1}}
         made = await home.api.create(paths.of("batch/v1", "jobs", "default"), job)
         pod = live.pod("train-0", claim="one")
-        pod["metadata"]["labels"] = {"batch.kubernetes.io/job-name": "train"}
+        pod["metadata"]["labels"] = {"batch.kubernetes.io/job-name": "train", EARLY_GROUP: "work"}
         pod["metadata"]["ownerReferences"] = [
             {
                 "apiVersion": "batch/v1",
@@ -37,11 +38,12 @@ async def test_the_annotation_that_was_meant_is_named(tmp_path: Path) -> None:
 
         async def notes() -> dict[str, str] | None:
             events, _ = await home.api.list(paths.of("events.k8s.io/v1", "events", "default"))
-            notes = {e["regarding"]["name"]: e["note"] for e in events if e["reason"] == "AnnotationNotRead"}
-            refused = any(e["reason"] == "GangInvalid" and "group-name" in e["note"] for e in events)
-            return notes if refused and {"w-0", "train"} <= notes.keys() else None
+            unread = [(e["regarding"]["name"], e["note"]) for e in events if e["reason"] == "AnnotationNotRead"]
+            notes = {name: note for name, note in unread if EARLY_GROUP not in note}
+            of_job = any(name == "train" and EARLY_GROUP in note for name, note in unread)
+            return notes if of_job and {"w-0", "train", "alone"} <= notes.keys() else None
 
         said = await home.until(notes)
-        assert "alone" not in await home.claims()
+        assert said.pop("alone").startswith("scheduling.k8s.io/group-name makes no gang for Muster")
         for note in said.values():
             assert f"did you mean {names.REQUIRED_LEVEL}?" in note

@@ -1,4 +1,4 @@
-"""Pods that name their group in the way of another scheduler start together, or are refused."""
+"""Pods that name their group in the way of another scheduler start together, or are told that they do not."""
 
 import asyncio
 import json
@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from scheduler.kube.gangs import marks
+from scheduler.kube.gangs.owners import marked_groups
 from scheduler.kube.objects import pods
 from scheduler.model import names
 from tests.kube import live
@@ -65,14 +66,37 @@ def test_each_task_group_starts_with_its_own_minimum() -> None:
 @pytest.mark.parametrize(
     ("notes", "words"),
     [
-        *(({key: "g"}, "whose size is not on its pods") for key in (*marks.UNREAD_GROUPS, *names.COUNTED_GROUPS)),
-        (early("half"), "is no number of pods"),
-        (early(1, KOORDINATOR) | {marks.LINKED_GROUPS: '["ml/g", "ml/h"]'}, "together with ml/h"),
-        (tasks("a") | {names.TASK_GROUPS: '{"a": 2}'}, "is no list of task groups"),
-        (tasks("a", a=2) | {f"{YUNIKORN}/app-id": ""}, "nothing names its application"),
+        *(({key: "g"}, f"{key} makes no gang") for key in (*marks.UNREAD_GROUPS, *names.COUNTED_GROUPS)),
+        (early(1, KOORDINATOR) | {marks.LINKED_GROUPS: '["ml/g", "ml/h"]'}, "does not wait for ml/h"),
+        (tasks("a", a=2) | {f"{YUNIKORN}/app-id": ""}, "this pod starts alone"),
     ],
 )
-def test_a_group_that_can_not_be_planned_is_refused(notes: dict[str, str], words: str) -> None:
+def test_a_pod_of_a_group_that_is_not_planned_starts_and_is_told(notes: dict[str, str], words: str) -> None:
+    seen = bodies.Cluster().gang(bodies.pod("a", annotations=notes))
+    assert seen.complete and words in "".join(marked_groups.unread(seen))
+
+
+def test_a_driver_of_spark_with_devices_starts_before_the_executors_that_it_makes() -> None:
+    claims, notes = (pods.ClaimRef("devices", "claim"),), tasks("driver", driver=1, executor=4)
+    driver = bodies.pod("driver", labels={marks.SPARK_ROLE: "driver"}, annotations=notes, claims=claims)
+    assert bodies.Cluster().gang(driver).complete
+    assert bodies.Cluster().gang(driver, bodies.pod("e", annotations=tasks("executor"), claims=claims)).complete
+
+
+@pytest.mark.parametrize("notes", [early(""), tasks("a", a=2) | {f"{YUNIKORN}/app-id": "g-uniqueautogen"}])
+def test_a_pod_that_its_scheduler_takes_for_no_member_starts_alone(notes: dict[str, str]) -> None:
+    seen = bodies.Cluster().gang(bodies.pod("a", annotations=notes))
+    assert seen.complete and seen.identity.kind == "Pod"
+
+
+@pytest.mark.parametrize(
+    ("notes", "words"),
+    [
+        (early("half"), "is no number of pods"),
+        (tasks("a") | {names.TASK_GROUPS: '{"a": 2}'}, "is no list of task groups"),
+    ],
+)
+def test_a_minimum_that_can_not_be_read_is_refused(notes: dict[str, str], words: str) -> None:
     assert words in bodies.Cluster().gang(bodies.pod("a", annotations=notes)).problem
 
 
@@ -85,7 +109,7 @@ def test_pods_that_need_no_others_or_run_already_are_left_as_they_are() -> None:
 
 
 @pytest.mark.parametrize(
-    ("notes", "gang", "refused"),
+    ("notes", "gang", "told"),
     [
         (early(2), "job-train", False),
         (early(3), "group-g", False),
@@ -93,10 +117,10 @@ def test_pods_that_need_no_others_or_run_already_are_left_as_they_are() -> None:
         ({VOLCANO: "g"}, "job-train", True),
     ],
 )
-def test_a_job_is_its_own_gang_unless_its_group_needs_more(notes: dict[str, str], gang: str, refused: bool) -> None:
+def test_a_job_is_its_own_gang_unless_its_group_needs_more(notes: dict[str, str], gang: str, told: bool) -> None:
     cluster = bodies.Cluster(bodies.job("train", bodies.job_spec(2, notes=notes)))
     seen = cluster.gang(*bodies.job_pods("train", range(2), annotations=notes))
-    assert (seen.identity.name, bool(seen.problem)) == (gang, refused)
+    assert (seen.identity.name, seen.problem, any(marked_groups.unread(seen))) == (gang, "", told)
 
 
 @pytest.mark.parametrize(("notes", "others"), [(early(2), 0), (early(5), 3), ({VOLCANO: "decode-1-a"}, 0)])

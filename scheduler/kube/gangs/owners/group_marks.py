@@ -42,6 +42,8 @@ def of(labels: Entries, notes: Entries) -> Mark | None:
     if notes.get(names.TASK_GROUP) or notes.get(names.TASK_GROUPS):
         named = (entries.get(key) for key in marks.APPLICATIONS for entries in (labels, notes))
         application = next(filter(None, named), "")
+        if application.endswith(marks.OWN_APPLICATION):
+            return None
         return Mark(names.TASK_GROUP, application or notes.get(names.TASK_GROUP, ""), bool(application))
     for key in marks.UNREAD_GROUPS:
         if name := notes.get(key):
@@ -89,6 +91,9 @@ def needed(members: Sequence[pods.Pod], beside: Sequence[pods.Pod]) -> int | Non
 def task_groups(pod: pods.Pod) -> dict[str, int]:
     """Return the minimum of each task group of YuniKorn that a pod lists.
 
+    YuniKorn keeps room for pods that do not exist yet. Spark's executors exist only once their driver runs, so a driver
+    that waits for devices needs none of them.
+
     Raises
     ------
     BadInput
@@ -102,6 +107,9 @@ def task_groups(pod: pods.Pod) -> dict[str, int]:
     except (ValueError, LookupError, TypeError):
         remedy = "write a JSON list of objects, each with name and minMember"
         raise bad_input.BadInput("is no list of task groups", file=where, field=place, remedy=remedy) from None
+    if pod.claims and pod.labels.get(marks.SPARK_ROLE) == "driver":
+        listed = [(name, count) for name, count in listed if name == pod.annotations.get(names.TASK_GROUP)]
+        listed = listed or [(pod.annotations.get(names.TASK_GROUP, ""), 1)]
     return {str(name): outlines.amount(count, 0, where, place) for name, count in listed}
 
 
@@ -112,5 +120,5 @@ def field(pod: pods.Pod, key: str) -> str:
 
 def _minimum(labels: Entries, notes: Entries) -> tuple[str, str] | None:
     """Return key and text of a written minimum; Koordinator takes that of one project beside the name of another."""
-    minimums = ((key, entries[key]) for key in marks.MINIMUMS for entries in (labels, notes) if key in entries)
+    minimums = ((key, entries[key]) for key in marks.MINIMUMS for entries in (labels, notes) if entries.get(key))
     return next(minimums, None)

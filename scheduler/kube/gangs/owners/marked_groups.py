@@ -1,10 +1,12 @@
-"""Pods that name their group in the way of another scheduler: they are one gang, or are refused. No part starts alone."""
+"""Pods that name their group in the way of another scheduler: they are one gang where they say how many it needs.
+
+Other marks refuse no pod. Operators and Spark write them whatever the scheduler is, also on workloads that need no others.
+"""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from scheduler import bad_input
 from scheduler.kube.gangs import marks, observed_gangs, outlines
 from scheduler.kube.gangs.owners import group_marks, group_rules, namesakes, pod_groups
 from scheduler.kube.objects import pods
@@ -13,7 +15,7 @@ from scheduler.model import names
 OWN_GANGS = ("Pod", marks.JOB, marks.JOBSET, marks.LWS)
 """Kinds of gangs that are made without regard to such a group."""
 
-REMEDY = f"annotate all pods of the group with {names.GANG_NAME} and {names.GANG_SIZE}"
+REMEDY = f"for one gang, annotate all its pods with {names.GANG_NAME} and {names.GANG_SIZE}"
 
 
 def read(
@@ -51,45 +53,30 @@ def _with_task_groups(whole: outlines.GangOutline, members: Sequence[pods.Pod]) 
     return replace(whole, min_member=0) if several else whole
 
 
-def check(stages: Sequence[outlines.GangOutline], members: Sequence[pods.Pod]) -> None:
-    """Refuse a gang that has not started and may be only a part of the group that its pods name.
-
-    Raises
-    ------
-    BadInput
-    """
-    identity, living = stages[0].identity, [pod for pod in members if not pod.gone]
-    if identity.kind not in (*OWN_GANGS, marks.MARKED_GROUP):
-        return
-    if any(pod.released or (pod.node and pod.claims) for pod in members if not pod.rejected):
-        return
-    size = sum(stage.full for stage in stages)
-    for pod in living:
+def unread(workload: observed_gangs.ObservedGang) -> Iterator[str]:
+    """Yield a sentence for each mark by which a gang may be only a part of what is to start together."""
+    identity = workload.identity
+    size = len(workload.members) + workload.missing
+    for pod in (member.pod for member in workload.members if identity.kind in (*OWN_GANGS, marks.MARKED_GROUP)):
         mark = group_marks.of(pod.labels, pod.annotations)
         if mark is None or pod.group or marks.SIGS_GROUP in pod.labels:  # a PodGroup that is read says more
             continue
-        pod_groups.check_unlinked(pod.namespace, mark.name, pod.annotations, f"pod {pod.key}")
-        if identity.kind in OWN_GANGS and (problem := _problem(identity, size, pod, mark)):
-            raise bad_input.BadInput(
-                problem,
-                file=f"pod {pod.key}",
-                field=group_marks.field(pod, mark.key),
-                value=mark.name,
-                remedy=f"{REMEDY}, or take it away if {identity.where} may start by itself",
-            )
+        if others := pod_groups.linked(pod.namespace, mark.name, pod.annotations):
+            yield f"{marks.LINKED_GROUPS} is not read, so {identity.where} does not wait for {others[0]}; {REMEDY}"
+        if not (mark.counted or _is_whole(identity, size, pod, mark)):
+            so = "this pod starts alone" if identity.kind == "Pod" else f"{identity.where} waits for no other pods"
+            yield f"{mark.key} makes no gang for Muster, so {so}; {REMEDY}"
 
 
-def _problem(identity: observed_gangs.Identity, size: int, pod: pods.Pod, mark: group_marks.Mark) -> str:
-    """Say why a gang of a size may be less than the group that one of its pods names; "" if it is not."""
-    least = group_marks.least(pod)
-    if mark.counted:
-        return ""  # it waits for the other gangs of that group
+def _is_whole(identity: observed_gangs.Identity, size: int, pod: pods.Pod, mark: group_marks.Mark) -> bool:
+    """Return whether a gang of a size is known to be all of the group that one of its pods names."""
+    try:
+        least = group_marks.least(pod)
+    except ValueError:
+        return False
     if least is not None:
-        unnamed = f"names a group of {least} pods, but nothing names its application ({marks.APPLICATIONS[0]})"
-        return unnamed if least > size else ""
-    if identity.kind != "Pod" and _is_named_after(identity, pod, mark.name):
-        return ""
-    return "names a group whose size is not on its pods, and Muster reads no PodGroup of that scheduler"
+        return least <= size
+    return identity.kind != "Pod" and _is_named_after(identity, pod, mark.name)
 
 
 def _is_named_after(identity: observed_gangs.Identity, pod: pods.Pod, group: str) -> bool:

@@ -60,7 +60,7 @@ def sigs(
     item = outlines.required(objects, marks.SIGS_POD_GROUP, identity.namespace, identity.owner)
     where = f"PodGroup {identity.namespace}/{identity.owner}"
     if not any(member.released for member in members if not member.gone):
-        check_unlinked(identity.namespace, identity.owner, outlines.annotations(item), where)
+        _check_unlinked(linked(identity.namespace, identity.owner, outlines.annotations(item)), where)
     least = outlines.amount((item.get("spec") or {}).get("minMember"), 1, where, "spec.minMember") or 1
     least = max(1, least - _placed_beside(identity, members, objects))
     owner = outlines.owner_of(item, "scheduling.x-k8s.io/v1alpha1", "PodGroup")
@@ -68,10 +68,14 @@ def sigs(
     return (replace(grown(identity, members, where, least, edited=edited), owner=owner, item=item),)
 
 
-def check_unlinked(namespace: str, name: str, notes: Mapping[str, str], where: str) -> None:
-    """Refuse a group that has to start with others: halves of two such sets would keep each other waiting for ever."""
-    linked = re.findall(r'"([^"]+)"', notes.get(marks.LINKED_GROUPS, ""))
-    others = sorted(set(linked) - {name, f"{namespace}/{name}"})
+def linked(namespace: str, name: str, notes: Mapping[str, str]) -> list[str]:
+    """Return the other groups with which Koordinator starts a group."""
+    listed = re.findall(r'"([^"]+)"', notes.get(marks.LINKED_GROUPS, ""))
+    return sorted(set(listed) - {name, f"{namespace}/{name}"})
+
+
+def _check_unlinked(others: Sequence[str], where: str) -> None:
+    """Refuse a PodGroup that has to start with others: halves of two such sets would keep each other waiting for ever."""
     if others:
         raise bad_input.BadInput(
             f"has the group start together with {others[0]}, which Muster does not plan",
