@@ -224,6 +224,8 @@ def _by_claims(status: JsonObject) -> Mapping[str, int]:
     """Return in thousandths what the devices of a pod take of its node, as kube-scheduler has written it down."""
     taken = Counter[str]()
     for claim in status.get("nodeAllocatableResourceClaimStatuses") or ():
+        for name, amount in (claim.get("resources") or {}).items():  # Kubernetes 1.36 has only this field
+            taken[name] += quantities.milli(amount)
         for mapped in claim.get("mapping") or ():
             taken[mapped["name"]] += quantities.milli(mapped.get("quantity") or 0)
         for overhead in claim.get("overhead") or ():

@@ -121,3 +121,5 @@ def test_what_devices_take_of_their_node_counts_for_their_pod() -> None:
     spec = {"containers": [{"name": "a", "resources": {"requests": {"cpu": "1"}}}, {"name": "b"}]}
     needed = pod_resources.read(spec, {"nodeAllocatableResourceClaimStatuses": [claim]})
     assert (needed.cpu_milli, needed.memory_mib) == (9000, 2048)
+    former = {"containers": ["a", "b"], "resources": {"cpu": "8", "memory": "2Gi"}}
+    assert pod_resources.read(spec, {"nodeAllocatableResourceClaimStatuses": [former]}) == needed
