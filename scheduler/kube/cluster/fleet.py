@@ -522,6 +522,7 @@ class Fleet:
                     f"slice {part.name}: spec.pool.name: is {part.pool}; a pool must be named after its node"
                 )
         current = resource_slices.newest(parts)
+        resource_slices.check_skipped(current, node.features)
         contents = tuple(part.content for part in current)
         template = self._templates.get((driver, *contents))
         if template is None:

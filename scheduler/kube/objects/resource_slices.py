@@ -5,7 +5,7 @@ nodes, as JSON; so 5,000 slices take little memory, and each shape is decoded on
 """
 
 import hashlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Any
@@ -24,6 +24,9 @@ MASKED = {"string": "?"}
 
 SKIPPED = "skipNodeOperations"
 """Field of a slice that is kept with each of its devices: the calls that the kubelet does not make for them."""
+
+CAN_SKIP = "DRAOptionalNodeOperations"
+"""What a kubelet declares if it follows that field."""
 
 CONDITIONS = ("bindingConditions", "bindingFailureConditions", SKIPPED)
 """Fields of a device that allocation results repeat."""
@@ -183,6 +186,21 @@ def newest(parts: Sequence[ResourceSlice]) -> list[ResourceSlice]:
         pool, count = current[0].pool, current[0].count
         raise fields.SliceError(f"pool {pool}: generation {generation} has {len(current)} of {count} slices")
     return current
+
+
+def check_skipped(parts: Sequence[ResourceSlice], features: Container[str]) -> None:
+    """Check that a node with some declared features can use the devices of its slices.
+
+    Raises
+    ------
+    SliceError
+        kube-scheduler would free each claim with one of them, and bind no pod.
+    """
+    for part in () if CAN_SKIP in features else parts:
+        if f'"{SKIPPED}":["'.encode() in part.content.data:
+            raise fields.SliceError(
+                f"slice {part.name}: spec.{SKIPPED}: the node's kubelet does not declare {CAN_SKIP}; turn that feature on"
+            )
 
 
 def check_groups(parts: Sequence[ResourceSlice]) -> None:

@@ -91,6 +91,11 @@ async def test_pods_that_ask_for_memory_share_a_gpu_that_is_published_for_that(t
 
 def test_results_repeat_the_calls_that_the_kubelet_skips() -> None:
     node = told(test_slices.nvidia_gpu(0), skipNodeOperations=["*"])
+    assert node.machine("n") is None and resource_slices.CAN_SKIP in node._problems["n"]
+    item = fleets.node_object("n")
+    item["status"]["declaredFeatures"] = ["DRAOptionalNodeOperations"]
+    node.update(nodes.read(item))
+    node.refresh()
     assert node.binding_conditions(claims.Allocation(NVIDIA, "n", "gpu-0", "g")) == {"skipNodeOperations": ["*"]}
 
 
