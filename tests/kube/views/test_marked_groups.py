@@ -230,3 +230,15 @@ def test_jobs_that_an_older_release_started_apart_run_on(tmp_path: Path, monkeyp
         assert {name for name, record in truths.records(town).items() if "Running" in record} == {"group-g"}
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+def test_executors_join_their_driver_as_it_makes_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        for count, role in enumerate(("driver", "executor", "executor"), 1):
+            pod, notes = live.pod(f"p-{count}"), tasks(role, driver=1, executor=2) if count == 1 else tasks(role)
+            pod["metadata"] |= {"labels": {"gang": "g", marks.SPARK_ROLE: role}, "annotations": notes}
+            town.create("pods", pod)
+            await asyncio.sleep(30)
+            assert running(town) == count
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
