@@ -109,7 +109,7 @@ def test_pods_that_need_no_others_or_run_already_are_left_as_they_are() -> None:
 
 
 @pytest.mark.parametrize(
-    ("notes", "gang", "told"),
+    ("notes", "gang", "warned"),
     [
         (early(2), "job-train", False),
         (early(3), "group-g", False),
@@ -117,10 +117,10 @@ def test_pods_that_need_no_others_or_run_already_are_left_as_they_are() -> None:
         ({VOLCANO: "g"}, "job-train", True),
     ],
 )
-def test_a_job_is_its_own_gang_unless_its_group_needs_more(notes: dict[str, str], gang: str, told: bool) -> None:
+def test_a_job_is_its_own_gang_unless_its_group_needs_more(notes: dict[str, str], gang: str, warned: bool) -> None:
     cluster = bodies.Cluster(bodies.job("train", bodies.job_spec(2, notes=notes)))
     seen = cluster.gang(*bodies.job_pods("train", range(2), annotations=notes))
-    assert (seen.identity.name, seen.problem, any(marked_groups.unread(seen))) == (gang, "", told)
+    assert (seen.identity.name, seen.problem, any(marked_groups.unread(seen))) == (gang, "", warned)
 
 
 @pytest.mark.parametrize(("notes", "others"), [(early(2), 0), (early(5), 3), ({VOLCANO: "decode-1-a"}, 0)])
