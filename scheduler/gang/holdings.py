@@ -52,8 +52,11 @@ class Holding:
 
     @property
     def importance(self) -> float:
-        """Return the order in which victims are chosen: a gang that ends anyway leaves before all others."""
-        return -math.inf if self.ending else self.gang.priority
+        """Return the order in which victims are chosen.
+
+        A gang that ends anyway leaves before all others, and one that can't start elsewhere after those of its priority.
+        """
+        return -math.inf if self.ending else self.gang.priority + self.gang.resident / 2
 
     def ran_s(self, now: float) -> float:
         """Return for how long the gang has run."""

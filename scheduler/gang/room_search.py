@@ -374,17 +374,19 @@ def _is_free(search: searches.Search, gone: Sequence[victim_search.Running], pla
 
 def spared(victim: str, leaving: Collection[str], weaker: Sequence[victim_search.Running], holders: Holders) -> str:
     """Return why a gang leaves, with others or alone, and not one that would lose less; see `effects.Evict`."""
-    lost, own = holders.lost_gpu_s(victim), holders.held[victim].gang.priority
+    lost, own = holders.lost_gpu_s(victim), holders.held[victim].gang
     cheaper = [
-        (holders.held[other.gang.name].gang.priority, other.broken)
+        (holders.held[other.gang.name].gang, other.broken)
         for other in weaker
         if other.gang.name not in leaving and holders.lost_gpu_s(other.gang.name) < lost
     ]
-    if any(broken > holders.broken.get(victim, 0) and priority <= own for priority, broken in cheaper):
+    if any(broken > holders.broken.get(victim, 0) and other.priority <= own.priority for other, broken in cheaper):
         return "budget"
-    if cheaper:
-        return "priority" if all(priority > own for priority, _ in cheaper) else "place"
-    return ""
+    rivals = [other for other, _ in cheaper if other.priority <= own.priority]
+    if rivals:
+        last = not own.resident and all(other.resident and other.priority == own.priority for other in rivals)
+        return "resident" if last else "place"
+    return "priority" if cheaper else ""
 
 
 def open_nodes(

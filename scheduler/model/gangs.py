@@ -280,6 +280,8 @@ class Gang:
         Sorted.
     serves : bool
         Whether it runs until somebody ends it, as a replica of a Deployment does. Other work says nothing of its run time.
+    resident : bool
+        Whether it is made for one node, as the pod of a DaemonSet is. It can't start elsewhere, so its equals leave first.
 
     Raises
     ------
@@ -309,6 +311,7 @@ class Gang:
     top_priority: int | None = field(default=None, compare=False)
     label_rules: tuple[LabelRule, ...] = ()
     serves: bool = field(default=False, compare=False)
+    resident: bool = field(default=False, compare=False)
 
     def __post_init__(self) -> None:
         for problem in _problems(self):

@@ -29,6 +29,7 @@ ADDED: dict[type, tuple[str, ...]] = {
         "pod_priority",
         "top_priority",
         "serves",
+        "resident",
         "label_rules",
     ),
     gangs.Balance: ("counted", "wanted"),

@@ -41,12 +41,13 @@ def test_of_equal_victims_the_one_leaves_that_breaks_no_budget() -> None:
         assert evicted(machine.handle(events.GangSubmitted(gang("high", 1, priority=5)), 1)) == [f"b{spared}"]
 
 
-@pytest.mark.parametrize("why", ["", "budget", "priority", "place"])
+@pytest.mark.parametrize("why", ["", "budget", "priority", "resident", "place"])
 def test_who_leaves_is_told_what_spared_those_that_would_lose_less(why: str) -> None:
     machine = core(preempt=True)
     for number in range(6):
         important = int(why == "priority" and number == 5)
-        machine.handle(events.GangSubmitted(gang(f"b{number}", 1, priority=important)), 100 * number)
+        made = gang(f"b{number}", 1, priority=important, resident=why == "resident" and number == 5)
+        machine.handle(events.GangSubmitted(made), 100 * number)
     machine.handle(events.BudgetsChanged("b5", int(why == "budget")), 600)
     high = gang("high", 1, priority=5)
     if why == "place":

@@ -152,7 +152,7 @@ class World:
     matching : dict of (AffinityTerm, bool) to Counter of node
         Pods that a topology spread counts, as far as that was asked since a pod last came, went or changed its labels: all of
         them, or those that the machine does not know.
-    roomy : dict of (storage class, MiB) to node names
+    roomy : dict of (storage class, MiB of the largest volume, MiB of all) to node names
         Where volumes can be made, as far as that was asked since a node changed, or the free storage.
     unregistered : dict of storage driver to node names
         Where it is missing, as far as that was asked since a node or its drivers changed.
@@ -181,7 +181,7 @@ class World:
     repelling: dict[pod_spreading.AffinityTerm, set[mirror.Key]] = field(default_factory=dict)
     mounting: dict[mirror.Key, set[mirror.Key]] = field(default_factory=dict)
     matching: dict[tuple[pod_spreading.AffinityTerm, bool], Counter[str]] = field(default_factory=dict)
-    roomy: dict[tuple[str, int], tuple[str, ...]] = field(default_factory=dict)
+    roomy: dict[tuple[str, int, int], tuple[str, ...]] = field(default_factory=dict)
     planned: Mapping[str, str] = field(default_factory=dict)
     holders: Mapping[str, str] = field(default_factory=dict)
     leaving: dict[str, observed_gangs.Identity] = field(default_factory=dict)

@@ -292,6 +292,8 @@ def _remote(
     for part in (part for part in slices if not part.node):
         for entry in part.content.entries():
             where = entry.get("nodeName") or "", node_selection.terms(entry.get("nodeSelector")) or part.reach
+            if len(where[1]) > 1:  # the API server lets that pass for a device, and kube-scheduler can't allocate it
+                continue
             taints = tuple(each for each in part.taints if each[0] == entry["name"])
             reached.setdefault((*where, taints), []).append(cel_device.device(part.driver, entry))
     for (only, terms, taints), several in reached.items():

@@ -66,6 +66,7 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         decision_id=next(_decisions(above, members), ""),
         template=templates.of(outline.identity),
         serves=outline.identity.kind == marks.LWS or {pod.owner.kind for pod in members} == {"ReplicaSet"},
+        resident=_is_resident(members),
         alike=topology_requests.agreed(
             filter(None, (each.alike for each in everyone)), outline.where, names.ALIKE, latest is not None
         )
@@ -92,7 +93,12 @@ def with_standing(gang: gangs.Gang, owner: JsonObject, members: Sequence[pods.Po
         top_priority=most if most > gang.priority else None,
         preemptible=gang.preemptible and above.preemptible is not False,
         preempts=_may_preempt(owner) and all(pod.preempts for pod in living if pod.claims),
+        resident=_is_resident(living),
     )
+
+
+def _is_resident(members: Sequence[pods.Pod]) -> bool:
+    return any(pod.owner.kind == "DaemonSet" for pod in members)
 
 
 def _may_preempt(owner: JsonObject) -> bool:

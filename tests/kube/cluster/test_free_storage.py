@@ -98,3 +98,18 @@ async def test_the_volumes_of_pods_that_start_together_fit_their_nodes(home: liv
     assert sorted((await home.bound("w-0", "w-1", "w-2")).values()) == [names[1], names[2], names[2]]
     await home.create(await with_disk(home, live.pod("late", claim="one")))
     assert "disks of class disks, 1024 MiB a pod" in " ".join(await home.until(lambda: notes(home, "late")))
+
+
+@pytest.mark.parametrize("more", [{"capacity": "1Gi"}, {"maximumVolumeSize": "1Gi"}])
+async def test_the_volumes_of_one_pod_have_to_fit_together(home: live.Cluster, more: dict[str, str]) -> None:
+    """The first would be made and tie the pod to a node without room for the second."""
+    names = await nodes(home)
+    await driver(home, True)
+    await free(home, "both", on(*names[:2]), capacity="1500Mi")
+    await home.start()
+    pod, other = [await with_disk(home, live.pod(name, claim="one")) for name in ("w", "x")]
+    pod["spec"]["volumes"].append(other["spec"]["volumes"][0] | {"name": "more"})
+    await home.create(pod)
+    assert "storage of class disks for its 2 volumes together" in " ".join(await home.until(lambda: notes(home, "w")))
+    await free(home, "more", on(names[1]), **more)
+    assert await home.bound("w") == {"w": names[1]}

@@ -226,7 +226,8 @@ async def test_a_claim_that_was_promised_to_a_node_which_is_gone_is_waited_for(h
     await promise(home, f"{claim}/w-data", "gone")
     await home.start()
     await home.create(pod)
-    assert "its volume is being made for node gone" in " ".join(await home.until(lambda: notes(home, "w")))
+    said = " ".join(await home.until(lambda: notes(home, "w")))
+    assert "w-data is promised to node gone, which no longer exists" in said and "selected-node" in said
     await promise(home, f"{claim}/w-data", None)
     await home.bound("w")
 

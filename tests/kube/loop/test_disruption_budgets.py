@@ -112,6 +112,26 @@ async def test_a_sandbox_that_somebody_uses_stays(tmp_path: Path) -> None:
         await home.only("used", "high")
 
 
+@pytest.mark.parametrize(("priority", "stays"), [(0, "DaemonSet"), (1, "ReplicaSet")])
+async def test_of_equals_the_pod_of_a_daemon_set_stays(tmp_path: Path, priority: int, stays: str) -> None:
+    """It has less to lose, but its successor could run on no other node."""
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await home.start(preempt="execute")
+        there = await home.api.get(paths.of(paths.RESOURCE, "resourceclaimtemplates", "default", "eight"))
+        owner = {"apiVersion": "apps/v1", "controller": True, "uid": there["metadata"]["uid"]}
+        for kind, claim, own in (("ReplicaSet", "four", priority), ("DaemonSet", "one", 0)):
+            pod = live.pod(kind.lower(), claim=claim)
+            pod["metadata"]["ownerReferences"] = [owner | {"kind": kind, "name": kind.lower()}]
+            pod["spec"]["priority"] = own
+            await home.create(pod)
+            await home.bound(kind.lower())
+        high = live.pod("high", claim="four")
+        high["spec"]["priority"] = 1000
+        await home.create(high)
+        await home.bound("high")
+        await home.only(stays.lower(), "high")
+
+
 def test_pods_that_autoscalers_let_stay() -> None:
     safe, owner = "cluster-autoscaler.kubernetes.io/safe-to-evict", bodies.owner("Sandbox", "s", "agents.x-k8s.io/v1")
     pool = {"agents.x-k8s.io/warm-pool-sandbox": "8f2c91d0"}

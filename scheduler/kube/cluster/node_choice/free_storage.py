@@ -1,7 +1,7 @@
 """Nodes with room for volumes that are still to be made, where their storage driver says how much it has.
 
-Each volume is compared by itself, as kube-scheduler does it. Where storage is that of single nodes, the volumes of pods that
-start together are summed too: a pod whose volume can't be made any more is tied to its node, unlike kube-scheduler's.
+kube-scheduler compares each volume by itself. Here the volumes of one pod are summed too: the first that is made ties the pod
+to its node. Where storage is that of single nodes, so are the volumes of pods that start together.
 """
 
 from collections import Counter
@@ -17,14 +17,17 @@ MOST_PODS = 256
 
 def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.Requirement]:
     """Yield on which nodes the volumes of a pod can be made."""
+    sizes: dict[str, list[int]] = {}
     for name, claim in _to_make(pod, known):
         if not claim.selected:
-            if (name, claim.mib) not in known.roomy:
-                known.roomy[name, claim.mib] = tuple(sorted(_roomy(name, claim.mib, known)))
-            why = f"too little free storage of class {name}"
-            yield node_admission.Requirement(
-                node_admission.NAME, "In", known.roomy[name, claim.mib], field=True, passing=why
-            )
+            sizes.setdefault(name, []).append(claim.mib)
+    for name, each in sizes.items():
+        key = name, max(each), sum(each)
+        if key not in known.roomy:
+            known.roomy[key] = tuple(sorted(_roomy(*key, known)))
+        together = f" for its {len(each)} volumes together" if len(each) > 1 else ""
+        why = f"too little free storage of class {name}{together}"
+        yield node_admission.Requirement(node_admission.NAME, "In", known.roomy[key], field=True, passing=why)
 
 
 def needed(pod: pods.Pod, known: world.World) -> Counter[str]:
@@ -51,14 +54,14 @@ def room(storage_class: str, mib: int, known: world.World) -> Mapping[str, int]:
 
 def _to_make(pod: pods.Pod, known: world.World, alone: bool = False) -> Iterator[tuple[str, volumes.VolumeClaim]]:
     """Yield the claims of a pod whose volumes take counted storage, by their class; `alone` leaves out shared ones."""
-    for volume in pod.volumes:
-        claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, volume.claim))
+    for mounted in dict.fromkeys(volume.claim for volume in pod.volumes):
+        claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, mounted))
         if claim is None or claim.volume:
             continue
         name, storage = volumes.storage_class(claim.storage_class, known.store["storageclasses"])
         if storage is None or not (storage.makes and _is_counted(storage.driver, known)):
             continue
-        if not alone or len(known.mounting.get((pod.namespace, volume.claim), ())) <= 1:
+        if not alone or len(known.mounting.get((pod.namespace, mounted), ())) <= 1:
             yield name, claim
 
 
@@ -68,21 +71,25 @@ def _is_counted(driver: str, known: world.World) -> bool:
     return storage is not None and storage.counted
 
 
-def _roomy(storage_class: str, mib: int, known: world.World) -> Iterator[str]:
-    """Yield the nodes for which a volume can be made."""
-    selectors = [
-        capacity.nodes
-        for capacity in known.store["csistoragecapacities"].values()
-        if capacity.nodes is not None and capacity.storage_class == storage_class and capacity.mib >= mib
-    ]
+def _roomy(storage_class: str, largest: int, total: int, known: world.World) -> Iterator[str]:
+    """Yield the nodes that have a pool for the largest of some volumes, and enough MiB in all pools together."""
     # Storage of single nodes has one capacity for each, told apart by one label: 5,000 of them are looked up, not tried.
-    labels = {(nodes[0].key, value) for nodes in selectors if _is_one_label(nodes) for value in nodes[0].values}
-    others = [nodes for nodes in selectors if not _is_one_label(nodes)]
+    by_label: dict[tuple[str, str], list[volumes.StorageCapacity]] = {}
+    others = []
+    for capacity in known.store["csistoragecapacities"].values():
+        if capacity.nodes is None or capacity.storage_class != storage_class or (largest and not capacity.mib):
+            continue
+        if _is_one_label(capacity.nodes):
+            for value in capacity.nodes[0].values:
+                by_label.setdefault((capacity.nodes[0].key, value), []).append(capacity)
+        else:
+            others.append(capacity)
     for (_, name), node in known.store["nodes"].items():
         own = dict(node.labels) if others else {}
-        if not labels.isdisjoint(node.labels) or any(
-            all(requirement.holds(own.get(requirement.key)) for requirement in nodes) for nodes in others
-        ):
+        pools = [pool for label in node.labels for pool in by_label.get(label, ())]
+        pools += (pool for pool in others if all(each.holds(own.get(each.key)) for each in pool.nodes))
+        free = sum(max(pool.free_mib, pool.mib) if pool.free_mib else total for pool in pools)  # 0 is unknown
+        if free >= total and any(pool.mib >= largest for pool in pools):
             yield name
 
 

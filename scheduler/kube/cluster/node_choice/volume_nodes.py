@@ -73,6 +73,11 @@ def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.Worl
             return cast(volumes.Terms, meant.nodes)
     if claim.selected:
         why = f"its volume is being made for node {claim.selected}"  # until its driver gives that up
+        if ("", claim.selected) not in known.store["nodes"]:
+            why = (
+                f"PersistentVolumeClaim {volume.claim} is promised to node {claim.selected}, which no longer exists; "
+                f"unless its storage driver does so, remove the claim's annotation {volumes.SELECTED_NODE}"
+            )
         return ((node_admission.Requirement(node_admission.NAME, "In", (claim.selected,), field=True, passing=why),),)
     if beside := shared_volumes.beside(pod, volume.claim, known):
         return beside

@@ -64,6 +64,17 @@ async def test_a_pod_goes_to_a_node_that_reaches_a_device_of_several_nodes(home:
     assert await pinned(home, "w") == (await nodes(home))[2]
 
 
+async def test_a_device_with_several_terms_serves_no_node(home: live.Cluster) -> None:
+    """The API server stores such a selector, and kube-scheduler fails on it."""
+    names = await nodes(home)
+    terms = [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [name]}]} for name in names]
+    await publish(home, "bad", {"nodeSelector": {"nodeSelectorTerms": terms[:-1]}}, perDeviceNodeSelection=True)
+    await publish(home, "good", {"nodeSelector": {"nodeSelectorTerms": terms[-1:]}}, perDeviceNodeSelection=True)
+    await home.start()
+    await home.create(with_port("w"))
+    assert await pinned(home, "w") == names[-1]
+
+
 async def test_a_device_of_all_nodes_serves_those_that_have_none_of_their_own(home: live.Cluster) -> None:
     names = await nodes(home)
     await publish(home, names[0], nodeName=names[0])
