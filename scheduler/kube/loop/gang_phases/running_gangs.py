@@ -51,6 +51,8 @@ class RunningGangs:
         elif (retry and self._give_back_unwritten(gang, now)) or not set(uids) <= set(gang.ranked):
             self._grow_partly(gang, gang.workload, now)
             self.missing.check_places(gang, now)
+        elif gang.unwritten:  # the successors had the places of lost pods, and can't have them any more
+            self.missing.check_places(gang, now)
         begun = gang.state is tracked_gangs.State.WRITING and gang.settled
         if begun and gang.plan is not None and not self.core.registry.postponed(gang, now):
             self.core.executor.go_on(gang, gang.plan)
