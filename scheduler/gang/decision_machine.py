@@ -75,6 +75,19 @@ class Machine(machine_state.MachineState):
         kept = min((other.until for other in (*self.short.values(), *self.followed.values())), default=math.inf)
         return min(resting, kept, self.held.next_expiry(), self._search_at)
 
+    def ages_at(self, after: float) -> float:
+        """Return the first time after another one at which a gang gets due, or should have had what is kept for it.
+
+        From then on other gangs may start, and other nodes and quota are kept. Infinite for never.
+        """
+        heads = filter(None, (shape.head() for shape in self.queue.shapes.values()))
+        times = [kept.until for kept in (*self.kept_quotas.values(), self.drain) if kept is not None]
+        if self.config.mode == "quick":
+            times += (entry.key[1] for entry in heads)
+        elif self.config.patience_s:
+            times += (entry.since + self.config.patience_s for entry in heads)
+        return min((time for time in times if time > after), default=math.inf)
+
     def knows(self, name: str) -> bool:
         """Return whether a gang waits, rests or holds devices."""
         return name in self.held or name in self.queue.waiting or name in self._resting
@@ -184,6 +197,8 @@ class Machine(machine_state.MachineState):
             case events.RunTimesRestored(known):
                 self.runs.restore(known)
                 return False
+            case events.QueueAged():
+                return True
             case _:
                 return self._wake(now)
 

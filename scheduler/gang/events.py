@@ -307,6 +307,11 @@ class Tick:
     """Time has passed: reservations expire by it."""
 
 
+@dataclass(frozen=True, slots=True)
+class QueueAged:
+    """The queue is to be served though nothing has happened: see `Machine.ages_at`."""
+
+
 Event = (
     GangSubmitted
     | GangCancelled
@@ -335,6 +340,7 @@ Event = (
     | QuotasChanged
     | RunTimesRestored
     | Tick
+    | QueueAged
 )
 
 

@@ -38,6 +38,9 @@ from scheduler.placement import scoring_policies
 from scheduler.placement.pricing import targets
 from scheduler.record import journals
 
+AGING_S = 60.0
+"""The time alone has the queue served at most once in so long: a gang that overruns is expected to end in every moment."""
+
 REST_S = 0.01
 """Changes that come so close together are one turn."""
 
@@ -111,6 +114,7 @@ class ControlLoop:
     _asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
     _quotas: tuple[queue_config.Quota, ...] | None = None
     _told_of: fleet.Compiled | None = None
+    _aged_at: float = 0.0
 
     def __post_init__(self) -> None:
         record = self.executor.recorder.record if self.leads else verifiers.silent
@@ -142,7 +146,7 @@ class ControlLoop:
             How long gangs ran under earlier leaders.
         """
         self._assemble()
-        now = self.clock()
+        now = self._aged_at = self.clock()
         if runs:
             self.core.decide(events.RunTimesRestored(runs), now)
         self._usage.begin(now)
@@ -271,7 +275,7 @@ class ControlLoop:
             self.known.wake.set()
         search = self.rooms.due(self.machine) if self.leads else math.inf
         due = min(self.machine.next_tick(), search, self.core.registry.next_due(), self._usage.next_due)
-        due = min(due, self.core.overdue.next_due) if self.leads else due
+        due = min(due, self.core.overdue.next_due, self._ages_at()) if self.leads else due
         timeout = None if due == math.inf else max(0.0, due - self.clock())
         try:
             async with asyncio.timeout(timeout):
@@ -305,6 +309,13 @@ class ControlLoop:
         """Send the machine the time if anything of it is due."""
         if self.machine.next_tick() <= now:
             self.core.decide(events.Tick(), now)
+        if self.leads and self._aged_at + AGING_S <= now and self._ages_at() <= now:
+            self._aged_at = now
+            self.core.decide(events.QueueAged(), now)
+
+    def _ages_at(self) -> float:
+        """Return when the queue is to be served because of the time alone: in a quiet cluster no event comes for hours."""
+        return max(self._aged_at + AGING_S, self.machine.ages_at(self._aged_at))
 
     def _search_room(self, now: float) -> None:
         """Say in a waiting gang's status what it lacks by now, and what would let it start."""
