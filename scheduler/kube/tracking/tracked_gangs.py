@@ -177,7 +177,9 @@ class TrackedGang:
     @property
     def left(self) -> bool:
         """Return whether it was evicted for good: its pods go, and no other ones come by themselves."""
-        return self.evicted_at is not None and self.bare and set(self.uids) <= set(self.ranked)
+        if self.evicted_at is None:  # by a leader before, of whose plan only the marks on the pods tell
+            return self.plan is None and self.bare and all(member.pod.evicted for member in self.workload.members)
+        return self.bare and set(self.uids) <= set(self.ranked)
 
     @property
     def has_old_pods(self) -> bool:
@@ -227,8 +229,16 @@ class TrackedGang:
             self.unserved_since = None
 
     def has_namesake(self, workload: observed_gangs.ObservedGang) -> bool:
-        """Return whether it has devices, and an owner was deleted and made again since it was last seen."""
-        return self.plan is not None and namesakes.differ(self.owners, namesakes.owners(workload))
+        """Return whether an owner was deleted and made again since it was last seen.
+
+        A gang that waits has none while it keeps a pod, while Kueue has asked for it, or after an eviction: its operator may
+        make the owners anew then.
+        """
+        if self.plan is None:
+            staying = {member.pod.uid for member in workload.members if not member.pod.deleting}
+            if self.promised or self.evicted_at is not None or not staying.isdisjoint(self.uids):
+                return False
+        return namesakes.differ(self.owners, namesakes.owners(workload))
 
     def runs_in(self, workload: observed_gangs.ObservedGang) -> bool:
         """Return whether a pod that has devices of this gang stays, as a member of what is seen."""
