@@ -122,7 +122,12 @@ async def _settled(town: towns.Town) -> list[str]:
     await asyncio.sleep(SETTLE_S)
     wrong = list(truths.faults(town))
     pods, records = truths.seen(town), truths.records(town)
+    keeps = town.settings["queue"] == "quick" and truths.kept_nodes(town)
     await town.restart()
     await asyncio.sleep(AFTER_S)
+    if keeps:  # a new scheduler reckons who is due by the run times of now: another gang may be first, and start
+        ran = {name: pod for name, pod in pods.items() if pod.node}
+        runs = {name: pod for name, pod in truths.seen(town).items() if name in ran}
+        return wrong + [f"restarted: {each}" for each in truths.differences(ran, runs)]
     wrong += [f"restarted: {each}" for each in truths.differences(pods, truths.seen(town))]
     return wrong + [f"restarted: record {each}" for each in truths.said_anew(town, records, truths.records(town))]

@@ -104,6 +104,28 @@ KNOWN = {
         "hgx-h100=2",
         [("submit", Gang("job", "job", 2, 8)), ("pause", 30), ("ready", N1, False), ("end", "job"), ("settle",)],
     ),
+    "a-device-fails-for-which-the-successors-of-all-pods-wait": days.Day(
+        "hgx-h100=2",
+        [*FULL, ("apply again", "full"), ("pause", 1), ("broken", N1, True), ("submit", Gang("late", "bare", 2, 4))]
+        + [("settle",)],
+    ),
+    "a-job-that-is-applied-again-while-it-is-first-in-the-queue": days.Day(
+        "hgx-h100=2",
+        [("submit", Gang("runs", "bare", 1, 8)), ("pause", 30), ("submit", Gang("first", "job", 2, 8)), ("pause", 30)]
+        + [("submit", Gang("small", "bare", 2, 1)), ("pause", 30), ("apply again", "first"), ("settle",)],
+        {"queue": "fifo"},
+    ),
+    "a-gang-that-gets-due-while-nothing-happens": days.Day(
+        "hgx-h100=3",
+        [("submit", Gang("runs", "bare", 2, 8, tenant="a")), ("pause", 30)]
+        + [("submit", Gang("waits", "bare", 2, 2, tenant="a")), ("settle",)],
+        {"quotas": True, "patience_s": 600.0},
+    ),
+    "an-evicted-pod-without-a-controller-hangs": days.Day(
+        "hgx-h100=2",
+        [*FULL, ("ready", N1, False), ("submit", Gang("vip", "bare", 1, 8, 1000)), ("settle",)],
+        {"preempt": "execute"},
+    ),
 }
 """Days on which something was wrong once."""
 

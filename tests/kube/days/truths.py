@@ -12,6 +12,8 @@ from tests.kube.days import towns
 CLAIMS, RECORDS = towns.CLAIMS, towns.RECORDS
 SLICES = "resourceslices.resource.k8s.io"
 
+LACKING = ("InsufficientGPUs", "GPUsTooScattered", "NodesClosed")
+
 Record = tuple[str, str, str]
 """Phase, reason and message."""
 
@@ -56,7 +58,7 @@ def seen(town: towns.Town) -> dict[str, Seen]:
 def records(town: towns.Town) -> dict[str, Record]:
     """Return phase, reason and message of each record, without what a new scheduler can't know.
 
-    That is what was in use when a gang was refused for good. What a gang would lose grows with time.
+    That is what was in use when a gang was refused for good. What a gang would lose grows with time, and so others would leave.
     """
     statuses = {}
     for item in town.of(RECORDS):
@@ -64,8 +66,16 @@ def records(town: towns.Town) -> dict[str, Record]:
         phase, message = status.get("phase", ""), status.get("message", "")
         words = re.sub(r"lacks.*?(?=, even when empty|$)", "", message) if phase == "Rejected" else message
         words = re.sub(r"; nodes (with GPUs that take nothing new|that are left out).*| at a loss of [^;]*", "", words)
+        words = re.sub(r"it would start in [^;]*", "it would start", words)
         statuses[item["metadata"]["name"]] = phase, status.get("reason", ""), words
     return statuses
+
+
+def kept_nodes(town: towns.Town) -> set[str]:
+    """Return the nodes that are said to be kept for a gang which has waited too long."""
+    said = " ".join(f"{message};" for _, _, message in records(town).values())
+    lists = re.findall(r"(?:kept for it as they get free|which has waited too long): ([^;)]*)", said)
+    return {node for each in lists for node in each.split(", ")}
 
 
 def said_anew(town: towns.Town, before: dict[str, Record], after: dict[str, Record]) -> Iterator[str]:
@@ -74,6 +84,9 @@ def said_anew(town: towns.Town, before: dict[str, Record], after: dict[str, Reco
     for name in before.keys() & after.keys() if silent else ():
         phases = {before[name][0], after[name][0]}
         if phases <= {"Waiting", "Rejected"} or (phases == {"Running"} and after[name][1] == "DevicesNotPublished"):
+            after = after | {name: before[name]}
+    for name in before.keys() & after.keys() if town.settings["queue"] == "fifo" else ():
+        if before[name][1] in LACKING and after[name][1] == "BehindInQueue":  # it was first once, and both are true
             after = after | {name: before[name]}
     return differences(before, after)
 
@@ -110,7 +123,8 @@ def free(town: towns.Town) -> dict[str, list[str]]:
 
 def fits(town: towns.Town, gang: towns.Gang, count: int) -> bool:
     """Return whether so many pods of a gang fit into what is free, on nodes of one model, and in one rack if it must."""
-    rooms = {node: len(devices) // gang.gpus for node, devices in free(town).items()}
+    kept = kept_nodes(town)
+    rooms = {node: len(devices) // gang.gpus for node, devices in free(town).items() if node not in kept}
     if gang.node:
         rooms = {node: room for node, room in rooms.items() if node == gang.node}
     groups: Counter[str] = Counter()
@@ -221,6 +235,8 @@ def _waits_in_vain(town: towns.Town, waiting: list[Any]) -> Iterator[str]:
         running = len(workers) - len(wait)
         if not running and len(workers) < (gang.least if gang.kind == "group" and gang.least else gang.size):
             continue  # it waits for pods
+        if running and records(town).get(record_of(town, gang), ("", ""))[1] == "DevicesNotPublished":
+            continue  # it does not grow while nothing tells where its devices lie, and says so
         need = 1 if running else gang.least or len(wait)
         if town.settings["queue"] == "fifo" and len(waiting) > 1:
             continue
