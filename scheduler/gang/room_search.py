@@ -384,7 +384,7 @@ def spared(victim: str, leaving: Collection[str], weaker: Sequence[victim_search
         return "budget"
     rivals = [other for other, _ in cheaper if other.priority <= own.priority]
     if rivals:
-        last = not own.resident and all(other.resident and other.priority == own.priority for other in rivals)
+        last = not own.resident and any(other.resident and other.priority == own.priority for other in rivals)
         return "resident" if last else "place"
     return "priority" if cheaper else ""
 

@@ -56,6 +56,15 @@ def test_who_leaves_is_told_what_spared_those_that_would_lose_less(why: str) -> 
     assert (leaves.gang.name, leaves.spared) == ("b4" if why else "b5", why)
 
 
+def test_a_resident_that_was_spared_is_named_beside_gangs_in_other_places() -> None:
+    machine = core(preempt=True)
+    for number in range(6):
+        machine.handle(events.GangSubmitted(gang(f"b{number}", 1, resident=number == 5)), 100 * number)
+    high = gangs.closed_to(gang("high", 1, priority=5), nodes_of(machine.held["b4"].placement, machine))
+    [leaves] = [each for each in machine.handle(events.GangSubmitted(high), 700) if isinstance(each, effects.Evict)]
+    assert (leaves.gang.name, leaves.spared) == ("b3", "resident")
+
+
 def test_a_gang_leaves_for_none_that_is_less_important_than_one_of_its_pods() -> None:
     for fields in ({}, {"quotas": QUOTAS}):
         machine = core(preempt=True, **fields)
