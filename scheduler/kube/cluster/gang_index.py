@@ -73,7 +73,7 @@ class GangIndex:
                 self.mark_sensitive()  # terms of pods elsewhere may select it by its labels
             case "inferencepools" if _policy(change.before) != _policy(change.after):
                 self._mark(key for key, identity in self._known.items() if identity.namespace == change.key[0])
-            case kueue.WORKLOADS if change.before and change.after and change.before.priority != change.after.priority:
+            case kueue.WORKLOADS if change.before and change.after and _concerns_pods(change.before, change.after):
                 self._mark(key for key, identity in self._known.items() if identity.namespace == change.key[0])
             case "podgroups":
                 self._regroup(self._grouped.get(change.key, ()))
@@ -304,3 +304,8 @@ def _for_quorum(pod: pods.Pod | None) -> tuple[str, bool, bool] | None:
     if pod is None or not (group := group_rules.key_of(pod)):
         return None
     return group, pod.finished, bool(pod.place)
+
+
+def _concerns_pods(before: kueue.Workload, after: kueue.Workload) -> bool:
+    """Return whether a Workload has got another priority, or has lost the quota on which its pods run."""
+    return before.priority != after.priority or (before.admitted and after.without_quota and not before.without_quota)

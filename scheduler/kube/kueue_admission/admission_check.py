@@ -365,7 +365,7 @@ class CheckedWorkloads:
         own = [check for check in case.workload.checks if check.name in self.checks]
         if not any(_is_stale(check, case.answer, case.reworded) for check in own):
             return []
-        said = reservation_answer.entry(case.answer, case.workload, now)
+        said = reservation_answer.entry(case.answer, case.workload, now, any(check.retries for check in own))
         return [Report(case.workload, tuple(_entry(check, said) for check in own))]
 
 

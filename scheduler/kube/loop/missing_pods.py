@@ -250,13 +250,14 @@ class MissingPods:
         return f"the gang ends: {reasons.counted(holders, 'pod still has its', 'pods still have their')} devices"
 
     def _has_lost_quota(self, workload: observed_gangs.ObservedGang) -> bool:
-        """Return whether Kueue has evicted the pods: the next ones wait in its queue, or are not made before their turn."""
+        """Return whether the pods have lost their quota: the next ones wait in Kueue, or are not made before their turn."""
         members = [member.pod for member in workload.members]
         groups = {pod.annotations.get(marks.KUEUE_GROUP) or pod.labels.get(marks.KUEUE_GROUP, "") for pod in members}
-        groups |= {pod.annotations.get(marks.KUEUE_WORKLOAD, "") for pod in members}
+        named = groups | {pod.annotations.get(marks.KUEUE_WORKLOAD, "") for pod in members}
         stored = self.core.known.store[kueue.WORKLOADS]
-        asked = (stored.get((workload.identity.namespace, group)) for group in groups)
-        return any(each is not None and "Evicted" in each.true for each in asked)
+        asked = filter(None, (stored.get((workload.identity.namespace, name)) for name in named))
+        # A job says itself that it is suspended. A group of pods has only its Workload to say that it is on hold.
+        return any(each.without_quota if each.name in groups else "Evicted" in each.true for each in asked)
 
     def _places_kept_s(self, gang: tracked_gangs.TrackedGang) -> float:
         return self._kept_s(gang) if self._any_left(gang) else patience.REMAKE_S

@@ -154,6 +154,14 @@ class Workload:
         return "QuotaReserved" in self.true and self.active and not self.deleting and not ending
 
     @property
+    def without_quota(self) -> bool:
+        """Return whether its next pods have to wait for quota: it is evicted, queued, or on hold with no replicas.
+
+        A finished Workload says nothing of them: an elastic job goes on with its next one.
+        """
+        return "Evicted" in self.true or self.true.isdisjoint(("QuotaReserved", "Finished"))
+
+    @property
     def additions(self) -> tuple[tuple[str, node_admission.Admission], ...]:
         """Return the node selectors and tolerations that checks have Kueue write into the pods, with their pod sets."""
         updates = (update for check in self.checks if check.state == "Ready" for update in check.updates)

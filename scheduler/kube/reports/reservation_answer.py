@@ -18,6 +18,11 @@ EVICTED = "Muster has evicted the gang; its GangPlacement says what it waits for
 NOTHING_KEPT = "no devices are kept for it any more; its pods wait for room as without Kueue"
 """What a check says that stays Ready, since the job has been admitted."""
 
+KEEPS_QUOTA = (
+    "; Kueue keeps its quota between the retries, also from Workloads that would fit: "
+    "deactivate it (spec.active: false) to let them pass"
+)
+
 
 @dataclass(frozen=True, slots=True)
 class Start:
@@ -75,12 +80,13 @@ Answer = Start | Wait | Reject
 STATES = {Start: "Ready", Wait: "Retry", Reject: "Rejected"}
 
 
-def entry(answer: Answer, workload: kueue.Workload, now: float) -> dict[str, Any]:
-    """Return an entry of ``status.admissionChecks`` without its name."""
+def entry(answer: Answer, workload: kueue.Workload, now: float, retried: bool = False) -> dict[str, Any]:
+    """Return an entry of ``status.admissionChecks`` without its name; `retried` if the check has said Retry before."""
+    tail = KEEPS_QUOTA if retried and isinstance(answer, Wait) else ""
     status: dict[str, Any] = {
         "state": STATES[type(answer)],
         "lastTransitionTime": timestamps.timestamp(now),
-        "message": answer.message[:MESSAGE_LENGTH],
+        "message": answer.message[: MESSAGE_LENGTH - len(tail)] + tail,
     }
     if isinstance(answer, Wait):
         least, greatest = RETRY_S

@@ -3,7 +3,9 @@
 import pytest
 
 from scheduler.apiserver import client, paths
+from scheduler.gang import serving
 from scheduler.kube.loop import patience
+from scheduler.kube.objects import kueue
 from scheduler.model import names
 from tests.kube import live
 from tests.kube.gangs.test_unranked_pods import indexed
@@ -11,6 +13,7 @@ from tests.kube.kueue_admission import test_kueue_whole
 from tests.kube.kueue_admission.test_kueue_whole import home
 from tests.kube.loop import test_kinds_live
 from tests.kube.loop.test_members_and_bindings import nodes, status
+from tests.patience import until
 
 __all__ = ["home"]
 
@@ -139,3 +142,37 @@ async def test_a_job_that_shrinks_before_it_starts_keeps_no_more_than_it_needs(h
     await home.create(live.pod("next"))
     await home.bound("next")
     assert len(test_kueue_whole.placed(home, "ring")) == 2
+
+
+@pytest.mark.parametrize("first", ["quota", "pod"])
+async def test_the_check_waits_for_the_ending_pod_of_a_set_that_is_on_hold(home: live.Cluster, first: str) -> None:
+    """Kueue takes the quota of a StatefulSet that is scaled to zero at once, and evicts nothing."""
+    maker = await test_kueue_whole.job(home, "set", 1)
+    admitted = [{"type": kind, "status": "True"} for kind in ("QuotaReserved", "Admitted")]
+    await home.api.patch(test_kueue_whole.workload_path("set", "status"), {"status": {"conditions": admitted}})
+    pod = live.pod("set-0")
+    pod["metadata"] |= {
+        "labels": {"kueue.x-k8s.io/pod-group-name": "job-set"},
+        "annotations": {"kueue.x-k8s.io/pod-group-fast-admission": "true"},
+        "ownerReferences": [maker | {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "set"}],
+        "finalizers": ["test.example/ends-slowly"],
+    }
+    await home.create(pod)
+    await home.start()
+    host = (await home.bound("set-0"))["set-0"]
+    known = test_kueue_whole.shell(home).known
+
+    async def loses_quota() -> None:
+        await test_kueue_whole.evict(home, "set")
+        await until(lambda: not known.store[kueue.WORKLOADS]["default", "job-set"].true)
+
+    if first == "quota":
+        await loses_quota()
+    await home.api.delete(paths.of("v1", "pods", "default", "set-0"), grace_s=600)
+    await until(lambda: known.store["pods"]["default", "set-0"].deleting)
+    if first == "pod":
+        await loses_quota()
+    await test_kueue_whole.job(home, "next", 1)
+    await test_kueue_whole.admit(home, "next", 1, {host: 1})
+    said = await home.until(status(home, "job-next", "lacks"))
+    assert serving.ENDING in said["message"]
