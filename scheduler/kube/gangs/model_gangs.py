@@ -228,7 +228,8 @@ def _minimum(
 ) -> int:
     """Return how many pods have to be placed for the gang to start, 0 for all; the owner is the first of `everyone`."""
     size, spare = sum(role.count for role in gang_roles), sum(role.spare for role in gang_roles)
-    by_role = outline.identity.kind == marks.JOBSET and any(part.least for part in outline.parts)
+    on_pods = any(role.own_minimum for role in gang_roles)
+    by_role = on_pods or (outline.identity.kind == marks.JOBSET and any(part.least for part in outline.parts))
     wishes = filter(None, (each.min_member for each in (everyone[:1] if by_role else everyone)))
     minimum = topology_requests.agreed(wishes, outline.where, names.MIN_MEMBER, updated) or 0
     most = outline.in_all_stages if outline.in_all_stages > outline.full else size  # a smaller stage starts whole
@@ -255,7 +256,8 @@ def _minimum(
         return min(max(minimum, size - spare, 1), size) if minimum or spare else 0
     beside = sum(len(part.slots) for part in outline.parts) - size
     """Pods that need no devices: the owner's minimum counts them."""
-    return min(minimum or (outline.min_member and max(1, outline.min_member - beside)), size)
+    minimum = minimum or (outline.min_member and max(1, outline.min_member - beside))
+    return min(max(minimum, size - spare) if on_pods else minimum, size)
 
 
 def _tenant(outline: outlines.GangOutline, members: Sequence[pods.Pod], objects: outlines.Objects) -> str:

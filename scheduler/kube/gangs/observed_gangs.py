@@ -142,6 +142,8 @@ class ObservedGang:
         Roles of several Jobs, each of which has its own affinity or spread by ``matchLabelKeys``.
     share : Share or None
         None for a gang that may start by itself.
+    role_is_short : bool
+        Whether it waits for pods that a role lacks for its own minimum: no other pod may take their room.
     """
 
     identity: Identity
@@ -156,6 +158,7 @@ class ObservedGang:
     unbindable: bool = False
     of_jobs: frozenset[str] = frozenset()
     share: Share | None = None
+    role_is_short: bool = False
 
     @property
     def lone(self) -> bool:

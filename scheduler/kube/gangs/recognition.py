@@ -205,6 +205,7 @@ def _workload(
             missing=size - len(members),
             waiting_for=waits or lacks,
             unbindable=bool(lacks),
+            role_is_short=any(roles.below_minimums(gang_roles)),
             of_jobs=frozenset(role.name for role in gang_roles if role.of_jobs),
         )
     except outlines.NotYet as missing:
@@ -247,6 +248,7 @@ def _waiting(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], si
         leaving = [pod for pod in role.seats.values() if pod.deleting]
         if leaving:
             yield f"the successor of pod {leaving[0].key}, which is being deleted"
+    yield from roles.below_minimums(gang_roles)
     yield from _gates(gang_roles)
     if any(not (where.domain or where.node) for where in outline.within):
         yield "a node for the leader"

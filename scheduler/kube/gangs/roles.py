@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from scheduler import bad_input
 from scheduler.kube.gangs import observed_gangs, outlines, ranks, topology_requests
 from scheduler.kube.objects import pod_spreading, pods
-from scheduler.model import gangs, names, node_admission, requests
+from scheduler.model import annotations, gangs, names, node_admission, requests
 
 PARTED = "-from-"
 """Stands between the name of a role and the first index of its later part."""
@@ -48,6 +48,8 @@ class Role:
         What it shares its domain with as a part of a role, see `RUNS`; "" for nothing.
     of_jobs : bool
         Whether it has several `runs` of pods, and could not be parted into them.
+    own_minimum : bool
+        Whether a minimum on its pods is that of their role, and not that of the gang.
     """
 
     name: str
@@ -60,6 +62,7 @@ class Role:
     spare: int = 0
     group: str = ""
     of_jobs: bool = False
+    own_minimum: bool = False
 
 
 def of(outline: outlines.GangOutline, request_of: RequestOf, hopeless: Hopeless | None = None) -> tuple[Role, ...]:
@@ -86,6 +89,7 @@ def of(outline: outlines.GangOutline, request_of: RequestOf, hopeless: Hopeless 
             (placed if role.request is None or has_devices(role.request) else others).append(role)
         if len(placed) > before:
             first += part.span or len(part.slots)
+    placed = _with_minimums(placed, outline)
     extra = _left_out(placed, outline, hopeless)
     needed = [role for role in placed if role.name not in extra] or others
     return (*_spare_last(needed, owner), *_whole_or_not(extra.values(), owner))
@@ -114,6 +118,50 @@ def problem(pod: pods.Pod, request_of: RequestOf) -> str:
     except ValueError as error:
         return str(error)
     return ""
+
+
+def _with_minimums(several: list[Role], outline: outlines.GangOutline) -> list[Role]:
+    """Return the named roles of plain pods with their own minimums, where these can't be meant for the gang.
+
+    They can't where they differ, or where they are below the minimum of the pods' group.
+    """
+    if any(role.part.role or role.request is None for role in several):
+        return several
+    firsts = [role.seats[min(role.seats)] for role in several]
+    if len({pod.annotations.get(names.ROLE) for pod in firsts}) < 2:
+        return several
+    own = [_minimum_on(pod) for pod in firsts]
+    if len(set(own) - {0}) < 2 and not 0 < max(own) < outline.min_member:
+        return several
+    return [
+        replace(role, spare=max(0, role.count - least) if least else 0, own_minimum=True)
+        for role, least in zip(several, own, strict=True)
+    ]
+
+
+def _minimum_on(pod: pods.Pod) -> int:
+    return annotations.read(pod.annotations, f"pod {pod.key}", whole=False).min_member
+
+
+def below_minimums(several: Sequence[Role]) -> Iterator[str]:
+    """Yield the pods that roles lack for their own minimums: pods above another role's minimum would take their room.
+
+    A gang that runs does not wait for them while no pod waits, or one that it needs.
+    """
+    own = [role for role in several if role.own_minimum]
+    members = [pod for role in own for pod in role.seats.values()]
+    running = Counter(pod.annotations.get(names.ROLE, "") for pod in members if pod.released)
+    waiting = [pod for pod in members if not pod.released]
+    needed = (running[pod.annotations.get(names.ROLE, "")] < (_minimum_on(pod) or len(members)) for pod in waiting)
+    if not waiting or (running and any(needed)):
+        return
+    there = (seat.pod for seat in own[0].part.seated if not seat.pod.gone or outlines.has_succeeded(seat.pod))
+    has = Counter(pod.annotations.get(names.ROLE, "") for pod in there)
+    for role in own:
+        pod = role.seats[min(role.seats)]
+        name, least = pod.annotations.get(names.ROLE, ""), _minimum_on(pod)
+        if has[name] < least:
+            yield f"{least - has[name]} of {least} pods of role {name or role.name} ({names.MIN_MEMBER})"
 
 
 def _left_out(several: Sequence[Role], outline: outlines.GangOutline, hopeless: Hopeless | None) -> dict[str, Role]:

@@ -96,7 +96,8 @@ class GangView:
         waiting = [pod for pod in self.known.gangs.members(first.key) if not (pod.node or pod.gone)]
         unable = {pod.uid for pod in waiting if not self._is_plannable(pod, compiled)}
         seen = self.see(first, compiled, unable) if unable else ()
-        return next((each for each in seen if each.identity == identity and each.gang is not None), None)
+        able = (each for each in seen if each.gang is not None and not each.role_is_short)
+        return next((each for each in able if each.identity == identity), None)
 
     def group_problem(self, pod: pods.Pod, compiled: fleet.Compiled) -> str:
         """Say why a pod of the PodGroup of a pod can't be planned; "" where all can."""

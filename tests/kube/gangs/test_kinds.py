@@ -548,6 +548,40 @@ def test_a_pod_group_of_the_other_api_has_its_own_minimum() -> None:
     assert gang.complete and gang.gang and gang.gang.min_member == 2
 
 
+@pytest.mark.parametrize("runs", [False, True], ids=["waits", "runs"])
+@pytest.mark.parametrize(
+    ("whole", "own", "needed"),
+    [(5, (2, 2), "bbaaa"), (3, (2, 0), "bbbaa"), (0, (3, 1), "baaa"), (0, (2, 2), "aa"), (4, (4, 4), "aaaa")],
+)
+def test_minimums_on_plain_pods_are_those_of_their_roles_where_they_cannot_be_the_gangs(
+    whole: int, own: tuple[int, int], needed: str, runs: bool
+) -> None:
+    cluster = bodies.Cluster({**SIGS, "metadata": {"namespace": "ml", "name": "g"}, "spec": {"minMember": whole}})
+    made = []
+    for role, count, least in zip("ab", (6, 3), own, strict=True):
+        notes = {names.ROLE: role} | ({names.MIN_MEMBER: str(least)} if least else {})
+        called = (f"{role}-{index}" for index in range(count))
+        made += [grouped(name, SIGS, annotations=notes) if whole else _annotated(name, 9, **notes) for name in called]
+    if runs:
+        made[0] = replace(made[0], gates=(), node="n", annotations={**made[0].annotations, names.PLANNED_RANK: "0"})
+    seen = cluster.gang(*made)
+    assert seen.gang and "".join(member.pod.name[0] for member in seen.members[: seen.gang.minimum]) == needed
+    assert {member.pod.name: member.number for member in seen.members} == {pod.name: n for n, pod in enumerate(made)}
+
+
+@pytest.mark.parametrize(("running", "waits"), [(0, True), (2, False), (3, True), (5, False)])
+def test_pods_above_a_minimum_leave_the_room_to_a_role_that_lacks_pods_for_its_own(running: int, waits: bool) -> None:
+    cluster = bodies.Cluster({**SIGS, "metadata": {"namespace": "ml", "name": "g"}})
+    made = [
+        grouped(name, SIGS, annotations={names.ROLE: name[0], names.MIN_MEMBER: "2"})
+        for name in ("b-0", "a-0", "a-1", "a-2", "a-3")
+    ]
+    for rank, pod in enumerate(made[:running]):
+        made[rank] = replace(pod, gates=(), node="n", annotations={**pod.annotations, names.PLANNED_RANK: str(rank)})
+    assert cluster.gang(*made).role_is_short == waits
+    assert cluster.gang(*made).waiting_for == (f"1 of 2 pods of role b ({names.MIN_MEMBER})" if waits else "")
+
+
 def test_the_head_of_a_ray_job_is_not_moved() -> None:
     """KubeRay does not make it anew, or Ray has lost the job's state."""
     owner = bodies.owner("RayCluster", "c", "ray.io/v1")
