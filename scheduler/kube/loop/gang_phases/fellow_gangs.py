@@ -4,6 +4,7 @@ Each waits in the queue by itself. Its devices are kept, and not written, until 
 that each kept a part would wait for each other for ever: only the first of them keeps devices for long.
 """
 
+from collections import Counter
 from dataclasses import dataclass, field, replace
 
 from scheduler.kube.gangs import marks, observed_gangs
@@ -11,7 +12,8 @@ from scheduler.kube.gangs.owners import group_rules, pod_groups
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
-from scheduler.model import reasons
+from scheduler.model import gangs, reasons, requests
+from scheduler.placement import engine
 
 PAUSE_S = 60.0
 """A gang that has left its devices to another group asks again after this: its own group may fit beside that one by then."""
@@ -59,6 +61,9 @@ class FellowGangs:
                 f"{reasons.counted(absent, 'more pod')} of {share.where} that can start: the gang is below its minimum"
             )
             return replace(workload, waiting_for=why, unbindable=True)
+        if what := self._too_small(workload.gang, others, share.others):
+            why = f"{what}: it can't hold the gangs that make the minimum of {share.where} together"
+            return replace(workload, waiting_for=why, unbindable=True)
         why = f"room for {reasons.counted(lacks, 'more pod')} of {share.where}, which are of other gangs"
         if self._yields(gang, workload, others, now):
             return replace(workload, waiting_for=why, unbindable=True)
@@ -66,6 +71,31 @@ class FellowGangs:
             return workload
         self._keeping[gang.key] = _turn(workload, others)
         return replace(workload, waiting_for=f"{why}; its own devices are kept")
+
+    def _too_small(self, own: gangs.Gang, others: list[pods.Pod], needed: int) -> str:
+        """Say what has to become larger for a gang and so many pods of other gangs, "" for nothing that is known.
+
+        Otherwise a part of the group would keep its devices for ever.
+        """
+        asked: list[tuple[requests.PodRequest, str]] = []
+        present = {pod.uid for pod in others}
+        for fellow in dict.fromkeys(filter(None, map(self._gang_of, others))):
+            other = fellow.workload.gang
+            if other is not None and other.minimum == other.size:
+                pairs = zip(other.ranks(), fellow.workload.members, strict=False)
+                asked += ((role.request, other.tenant) for (_, role, _), each in pairs if each.pod.uid in present)
+        needed -= len(others) - len(asked)  # nothing is known of those, so they cost nothing
+        if needed <= 0 or own.minimum < own.size:
+            return ""
+        least = sorted(asked, key=lambda each: each[0].gpus)[:needed]
+        mine = [role.request for _, role, _ in own.ranks()]
+        whole = _sum(own, [*mine, *(request for request, _ in least)])
+        refusal = self.core.machine.ledger.refusal(whole)
+        if refusal is not None and refusal.permanent and all(tenant == own.tenant for _, tenant in asked):
+            return f"a larger quota of tenant {own.tenant}"
+        if needed < len(asked) and len({request for request, _ in asked}) > 1:
+            return ""  # other pods than the smallest might fit
+        return "a larger fleet" if engine.never(whole, self.core.compiled.scoring) is not None else ""
 
     def _yields(
         self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, others: list[pods.Pod], now: float
@@ -98,6 +128,13 @@ class FellowGangs:
     def _gang_of(self, pod: pods.Pod) -> tracked_gangs.TrackedGang | None:
         identity = self.core.known.gangs.gang_of((pod.namespace, pod.name))
         return self.core.registry.gangs.get(identity.key) if identity is not None else None
+
+
+def _sum(own: gangs.Gang, asked: list[requests.PodRequest]) -> gangs.Gang:
+    """Return pods as one gang without the rules of their own gangs."""
+    counts = Counter(replace(request, caps=()) for request in asked)
+    roles = (gangs.Role(f"part-{turn}", count, request) for turn, (request, count) in enumerate(counts.items()))
+    return gangs.Gang(own.name, tuple(roles), own.tenant)
 
 
 def _turn(workload: observed_gangs.ObservedGang, others: list[pods.Pod]) -> Turn:
