@@ -36,12 +36,16 @@ class IncompleteGangs:
             if not gang.workload.missing and now >= since + patience.SAY_S:
                 self.running.grow_beside(gang, now)
             self.missing.check(gang, now)
+            if gang.workload.unbindable and gang.plan and {pod.uid for pod in gang.plan.pods} <= set(gang.uids):
+                self.running.write_on(gang, now)  # claims may be allocated; only released pods are given up in time
             return
         for key in self.holders().leaving(gang, now):
             self._leave_volume(self.core.registry.gangs[key], gang.key, now)
         overdue = self.core.overdue.text(member.pod for member in gang.workload.members)
-        if (gang.workload.unbindable or overdue) and not gang.reserver and self.core.machine.knows(gang.key):
-            if overdue:
+        queued = not gang.reserver and self.core.machine.knows(gang.key)
+        late = queued and (bool(overdue) or self._has_lacked_too_long(gang, since, now))
+        if late or (queued and gang.workload.unbindable):
+            if late:
                 self.ends.pause(gang, now)
             gang.waits()
             self.core.decide(events.GangCancelled(gang.key), now)  # in the queue it would get devices that stand idle
@@ -85,6 +89,21 @@ class IncompleteGangs:
         return volume_holders.VolumeHolders(
             core.view, core.compiled, core.registry, core.machine, core.executor.members, self.priorities
         )
+
+    def _has_lacked_too_long(self, gang: tracked_gangs.TrackedGang, since: float, now: float) -> bool:
+        """Return whether a gang in the queue has lacked a pod or a claim for so long that none is about to come."""
+        workload, members = gang.workload, [member.pod for member in gang.workload.members]
+        waits_for_fellows = workload.share is not None and workload.gang is not None and not workload.missing
+        if waits_for_fellows or any(pod.deleting and not pod.gone for pod in members):
+            return False
+        kept_s = self.missing.patience.missing_s or math.inf
+        created = pods.newest_created(members)
+        since = max(since, now - max(0.0, time.time() - timestamps.seconds(created))) if created else since
+        until = since + (kept_s if gang.bare else max(kept_s, patience.OWNER_S))
+        if now + patience.LOOK_S < until:
+            self.core.registry.look_at(gang, until)
+            return False
+        return True
 
     def _lacks_quota(self, gang: tracked_gangs.TrackedGang) -> str:
         """Say which quota keeps missing pods or claims from being made, and which other gangs wait with a part of it."""

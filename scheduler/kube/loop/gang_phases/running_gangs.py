@@ -53,6 +53,10 @@ class RunningGangs:
             self.missing.check_places(gang, now)
         elif gang.unwritten:  # the successors had the places of lost pods, and can't have them any more
             self.missing.check_places(gang, now)
+        self.write_on(gang, now)
+
+    def write_on(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Write the rest of a plan whose writing has failed halfway, once the pause after that is over."""
         begun = gang.state is tracked_gangs.State.WRITING and gang.settled
         if begun and gang.plan is not None and not self.core.registry.postponed(gang, now):
             self.core.executor.go_on(gang, gang.plan)
