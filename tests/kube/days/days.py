@@ -73,6 +73,7 @@ async def lived_in(folder: Path, fleet: str, given: dict[str, Any]) -> AsyncIter
     """Run a scheduler in a cluster where everybody is at work."""
     settings = SETTINGS | given
     quotas = QUOTAS if settings.pop("quotas", False) else {}
+    owned = settings.pop("owned", False)
     if quotas:
         tenants = [{"name": name, "nominal": count} for name, count in quotas.items()]
         document = {"apiVersion": "muster.dev/v1alpha1", "kind": "Quotas", "spec": {"tenants": tenants}}
@@ -80,10 +81,14 @@ async def lived_in(folder: Path, fleet: str, given: dict[str, Any]) -> AsyncIter
         Path(settings["quotas"]).write_text(yaml.safe_dump(document))
     async with live.cluster(folder, fleet) as home:
         await test_kinds_live.install(home, test_kinds_live.SIGS, "PodGroup")
+        if settings.pop("groups", False):
+            await test_kinds_live.install(home, test_kinds_live.NATIVE, "PodGroup")
         for gpus in (1, 2, 4, 8):
             await home.create(live.template(f"gpus-{gpus}", gpus))
         town = towns.Town(home, settings, quotas)
         town.install()
+        if owned:
+            town.own_devices()
         working = asyncio.create_task(town.work())
         await home.start(**settings)
         try:

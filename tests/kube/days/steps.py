@@ -1,8 +1,10 @@
 """The random steps of a day. Each names what it changes, so that a day is still one when steps of it are left out."""
 
 import random
+from dataclasses import replace
 from typing import Any
 
+from scheduler.model import names
 from tests.kube import live
 from tests.kube.days import towns
 from tests.testbed.fleet import presets
@@ -10,15 +12,20 @@ from tests.testbed.fleet import presets
 Step = tuple[Any, ...]
 BURST = 12
 
+WIDER = 1000
+"""Days from this seed on also have groups of other schedulers, shared PodGroups and pods without pins, and more evictions."""
+
 
 def settings(seed: int) -> dict[str, Any]:
     """Return how the scheduler runs on this day."""
     dice = random.Random(f"settings {seed}")
-    return {
+    usual = {
         "queue": dice.choice(["skip", "quick", "fifo", "quick"]),
         "preempt": dice.choice(["execute", "offer", "never"]),
         "quotas": dice.random() < 0.4,
     }
+    wider = {"groups": True, "owned": dice.random() < 0.6, "preempt": dice.choice(["execute", usual["preempt"]])}
+    return usual | wider if seed >= WIDER else usual
 
 
 def fleet(seed: int) -> str:
@@ -39,9 +46,12 @@ def steps(seed: int, nodes: list[str]) -> list[Step]:
     for _ in range(dice.randint(2, 3)):
         for _ in range(dice.randint(5, BURST)):
             if not gangs or dice.random() < 0.4:
-                name = f"g{len(gangs)}"
-                gangs.append(name)
-                made.append(("submit", _gang(dice, name, nodes)))
+                new = [_gang(dice, f"g{len(gangs)}", nodes)]
+                new = _wider(dice, new[0], f"g{len(gangs) + 1}") if seed >= WIDER else new
+                gangs += (gang.name for gang in new)
+                made += (("submit", gang) for gang in new)
+                if seed >= WIDER and new[0].size == 1 and dice.random() < 0.5:
+                    made += ("pause", 1), ("close", new[0].name)
             else:
                 made.append(_step(dice, gangs, nodes))
             if dice.random() < 0.5:
@@ -65,6 +75,21 @@ def _gang(dice: random.Random, name: str, nodes: list[str]) -> towns.Gang:
         level="rack" if dice.random() < 0.15 and size > 1 else "",
         node=dice.choice(nodes) if size == 1 and dice.random() < 0.15 else "",
     )
+
+
+def _wider(dice: random.Random, gang: towns.Gang, following: str) -> list[towns.Gang]:
+    """Return a gang as it is, or as one of the rarer kinds; two that share a PodGroup come together."""
+    match dice.choice(["same", "same", "marked", "shared", "lone"]):
+        case "marked" if (gang.least or gang.size) > 1:  # else each pod is a gang of its own
+            return [replace(gang, kind="marked", driver=False, level="")]
+        case "shared":
+            size, kind = dice.choice([2, 2, 3]), dice.choice(["bare", "owned"])
+            first = towns.Gang(gang.name, kind, 2, gang.gpus, gang.priority, gang.tenant)
+            first = replace(first, group=f"with-{gang.name}", together=2 + size)
+            return [first, replace(first, name=following, size=size)]
+        case "lone":
+            return [towns.Gang(gang.name, "bare", 1, gang.gpus, gang.priority, gang.tenant)]
+    return [gang]
 
 
 def _step(dice: random.Random, gangs: list[str], nodes: list[str]) -> Step:
@@ -165,15 +190,18 @@ def _meddle(town: towns.Town, step: Step) -> None:
                 town.end(gang)
                 town.submit(before)
         case "unclaim", str(gang), int(which):
-            names = {pod["metadata"]["name"] for pod in town.pods(gang)[which : which + 1]}
+            owners = {pod["metadata"]["name"] for pod in town.pods(gang)[which : which + 1]}
             for claim in town.of(towns.CLAIMS):
-                if claim["metadata"]["ownerReferences"][0]["name"] in names:
+                if claim["metadata"]["ownerReferences"][0]["name"] in owners:
                     town.delete(towns.CLAIMS, claim["metadata"]["name"])
         case "template", int(gpus):
             town.delete(towns.TEMPLATES, f"gpus-{gpus}")
             town.create(towns.TEMPLATES, live.template(f"gpus-{gpus}", gpus))
         case "move", str(node), str(rack):
             town.patch("nodes", node, {"metadata": {"labels": {"muster.dev/rack": rack}}})
+        case "close", str(gang):
+            for pod in town.pods(gang):
+                town.taint((pod["metadata"].get("annotations") or {}).get(names.PLANNED_NODE, ""), towns.CORDONED, True)
         case "rejoin", str(node):
             town.remove(node)
             town.bring_back(node)

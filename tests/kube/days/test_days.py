@@ -126,6 +126,21 @@ KNOWN = {
         [*FULL, ("ready", N1, False), ("submit", Gang("vip", "bare", 1, 8, 1000)), ("settle",)],
         {"preempt": "execute"},
     ),
+    "a-podgroup-loses-its-minimum-while-a-plan-is-half-written": days.Day(
+        "hgx-h100=4",
+        [("submit", Gang(name, "bare", 2, 8, group="both", together=4)) for name in ("one", "two")]
+        + [("pause", 30), ("apply again", "one"), ("pause", 0.2), ("succeed", "two", 0), ("pause", 1)]
+        + [("refuse", 409, 12), ("pause", 5), ("settle",)],
+        {"groups": True},
+    ),
+    **{
+        f"a-{what}-is-lost-for-good-while-its-gang-is-first-in-the-queue": days.Day(
+            "hgx-h100=2",
+            [*FULL, ("submit", Gang("first", "bare", 2, 8)), ("pause", 30), ("submit", Gang("next", "bare", 2, 8))]
+            + [("pause", 30), loss, ("pause", 30), ("end", "full"), ("settle",)],
+        )
+        for what, loss in (("pod", ("lose", "first", 0, 0)), ("claim", ("unclaim", "first", 0)))
+    },
 }
 """Days on which something was wrong once."""
 
@@ -135,7 +150,7 @@ def test_what_was_wrong_once_is_well(day: days.Day) -> None:
     assert not days.wrongs(day)
 
 
-@pytest.mark.parametrize("seed", [1, 2, 5])
+@pytest.mark.parametrize("seed", [1, 2, 5, 1001])
 def test_a_random_day(seed: int) -> None:
     """``python -m tests.kube.days SEED`` finds the fewest steps that show a fault."""
     day = days.of(seed)

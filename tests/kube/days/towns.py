@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import itertools
 import time
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -21,11 +22,13 @@ Item = dict[str, Any]
 MERGE = "application/merge-patch+json"
 CLAIMS = "resourceclaims.resource.k8s.io"
 TEMPLATES = "resourceclaimtemplates.resource.k8s.io"
+GROUPS = "podgroups.scheduling.k8s.io"
 RECORDS = "gangplacements.muster.dev"
 SLOW = "test/slow"
 UNREACHABLE = {"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}
 CORDONED = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
 SERVICE = {"key": "ops.example/service", "effect": "NoSchedule"}
+UNOWNED = ("bare", "group", "marked")
 DONE = ("Succeeded", "Failed")
 
 END_S = 2.0
@@ -34,13 +37,19 @@ END_S = 2.0
 LOST_S = 300.0
 """Pods of a node that does not answer are deleted after this, and of a node that is gone after a fifth of it."""
 
+BIND_S = 3.0
+"""kube-scheduler takes so long for a pod without a pin, so that its node can close before."""
+
 REMAKE_S = 10.0
 """The Job controller waits so long before it makes the next pod after one that failed."""
 
 
 @dataclass(frozen=True)
 class Gang:
-    """What a user creates; `least` is the minimum of an elastic gang, 0 for none."""
+    """What a user creates; `least` is the minimum of an elastic gang, 0 for none.
+
+    A gang with a `group` shares that PodGroup with others, and they need so many pods `together`.
+    """
 
     name: str
     kind: str
@@ -52,6 +61,8 @@ class Gang:
     driver: bool = False
     level: str = ""
     node: str = ""
+    group: str = ""
+    together: int = 0
 
 
 @dataclass(repr=False)  # pytest would print the whole cluster for an assertion that fails, which takes many minutes
@@ -64,10 +75,12 @@ class Town:
     gangs: dict[str, Gang] = field(default_factory=dict)
     away: dict[str, list[Item]] = field(default_factory=dict)
     failing: list[int] = field(default_factory=list)
+    made: Counter[str] = field(default_factory=Counter)
     _numbers: Iterator[int] = field(default_factory=itertools.count)
     _remade_at: dict[str, float] = field(default_factory=dict)
     _ended_at: dict[str, float] = field(default_factory=dict)
     _lost_at: dict[str, float] = field(default_factory=dict)
+    _bound_at: dict[str, float] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.server: embedded.Server = self.home.server
@@ -89,6 +102,13 @@ class Town:
         kept = {"metadata": {"name": run_time_records.NAME, "namespace": config.Config().namespace}}
         kind = self.target("configmaps").kind
         self.server.objects.create(Target(kind, config.Config().namespace), kept, "town")
+
+    def own_devices(self) -> None:
+        """Taint all devices as ours: lone pods without a controller then get no pin, and are bound here."""
+        spec = {"deviceSelector": {"driver": "gpu.muster.dev"}, "taint": {"key": names.OWNED, "effect": "NoSchedule"}}
+        self.create("devicetaintrules.resource.k8s.io", {"metadata": {"name": "owned"}, "spec": spec})
+        bind = self.server.controllers._bind
+        self.server.controllers._bind = lambda pod: "" if _is_loose(pod) else bind(pod)  # type: ignore[method-assign]
 
     # The API, from inside.
 
@@ -130,7 +150,10 @@ class Town:
         elif gang.kind == "group":
             group = {"metadata": {"name": gang.name}, "spec": {"minMember": gang.least or gang.size}}
             self.create("podgroups.scheduling.x-k8s.io", group)
-        if gang.kind in ("bare", "group"):
+        if gang.group and self.store.get(GROUPS, "default", gang.group) is None:
+            rule = {"schedulingPolicy": {"gang": {"minCount": gang.together}}, "priority": gang.priority}
+            self.create(GROUPS, {"metadata": {"name": gang.group}, "spec": rule})
+        if gang.kind in UNOWNED:
             for _ in range(gang.size):
                 self._make(gang)
             if gang.driver:
@@ -140,9 +163,10 @@ class Town:
     def _make(self, gang: Gang, driver: bool = False) -> None:
         """Create the next pod of a gang."""
         name = f"{gang.name}-{next(self._numbers)}"
+        self.made[gang.name] += 1
         size = gang.size + gang.driver
         notes = {"required_level": gang.level} if gang.level else {}
-        if gang.least and gang.kind != "group":
+        if gang.least and gang.kind not in ("group", "marked"):
             notes["min_member"] = str(gang.least)
         annotated = gang.kind in ("bare", "owned") and (size > 1 or gang.driver)
         if gang.driver:
@@ -153,6 +177,11 @@ class Town:
             labels[names.TENANT] = gang.tenant
         if gang.kind == "group":
             labels["scheduling.x-k8s.io/pod-group"] = gang.name
+        if gang.kind == "marked":
+            marks = {"name": gang.name, "min-available": str(gang.least or gang.size)}
+            pod["metadata"]["annotations"] |= {f"gang.scheduling.koordinator.sh/{key}": marks[key] for key in marks}
+        if gang.group:
+            pod["spec"]["schedulingGroup"] = {"podGroupName": gang.group}
         if driver:
             del pod["spec"]["resourceClaims"]
         pod["metadata"]["labels"] = labels
@@ -189,7 +218,7 @@ class Town:
         storage = {"job": "jobs.batch", "owned": "configmaps", "group": "podgroups.scheduling.x-k8s.io"}.get(gang.kind)
         if storage:
             self.delete(storage, name)
-        if gang.kind in ("bare", "group"):
+        if gang.kind in UNOWNED:
             for pod in self.pods(name):
                 self.delete("pods", pod["metadata"]["name"])
 
@@ -280,7 +309,7 @@ class Town:
         while True:
             news.clear()
             self.control()
-            now, times = time.monotonic(), (self._remade_at, self._ended_at, self._lost_at)
+            now, times = time.monotonic(), (self._remade_at, self._ended_at, self._lost_at, self._bound_at)
             due = min((at for each in times for at in each.values() if at > now), default=None)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(None if due is None else max(0.05, due - time.monotonic())):
@@ -323,9 +352,30 @@ class Town:
             self.patch(
                 "pods", name, {"status": {"phase": "Running", "startTime": started, "conditions": conditions}}, "status"
             )
+        elif not node and _is_loose(pod):
+            self._follow_claim(pod)
         elif not node and _is_free_driver(pod) and (free := self._open_node()):
             binding = {"target": {"kind": "Node", "name": free}}
             self.server.objects.bind(self.target("pods", name, "binding"), binding, "kube-scheduler")
+
+    def _follow_claim(self, pod: Item) -> None:
+        """Bind a pod without a pin where its devices are, or free them if only other nodes take it."""
+        meta, now = pod["metadata"], time.monotonic()
+        own = (claim for claim in self.of(CLAIMS) if claim["metadata"]["ownerReferences"][0]["uid"] == meta["uid"])
+        claim = next((claim for claim in own if (claim.get("status") or {}).get("allocation")), None)
+        if claim is None:
+            self._bound_at.pop(meta["uid"], None)
+        if claim is None or now < self._bound_at.setdefault(meta["uid"], now + BIND_S):
+            return
+        name = claim["status"]["allocation"]["devices"]["results"][0]["pool"]
+        if (node := self.node(name)) is not None and not node["spec"].get("taints"):
+            users = [{"resource": "pods", "name": meta["name"], "uid": meta["uid"]}]
+            self.patch(CLAIMS, claim["metadata"]["name"], {"status": {"reservedFor": users}}, "status")
+            binding = {"target": {"kind": "Node", "name": name}}
+            self.server.objects.bind(self.target("pods", meta["name"], "binding"), binding, "kube-scheduler")
+        elif self._open_node():
+            freed = dict.fromkeys(("allocation", "reservedFor", "devices"))
+            self.patch(CLAIMS, claim["metadata"]["name"], {"status": freed}, "status")
 
     def _open_node(self) -> str:
         nodes = (node for node in self.of("nodes") if not node["spec"].get("taints"))
@@ -396,6 +446,11 @@ def quiet_scheduler(monkeypatch: Any, looks_ahead: bool = False) -> None:
     monkeypatch.setattr(served_versions.ServedVersions, "run", sleep)
     monkeypatch.setattr(served_versions.ServedVersions, "wait", sleep)
     monkeypatch.setattr(live.Cluster, "kubelet", sleep)
+
+
+def _is_loose(pod: Item) -> bool:
+    planned = names.PLANNED_NODE in (pod["metadata"].get("annotations") or {})
+    return planned and not pod["spec"].get("schedulingGates") and "affinity" not in pod["spec"]
 
 
 def _is_free_driver(pod: dict[str, Any]) -> bool:

@@ -88,12 +88,17 @@ def said_anew(town: towns.Town, before: dict[str, Record], after: dict[str, Reco
     for name in before.keys() & after.keys() if town.settings["queue"] == "fifo" else ():
         if before[name][1] in LACKING and after[name][1] == "BehindInQueue":  # it was first once, and both are true
             after = after | {name: before[name]}
+    for name in (record_of(town, gang) for gang in town.gangs.values() if gang.group):
+        if name in before and name in after and before[name][0] == after[name][0] == "Waiting":
+            after = after | {name: before[name]}  # either of two gangs of one age may keep the devices
     return differences(before, after)
 
 
 def record_of(town: towns.Town, gang: towns.Gang) -> str:
     if gang.kind == "group":
         return f"sigs-podgroup-{gang.name}"
+    if gang.kind == "marked":
+        return f"group-{gang.name}"
     if gang.kind == "job":
         return f"job-{gang.name}"
     return f"gang-{gang.name}" if gang.size + gang.driver > 1 else ""
@@ -170,8 +175,8 @@ def faults(town: towns.Town) -> Iterator[str]:
             if written.get(key, ("",))[0] == "Running" and not pods:
                 yield f"{gang.name}: no pod runs, and its record says {written[key]}"
             continue
-        wait = [pod for pod in workers if gated(pod)]
-        unbound = [pod for pod in workers if not gated(pod) and not pod["spec"].get("nodeName")]
+        wait = [pod for pod in workers if gated(pod) or _is_displaced(town, pod)]
+        unbound = [pod for pod in workers if pod not in wait and not pod["spec"].get("nodeName")]
         record = written.get(key)
         if unbound:
             yield f"{gang.name}: released and not bound: {[pod['metadata']['name'] for pod in unbound]}; {record}"
@@ -190,10 +195,33 @@ def faults(town: towns.Town) -> Iterator[str]:
             continue  # it says what a pod still holds
         if not any(record_of(town, gang) == name for gang in town.gangs.values()):
             yield f"record {name} of a gang that is gone: {written[name]}"
+    yield from _halves(town)
+    if any("its own devices are kept" in message for _, _, message in written.values()):
+        return  # nothing says which: what is free can't be counted
     yield from _waits_in_vain(town, waiting)
     for gang, wait, workers in waiting:
         if len(wait) == len(workers) and (record := written.get(record_of(town, gang))):
             yield from (f"{gang.name}: {fault}: {record}" for fault in _untrue(town, gang, record))
+
+
+def _is_displaced(town: towns.Town, pod: towns.Item) -> bool:
+    """Return whether a pod without a pin waits again, which no gate can show any more."""
+    placed = pod["spec"].get("nodeName") or "affinity" in pod["spec"]
+    return not placed and pod["metadata"]["name"] not in given(town)
+
+
+def _halves(town: towns.Town) -> Iterator[str]:
+    """Yield the gangs and groups that have started below their minimum, of those that never lost a pod."""
+    together = defaultdict(list)
+    for gang in town.gangs.values():
+        together[gang.group or gang.name].append(gang)
+    for name, gangs in together.items():
+        pods = [pod for gang in gangs for pod in town.pods(gang.name) if alive(pod)]
+        least = gangs[0].together or gangs[0].least or gangs[0].size
+        started = sum(not gated(pod) for pod in pods if not pod["metadata"]["labels"].get("driver"))
+        whole = len(pods) == sum(town.made[gang.name] for gang in gangs) >= least
+        if whole and gangs[0].kind != "job" and 0 < started < least:  # a Job may have been made larger
+            yield f"{name}: {started} pods have started, and it needs {least}"
 
 
 def _untrue(town: towns.Town, gang: towns.Gang, record: Record) -> Iterator[str]:
@@ -233,8 +261,13 @@ def _waits_in_vain(town: towns.Town, waiting: list[Any]) -> Iterator[str]:
     """Yield the gangs that could start now; with a strict queue only the first may."""
     for gang, wait, workers in waiting:
         running = len(workers) - len(wait)
-        if not running and len(workers) < (gang.least if gang.kind == "group" and gang.least else gang.size):
+        if not running and len(workers) < ((gang.kind in ("group", "marked") and gang.least) or gang.size):
             continue  # it waits for pods
+        fellows = [each for each in town.gangs.values() if gang.group and each.group == gang.group]
+        theirs = [pod for each in fellows for pod in town.pods(each.name) if alive(pod)]
+        if gang.group and len(theirs) < gang.together:
+            continue
+        wait = [pod for pod in theirs if gated(pod)] or wait
         if running and records(town).get(record_of(town, gang), ("", ""))[1] == "DevicesNotPublished":
             continue  # it does not grow while nothing tells where its devices lie, and says so
         need = 1 if running else gang.least or len(wait)

@@ -8,7 +8,7 @@ import pytest
 from scheduler.kube.gangs import marks
 from scheduler.model import names
 from tests.kube import live
-from tests.kube.days import towns, truths
+from tests.kube.days import clocks, days, towns, truths
 from tests.kube.tracking import groups
 from tests.kube.tracking.groups import job, running
 
@@ -111,3 +111,21 @@ def test_a_job_with_the_name_of_its_pod_group_waits_for_the_rest(
         assert running(town) == 2
 
     groups.run(tmp_path, monkeypatch, play, 2)
+
+
+@pytest.mark.parametrize("small", ["fleet", "quota"])
+@clocks.virtual
+async def test_a_group_that_never_fits_keeps_nothing(
+    small: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    towns.quiet_scheduler(monkeypatch)
+    fleet = "hgx-h100=3" if small == "fleet" else "hgx-h100=4"
+    async with days.lived_in(tmp_path, fleet, {"groups": True, "quotas": small == "quota"}) as town:
+        for name in ("g1", "g2"):
+            town.submit(towns.Gang(name, "bare", 2, 8, tenant="a", group="g", together=4))
+        await asyncio.sleep(20)
+        town.submit(towns.Gang("late", "bare", 2, 8, tenant="a"))
+        await asyncio.sleep(20)
+        said = truths.records(town)
+        assert said["gang-late"][0] == "Running"
+        assert all(f"a larger {small}" in said[name][2] for name in ("gang-g1", "gang-g2"))
