@@ -114,9 +114,29 @@ class GangUpdates:
         # in the order of the queue, which the first list of a new leader does not have: each may start before the next is seen.
         members = self.core.known.gangs.members
         turn = {key: (key not in held, *_turn(members(key))) for key in changed}
+        # One that only wants pods above its minimum stands before its equals: a more important gang would evict it for them.
+        for key in [key for key in changed if key in held and self._only_grows(key)]:
+            turn[key] = True, True, turn[key][2], ""
+            self._protect(self.core.registry.gangs[key], now)
         for identity in sorted(changed.values(), key=lambda identity: turn[identity.key]):
             self.budgets.update(now)  # the gang before may have made others leave
             self._look(identity, now)
+
+    def _only_grows(self, key: str) -> bool:
+        """Return whether a gang has its minimum, all of its planned pods run on, and further ones wait."""
+        gang = self.core.registry.gangs.get(key)
+        asked = gang.workload.gang if gang is not None else None
+        if gang is None or gang.plan is None or asked is None or not asked.minimum <= len(gang.plan.pods) < asked.size:
+            return False
+        members = self.core.known.gangs.members(key)
+        running = {pod.uid for pod in members if pod.node and not (pod.gone or pod.deleting)}
+        return all(pod.uid in running for pod in gang.plan.pods)
+
+    def _protect(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Let the machine know what an eviction of a gang would cost, before those are looked at that might evict it."""
+        self._running.note_ending(gang, now)
+        self.budgets.update_gang(gang, now)
+        self._running.note_checkpoint(gang, now)
 
     def _follow_starts(self, changed: Container[str], now: float) -> None:
         """Take note of pods that have started or become ready. To read their gangs anew would be most of a turn's work."""

@@ -1,8 +1,11 @@
 """A cluster that has settled stays as it is when the scheduler restarts, and all that it says is true."""
 
+import asyncio
+from pathlib import Path
+
 import pytest
 
-from tests.kube.days import days
+from tests.kube.days import clocks, days, towns, truths
 from tests.kube.days.towns import Gang
 
 N0, N1, N2 = (f"sim-b00-r00-n0{number}" for number in range(3))
@@ -156,3 +159,22 @@ def test_a_random_day(seed: int) -> None:
     day = days.of(seed)
     wrong = days.wrongs(day)
     assert not wrong, "\n".join([str(day), *wrong])
+
+
+@clocks.virtual
+async def test_a_new_scheduler_lets_no_gang_grow_into_what_a_more_important_one_takes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=2", {"preempt": "execute"}) as town:
+        for gang in (Gang("ends", "bare", 1, 8), Gang("elastic", "bare", 2, 8, least=1)):
+            town.submit(gang)
+            await asyncio.sleep(30)
+        await town.home.stop()
+        town.end("ends")
+        town.submit(Gang("vip", "bare", 1, 8, 1000))
+        await asyncio.sleep(30)
+        await town.home.start(**town.settings)
+        await asyncio.sleep(30)
+        runs = {name: bool(pod.node) for name, pod in truths.seen(town).items()}
+        assert runs == {"elastic-1": True, "elastic-2": False, "vip-3": True}
