@@ -242,3 +242,27 @@ def test_executors_join_their_driver_as_it_makes_them(tmp_path: Path, monkeypatc
             assert running(town) == count
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+@pytest.mark.parametrize(
+    ("minimums", "words", "started"),
+    [
+        ((2, 2), "", 2),
+        ((2, 3, 2), "is 3 on pod p-1 and 2 on pod p-0, and the largest counts", 3),
+        ((2, 3), "is 3 on pod p-1 and 2 on pod p-0, and the largest counts", 0),
+        ((1, 2), "is 1 on pod p-0, which starts alone and does not count", 1),
+    ],
+)
+def test_pods_of_one_group_with_different_minimums_are_told(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, minimums: tuple[int, ...], words: str, started: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        for index, least in enumerate(minimums):
+            pod = live.pod(f"p-{index}")
+            pod["metadata"]["labels"] = {"gang": "g", **early(least)}
+            town.create("pods", pod)
+        await asyncio.sleep(60)
+        told = [event["message"] for event in town.of("events") if "min-available" in event["message"]]
+        assert running(town) == started and bool(told) == bool(words) and all(words in text for text in told)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")

@@ -4,6 +4,7 @@ Early coscheduling, Koordinator, Armada and YuniKorn have that number on pods. V
 of their own, which Muster does not watch.
 """
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
@@ -88,6 +89,23 @@ def needed(members: Sequence[pods.Pod], beside: Sequence[pods.Pod]) -> int | Non
     return max(1, number - sum(bool(pod.place) for pod in beside))
 
 
+def disagreement(group: str, among: Sequence[pods.Pod]) -> str:
+    """Say how the minimums differ that the pods of a group carry, `among` those of its namespace; "" if they agree."""
+    said = sorted(
+        (int(written[1]), pod.name, written[0])
+        for pod in among
+        if not pod.gone and _group(pod.labels, pod.annotations) == group
+        if (written := _minimum(pod.labels, pod.annotations)) and re.fullmatch(r"[0-9]{1,9}", written[1])
+    )
+    if not said or said[0][0] == said[-1][0]:
+        return ""
+    (low, first, key), (high, last, _) = said[0], said[-1]
+    remedy = "write the same number on all pods of the group"
+    if not any(counted(pod.labels, pod.annotations) for pod in among if pod.name == first):
+        return f"{key} is {low} on pod {first}, which starts alone and does not count; {remedy}"
+    return f"{key} is {high} on pod {last} and {low} on pod {first}, and the largest counts; {remedy}"
+
+
 def task_groups(pod: pods.Pod) -> dict[str, int]:
     """Return the minimum of each task group of YuniKorn that a pod lists.
 
@@ -116,6 +134,11 @@ def task_groups(pod: pods.Pod) -> dict[str, int]:
 def field(pod: pods.Pod, key: str) -> str:
     """Return where a pod has a key, for messages."""
     return f"metadata.{'labels' if key in pod.labels else 'annotations'}[{key}]"
+
+
+def _group(labels: Entries, notes: Entries) -> str:
+    """Return the name that stands beside a written minimum, also where the pod starts alone; "" for none."""
+    return next(filter(None, (labels.get(key) or notes.get(key) for key in names.COUNTED_GROUPS)), "")
 
 
 def _minimum(labels: Entries, notes: Entries) -> tuple[str, str] | None:

@@ -4,7 +4,7 @@ Other marks refuse no pod. Operators and Spark write them whatever the scheduler
 """
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from scheduler.kube.gangs import marks, observed_gangs, outlines
@@ -57,6 +57,8 @@ def unread(workload: observed_gangs.ObservedGang) -> Iterator[str]:
     """Yield a sentence for each mark by which a gang may be only a part of what is to start together."""
     identity = workload.identity
     size = len(workload.members) + workload.missing
+    if differing := disagreement(workload, (member.pod for member in workload.members)):
+        yield differing
     for pod in (member.pod for member in workload.members if identity.kind in (*OWN_GANGS, marks.MARKED_GROUP)):
         mark = group_marks.of(pod.labels, pod.annotations)
         if mark is None or pod.group or marks.SIGS_GROUP in pod.labels:  # a PodGroup that is read says more
@@ -66,6 +68,14 @@ def unread(workload: observed_gangs.ObservedGang) -> Iterator[str]:
         if not (mark.counted or _is_whole(identity, size, pod, mark)):
             so = "this pod starts alone" if identity.kind == "Pod" else f"{identity.where} waits for no other pods"
             yield f"{mark.key} makes no gang for Muster, so {so}; {REMEDY}"
+
+
+def disagreement(workload: observed_gangs.ObservedGang, among: Iterable[pods.Pod]) -> str:
+    """Say how the minimums of a group differ `among` some pods; "" once it has started: a rollout may change them."""
+    identity = workload.identity
+    if identity.kind != marks.MARKED_GROUP or any(member.pod.released for member in workload.members):
+        return ""
+    return group_marks.disagreement(identity.owner, [pod for pod in among if pod.namespace == identity.namespace])
 
 
 def _is_whole(identity: observed_gangs.Identity, size: int, pod: pods.Pod, mark: group_marks.Mark) -> bool:

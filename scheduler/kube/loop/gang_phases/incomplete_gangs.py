@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from scheduler.apiserver import timestamps
 from scheduler.gang import effects, events
 from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.gangs.owners import marked_groups
 from scheduler.kube.loop import decisions, missing_pods, patience
 from scheduler.kube.loop.gang_phases import gang_ends, running_gangs
 from scheduler.kube.objects import pods
@@ -60,6 +61,7 @@ class IncompleteGangs:
             why = self._lacks_quota(gang) or overdue.removeprefix("; ")
             if gang.workload.missing and not why:
                 why = group_minimums.remedy(gang).removeprefix("; ")
+                why = why or marked_groups.disagreement(gang.workload, self.core.known.store["pods"].values())
             kept = "devices are kept for it meanwhile" if gang.reserver and gang.placement is not None else ""
             self.core.executor.say_lacks(gang, "; ".join(filter(None, (why, kept))))
             return
