@@ -246,11 +246,14 @@ def _minimum(
     if updated and outline.min_member > 1:
         minimum = 0  # the group's own minimum follows its pods once it has started
     if minimum and outline.min_member > 1 and minimum != outline.min_member:
+        named = any(names.ROLE in pod.annotations for role in gang_roles for pod in _pods(role))
+        may_wait = named and minimum < outline.min_member and not any(part.role for part in outline.parts)
+        of_role = "as the minimum of a role it holds once pods of another role exist; else " if may_wait else ""
         raise bad_input.BadInput(
             f"is {minimum}, but the group's own minimum is {outline.min_member}",
             file=outline.where,
             field=f"metadata.annotations[{names.MIN_MEMBER}]",
-            remedy="take the annotation away",
+            remedy=f"{of_role}take the annotation away",
         )
     if any(part.least for part in outline.parts):
         return min(max(minimum, size - spare, 1), size) if minimum or spare else 0

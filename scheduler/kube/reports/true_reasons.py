@@ -253,6 +253,8 @@ def _of_growth(
     grants = machine.held[event.gang.name].placement.grants
     kept = short_gangs.ShortGang(event.gang, event.stays).running(grants)
     refusal = refusal if kept else _with_usable_domain(machine, event.gang, refusal)
+    if refusal.reason is Reason.QUOTA:
+        refusal = _with_oversized_pods(machine, event.gang, refusal)
     if refusal.reason not in SHORTAGES:
         return restated(machine, refusal)
     asked = machine.asked(event.gang)
@@ -262,6 +264,16 @@ def _of_growth(
     room = machine.open_to(event.gang, [grant for old, grant in enumerate(grants) if old not in event.stays])
     answer = replacements.fill(room, opened, kept, machine.scoring, machine.tiers)
     return refusal if isinstance(answer, reasons.Rejection) else _kept_off(machine, asked, refusal)
+
+
+def _with_oversized_pods(
+    machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection
+) -> reasons.Rejection:
+    """Return a lack of quota with the pods that no node could hold: the quota is checked first."""
+    never = engine.never(replace(gang, min_member=0), machine.scoring)
+    if never is None or never.reason is not Reason.POD_TOO_LARGE:
+        return refusal
+    return replace(refusal, detail=f"{refusal.detail}; quota alone would not help: {never.detail}")
 
 
 def _without_rules(asked: gangs.Gang, gang: gangs.Gang) -> gangs.Gang:

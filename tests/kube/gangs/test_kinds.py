@@ -582,6 +582,16 @@ def test_pods_above_a_minimum_leave_the_room_to_a_role_that_lacks_pods_for_its_o
     assert cluster.gang(*made).waiting_for == (f"1 of 2 pods of role b ({names.MIN_MEMBER})" if waits else "")
 
 
+def test_the_first_role_of_a_group_is_not_only_told_to_drop_its_minimum() -> None:
+    """An operator makes the roles one after the other."""
+    cluster = bodies.Cluster({**SIGS, "metadata": {"namespace": "ml", "name": "g"}, "spec": {"minMember": 2}})
+    made = [
+        grouped(name, SIGS, annotations={names.ROLE: name[0], names.MIN_MEMBER: "1"}) for name in ("a0", "a1", "b0")
+    ]
+    assert "once pods of another role exist" in cluster.gang(*made[:2]).problem
+    assert cluster.gang(*made).complete
+
+
 def test_the_head_of_a_ray_job_is_not_moved() -> None:
     """KubeRay does not make it anew, or Ray has lost the job's state."""
     owner = bodies.owner("RayCluster", "c", "ray.io/v1")

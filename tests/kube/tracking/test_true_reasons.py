@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.gang import effects, events, machine_state
+from scheduler.gang import effects, events, machine_state, queue_config
 from scheduler.kube.objects import volumes
 from scheduler.kube.reports import true_reasons
 from scheduler.kube.tracking import messages
@@ -480,3 +480,16 @@ def test_kept_nodes_are_not_named_to_a_gang_that_selects_others(
 def test_a_gang_across_all_levels_is_in_the_cluster() -> None:
     placement = placements.Placement(gang("wide", 1), (), "cluster", "cluster", 0)
     assert messages.placed(placement).startswith("0 pods on 0 nodes in the cluster,")
+
+
+@pytest.mark.parametrize(("gpus", "in_vain"), [(4, False), (32, True)])
+def test_new_pods_that_lack_quota_are_told_if_no_node_could_hold_them(gpus: int, in_vain: bool) -> None:
+    machine, small = core(quotas=(queue_config.Quota("t", 4),)), gang("g", 1, tenant="t")
+    machine.handle(events.GangSubmitted(small), 0)
+    machine.handle(events.Bound("g"), 0)
+    more = gangs.Role("more", 1, requests.PodRequest(gpus=gpus))
+    event = events.GangChanged(replace(small, roles=(*small.roles, more), min_member=1), (0, -1))
+    [effect] = machine.handle(event, 1)
+    reported = true_reasons.of_effect(machine, effect, event)
+    assert isinstance(reported, effects.Wait) and reported.rejection.reason is reasons.Reason.QUOTA
+    assert ("one pod asks for 32 GPUs" in str(reported.rejection)) == in_vain
