@@ -262,7 +262,7 @@ def test_pods_of_one_group_with_different_minimums_are_told(
             pod["metadata"]["labels"] = {"gang": "g", **early(least)}
             town.create("pods", pod)
         await asyncio.sleep(60)
-        told = [event["message"] for event in town.of("events") if "min-available" in event["message"]]
-        assert running(town) == started and bool(told) == bool(words) and all(words in text for text in told)
+        messages = [event["message"] for event in town.of("events") if "min-available" in event["message"]]
+        assert running(town) == started and bool(messages) == bool(words) and all(words in text for text in messages)
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
