@@ -60,6 +60,9 @@ RENAMED = resource_slices.DeviceTaint("muster.dev/renamed", "", "NoSchedule")
 CONTESTED = resource_slices.DeviceTaint("muster.dev/other-driver", "", "NoSchedule")
 """On the GPUs of a node while a claim has some by another driver: the names of two drivers need not mean the same GPUs."""
 
+WITHDRAWN = "its devices are not published any more"
+"""Why a node is closed whose slices are all gone: its kubelet deletes those of a driver that is down."""
+
 SHAPES = 1000
 """Contents of slices that are kept decoded, beyond as many as there are nodes."""
 
@@ -480,7 +483,7 @@ class Fleet:
             return on_node(last, node, self._labels, opened)
         best = max(pools, key=lambda pool: len(pool.topology.gpus), default=plugged(node))
         if last is not None and not best.driver and not best.topology.gpus:
-            self._gaps[node.name] = "its devices are not published any more"
+            self._gaps[node.name] = WITHDRAWN
             return on_node(last, node, self._labels, opened)
         if best.driver:
             if last is not None and last.identities != best.identities:

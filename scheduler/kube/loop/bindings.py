@@ -3,7 +3,7 @@
 from dataclasses import dataclass, replace
 
 from scheduler.gang import events
-from scheduler.kube.cluster import ownership
+from scheduler.kube.cluster import fleet, ownership
 from scheduler.kube.gangs import identities, plans, pod_quorums
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import pods
@@ -36,7 +36,7 @@ class Bindings:
         if gang.plan is None or not gang.settled:
             return
         if gang.released_at is None:
-            if not gang.said or gang.said.startswith((messages.RUNS_WITHOUT, messages.LOST_NODE)):
+            if not gang.said or gang.said.startswith((messages.RUNS_WITHOUT, messages.LOST_NODE, messages.NO_DRIVER)):
                 self._say_bound(gang)
             return
         released = {pod.uid: pod.node for pod in gang.plan.pods}
@@ -57,17 +57,20 @@ class Bindings:
             self._wait(gang, waiting, now)
 
     def _say_bound(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Say that all pods with devices are bound, unless their node is gone, and which of the others kube-scheduler refuses."""
+        """Say that all pods with devices are bound, unless a node or its driver is gone, and which others are refused."""
         if gang.key in self.core.registry.short:  # it was just said what the rest waits for
             return
         members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
         refused = [pod for pod in members if messages.is_refused(pod) and not (pod.claims or pod.gone or pod.deleting)]
-        bound = (member.pod for member in gang.workload.members if member.pod.node and not member.pod.gone)
+        bound = [member.pod for member in gang.workload.members if member.pod.node and not member.pod.gone]
+        starting = (pod for pod in bound if pod.claims and pod.phase == "Pending" and not pod.deleting)
         nodes = {pod.node: self.core.known.live.node(pod.node) for pod in bound}
         if absent := sorted(name for name, node in nodes.items() if node is not None and node.absent):
             self.core.executor.say_short(gang, messages.absent(absent, self.core.known.store.missing_s))
         elif left := sorted(name for name, node in nodes.items() if node is None):
             self.core.executor.say_short(gang, messages.departed(left))
+        elif stuck := [pod for pod in starting if self.core.compiled.closed.get(pod.node) == fleet.WITHDRAWN]:
+            self.core.executor.say_short(gang, messages.driverless(stuck))
         elif refused:
             self.core.executor.say_not_bound_yet(gang, messages.runs_without(refused))
         else:

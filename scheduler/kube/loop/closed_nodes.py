@@ -1,6 +1,6 @@
 """Takes gangs off nodes that close before their pods are bound: cordoned, not ready, or about to be removed."""
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
 from scheduler.gang import events, machine_state
@@ -31,10 +31,11 @@ class ClosedNodes:
         closed = self.core.compiled.closed
         if closed == self._closed:
             return
+        changed = {node for node, _ in closed.items() ^ self._closed.items()}
         self._closed = closed
         self.core.known.gangs.mark_sensitive()
         for gang in list(self.core.registry.gangs.values()):
-            if gang.released_at is not None:
+            if gang.released_at is not None or _starts_on(gang, changed):
                 self.core.registry.look_again(gang)
             elif gang.state is tracked_gangs.State.RESERVED and (node := self._lost(gang)):
                 gang.waits()
@@ -73,3 +74,8 @@ class ClosedNodes:
         tolerated = node_admission.Admission(tolerations=machine_state.tolerated_by_all(holding.gang))
         taints = (self.core.known.live.device_taints(*device) for device in tainted)
         return not all(several and tolerated.tolerates(several) for several in taints)  # none: nobody may have it
+
+
+def _starts_on(gang: tracked_gangs.TrackedGang, nodes: Container[str]) -> bool:
+    """Return whether a pod of a gang is bound to one of some nodes and has not started: it needs the driver there."""
+    return any(member.pod.node in nodes and member.pod.phase == "Pending" for member in gang.workload.members)

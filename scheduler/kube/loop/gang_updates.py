@@ -28,7 +28,7 @@ from scheduler.kube.loop.gang_phases import (
     unplaced_members,
 )
 from scheduler.kube.objects import pods
-from scheduler.kube.tracking import tracked_gangs
+from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.views import (
     other_devices,
     refused_nodes,
@@ -144,6 +144,8 @@ class GangUpdates:
         for key, started in starting.items():
             for gang in self.core.registry.stages(key) if key not in changed else ():
                 gang.workload = gang.workload.with_progress(started)
+                if gang.said.startswith(messages.NO_DRIVER):  # a pod whose devices were prepared starts without it
+                    self.core.registry.look_again(gang)
                 self.budgets.update_gang(gang, now)
 
     def catch_up(self, workload: observed_gangs.ObservedGang, now: float) -> None:

@@ -4,14 +4,28 @@ from collections.abc import Iterator
 
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import pods
-from scheduler.model import levels, reasons
+from scheduler.model import levels, names, reasons
 from scheduler.snapshot import admissions, topologies
 
 
 def text(fleet: topologies.Topology, workload: observed_gangs.ObservedGang, refusal: reasons.Rejection) -> str:
     """Name the rules of a gang that its refusal comes from; "" for none."""
     ruled = (member.pod for member in workload.members if member.pod.nodes.selector or member.pod.caps)
-    return "".join(sorted({f"; {words}" for pod in ruled for words in _rules(fleet, pod, refusal)}))
+    rules = "".join(sorted({f"; {words}" for pod in ruled for words in _rules(fleet, pod, refusal)}))
+    return rules + _one_by_one(workload, refusal)
+
+
+def _one_by_one(workload: observed_gangs.ObservedGang, refusal: reasons.Rejection) -> str:
+    """Say how lone pods that have to run beside their like get room together; "" where the refusal has another cause."""
+    if workload.identity.kind != "Pod" or "its podAffinity" not in refusal.detail:
+        return ""
+    alone = (member.pod for member in workload.members)
+    if not any(not t.apart and t.pods.selects(pod.namespace, pod.labels, {}) for pod in alone for t in pod.affinity):
+        return ""
+    return (
+        "; pods that are no gang are placed one by one, and the first keeps no room for the others: "
+        f"make them all anew with the annotations {names.GANG_NAME} and {names.GANG_SIZE}"
+    )
 
 
 def _rules(fleet: topologies.Topology, pod: pods.Pod, refusal: reasons.Rejection) -> Iterator[str]:

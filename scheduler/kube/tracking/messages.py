@@ -43,6 +43,9 @@ RUNS_WITHOUT = "the gang runs without"
 LOST_NODE = "the gang has lost node"
 """Begins what is said of a gang that has pods on a deleted node."""
 
+NO_DRIVER = "no driver publishes the devices of node"
+"""Begins what is said of a gang whose pods are bound there and have not started."""
+
 OFFERED = "it would start in"
 """Begins what others could do for a gang."""
 
@@ -334,6 +337,15 @@ def absent(nodes: list[str], kept_s: float) -> str:
 def departed(nodes: list[str]) -> str:
     """Say that the nodes under some pods of a gang are gone for good."""
     return f"{LOST_NODE} {_some(nodes)}, which left the cluster; its pods there count as lost"
+
+
+def driverless(waiting: list[pods.Pod]) -> str:
+    """Say which bound pods have not started on nodes whose driver is away: the kubelet needs it for their devices."""
+    nodes, which = _some(sorted({pod.node for pod in waiting})), _some([pod.name for pod in waiting])
+    stuck = f"{reasons.counted(len(waiting), 'pod is bound and has', 'pods are bound and have')} not started, {which}"
+    return (
+        f"{NO_DRIVER} {nodes}, where {stuck}: start the driver there, or delete such pods so that new ones go elsewhere"
+    )
 
 
 def vanished(kept_s: float) -> str:
