@@ -75,12 +75,13 @@ class Worker:
         return answer
 
     async def close(self) -> None:
-        """End the process."""
-        process, self._process, self._sent = self._process, None, None
-        if process is not None:
+        """End the process. It is forgotten only once it has ended: the next call goes on where this one is cancelled."""
+        self._sent = None
+        if self._process is not None:
             with contextlib.suppress(ProcessLookupError):
-                process.kill()
-            await process.wait()
+                self._process.kill()
+            await self._process.wait()
+            self._process = None
 
 
 @dataclass(slots=True)

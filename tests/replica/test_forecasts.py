@@ -1,5 +1,6 @@
 """Whoever waits learns when it is expected to start: over HTTP, in an Event, and in the status of its GangPlacement."""
 
+import asyncio
 import types
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -124,3 +125,16 @@ async def test_a_service_is_not_expected_to_end_as_the_jobs_of_its_tenant_do() -
 
 async def _gone(status: Any) -> bool:
     return "starts" not in await status()
+
+
+async def test_a_worker_whose_end_was_not_awaited_is_awaited_by_the_next_close() -> None:
+    """A term may end while a forecast is given up."""
+    process = await asyncio.create_subprocess_exec("sleep", "60")
+    worker = forecast_workers.Worker(process)
+    closing = asyncio.create_task(worker.close())
+    await asyncio.sleep(0)
+    closing.cancel()
+    await worker.close()
+    ended = process.returncode is not None
+    await process.wait()
+    assert ended
