@@ -47,6 +47,23 @@ def confined(
     return replace(observed, gang=replace(observed.gang, roles=tuple(roles)))
 
 
+def advice(observed: observed_gangs.ObservedGang, fleet: topologies.Topology, spellings: Mapping[str, str]) -> str:
+    """Say that pods select no node of the domain in which their leader runs, and what helps; "" where they do."""
+    requested = {role.name: role.request for role in observed.gang.roles} if observed.gang else {}
+    for assigned in observed.within:
+        name = _domain(assigned, fleet, spellings) if assigned.node and assigned.role in requested else ""
+        vertex = trees.vertices(fleet.tree).get(name) if name else None
+        if vertex is None:
+            continue
+        selected = admissions.admitted(fleet, requested[assigned.role].nodes).selected
+        if selected.any() and not selected[fleet.tree.first_node[vertex] : fleet.tree.last_node[vertex]].any():
+            return (
+                f"; free GPUs do not help: its leader runs in {name}, and its pods select no node there: "
+                "delete them if they were made for an earlier leader, else correct their selector"
+            )
+    return ""
+
+
 def _capped(gang: gangs.Gang, fleet: topologies.Topology, spellings: Mapping[str, str]) -> gangs.Gang:
     """Return a gang whose pods have caps for levels of the fleet, instead of for node labels."""
     apart = gang.apart and replace(gang.apart, level=level_of(gang.apart.level, spellings))

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from scheduler.apiserver import backoffs
 from scheduler.gang import decision_machine, effects, events, holdings
 from scheduler.kube.cluster import fleet, shared_claims, world
-from scheduler.kube.gangs import kueue_domains, marks, plans
+from scheduler.kube.gangs import assigned_domains, kueue_domains, marks, plans
 from scheduler.kube.loop import executors
 from scheduler.kube.objects import pods
 from scheduler.kube.reports import (
@@ -256,7 +256,11 @@ class Decisions:
             return f"; --quotas names no tenant {asked.tenant}: add it there, or choose one by the label {names.TENANT}"
         rules = pod_rule_advice.text(self.compiled.topology, gang.workload, refusal)
         silent = silent_nodes.text(self.known.live, self.compiled.topology, asked, refusal) if asked else ""
-        return rules + silent + kueue_domains.advice(gang.workload, refusal)
+        astray = assigned_domains.advice(gang.workload, self.compiled.topology, self.compiled.spellings)
+        roles = asked.roles if asked else ()
+        closed = all(self.compiled.closes(refusal.nearest, role.request.nodes) for role in roles)
+        # The devices of a closed node may well be free: advice on how Kueue counts them would mislead.
+        return rules + silent + astray + ("" if closed else kueue_domains.advice(gang.workload, refusal))
 
     def _apply(self, gang: tracked_gangs.TrackedGang, effect: effects.Effect, now: float) -> None:
         match effect:

@@ -469,6 +469,16 @@ async def test_what_kueue_assigned_is_a_constraint_at_the_check_and_for_the_pods
     assert not ranked or shell(home).machine.decisions == decisions, "the reservation was theirs as it was"
 
 
+async def test_a_closed_host_that_kueue_assigned_is_not_blamed_on_uncounted_devices(home: live.Cluster) -> None:
+    closed = (await nodes(home))[0]
+    await change(home, closed, spec={"taints": [{"key": "broken", "effect": "NoSchedule"}]})
+    await home.start()
+    await job(home, "ring", 2)
+    await admit(home, "ring", 2, dict.fromkeys((await nodes(home))[:2], 1))
+    message = (await state(home, "ring", "Retry"))["message"]
+    assert "has taint broken" in message and "in proportion" not in message
+
+
 @pytest.mark.parametrize("hosts", [1, 2])
 async def test_a_full_host_that_kueue_assigned_is_named_although_others_are_free(
     home: live.Cluster, hosts: int

@@ -9,6 +9,7 @@ import pytest
 
 from scheduler.kube.gangs import marks
 from scheduler.kube.gangs.owners import jobsets
+from scheduler.model import levels
 from tests.demo import jobset
 from tests.kube import live
 from tests.kube.days import test_later_runs, towns
@@ -25,22 +26,25 @@ def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Live:
     return lambda play: test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
 
-async def apply_jobset(town: towns.Town, exclusive: bool) -> list[dict[str, Any]]:
+async def apply_jobset(
+    town: towns.Town, exclusive: bool, level: str = "cluster", claim: str = "eight"
+) -> list[dict[str, Any]]:
     """Run a JobSet of a leader and a pod that comes after it, and return their manifests."""
     await jobset.define(town.home.api)
     await town.restart()
     seats = [("a", 0), ("a", 1)] if exclusive else [("a", 0), ("b", 0)]
     roles = [test_owners_that_go.replicated(name, 2 if exclusive else 1) for name in dict(seats)]
     for role in roles:
-        role["template"]["spec"]["template"]["spec"] = live.pod("")["spec"]
+        role["template"]["spec"]["template"]["spec"] = live.pod("", claim=claim)["spec"]
     order = {} if exclusive else {"startupPolicy": {"startupPolicyOrder": "InOrder"}}
-    metadata = {"name": "train", "annotations": {marks.JOBSET_EXCLUSIVE: "cluster"} if exclusive else {}}
+    metadata = {"name": "train", "annotations": {marks.JOBSET_EXCLUSIVE: level} if exclusive else {}}
     spec = {"replicatedJobs": roles, **order}
     kind = {"apiVersion": jobsets.API, "kind": "JobSet"}
     uid = town.create(JOBSETS, kind | {"metadata": metadata, "spec": spec})["metadata"]["uid"]
     members = [test_owners_that_go.member(*seat) for seat in seats]
     for member in members:
         member["metadata"]["labels"]["gang"] = "train"
+        member["spec"] = live.pod("", claim=claim)["spec"]
         member["metadata"]["ownerReferences"] = [kind | {"name": "train", "uid": uid, "controller": True}]
         await make(town, member)
     return members
@@ -87,6 +91,22 @@ def test_a_leader_that_is_made_anew_keeps_the_room_of_its_followers(lived: Live,
         assert bound(town, "next")
 
     lived(play)
+
+
+def test_a_follower_that_selects_another_domain_than_its_leader_has_is_told_so(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        _, follower = await apply_jobset(town, exclusive=True, level=levels.HOSTNAME, claim="gpus-4")
+        [home] = {pod["spec"]["nodeName"] for pod in town.pods("train")}
+        town.delete("pods", follower["metadata"]["name"], grace_s=0)
+        await asyncio.sleep(5)
+        [other] = {node["metadata"]["name"] for node in town.of("nodes")} - {home}
+        await make(town, follower | {"spec": follower["spec"] | {"nodeSelector": {levels.HOSTNAME: other}}})
+        message = statuses(town)["jobset-train.a.0"]["message"]
+        assert f"its leader runs in {home}, and its pods select no node there: delete them" in message
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_evicted_followers_without_pods_do_not_wait_beside_their_leader(lived: Live) -> None:
