@@ -193,7 +193,8 @@ def _workload(
         if not gang_roles:
             return replace(bare, waiting_for=NOTHING_LEFT)
         size = sum(role.count for role in gang_roles)
-        waits = "; ".join(dict.fromkeys(_waiting(outline, gang_roles, size, len(members))))
+        short = tuple(roles.below_minimums(gang_roles))
+        waits = "; ".join(dict.fromkeys(_waiting(outline, gang_roles, size, len(members), short)))
         gated = (member.pod for member in members if names.GATE in member.pod.gates)
         lacks = pod_quorums.lacking(gated, everyone, objects)
         if waits and lacks and outline.identity.kind != marks.JOB and any(map(outlines.has_succeeded, seated)):
@@ -205,7 +206,7 @@ def _workload(
             missing=size - len(members),
             waiting_for=waits or lacks,
             unbindable=bool(lacks),
-            role_is_short=any(roles.below_minimums(gang_roles)),
+            role_is_short=bool(short),
             of_jobs=frozenset(role.name for role in gang_roles if role.of_jobs),
         )
     except outlines.NotYet as missing:
@@ -238,8 +239,10 @@ def _members(gang_roles: Sequence[roles.Role]) -> Iterator[observed_gangs.Member
         first += role.count
 
 
-def _waiting(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], size: int, present: int) -> Iterator[str]:
-    """Yield what the gang waits for."""
+def _waiting(
+    outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], size: int, present: int, short: Sequence[str]
+) -> Iterator[str]:
+    """Yield what the gang waits for; `short` is what its roles lack for their own minimums."""
     if present < size:
         yield f"{size - present} of {size} pods{_in_turn(outline, gang_roles)}"
     for role in gang_roles:
@@ -248,7 +251,7 @@ def _waiting(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], si
         leaving = [pod for pod in role.seats.values() if pod.deleting]
         if leaving:
             yield f"the successor of pod {leaving[0].key}, which is being deleted"
-    yield from roles.below_minimums(gang_roles)
+    yield from short
     yield from _gates(gang_roles)
     if any(not (where.domain or where.node) for where in outline.within):
         yield "a node for the leader"
