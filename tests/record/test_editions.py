@@ -70,6 +70,7 @@ DIGESTS = {
     8: "d0f203ba 60de5513 52e13aa9 69af98ee afef7da9 363cfb89",
     9: "d0f203ba 60de5513 52e13aa9 69af98ee afef7da9 363cfb89",
     10: "d0f203ba 60de5513 52e13aa9 69af98ee afef7da9 363cfb89",
+    11: "d0f203ba 60de5513 52e13aa9 69af98ee afef7da9 363cfb89",
 }
 """By edition, one for each story."""
 
