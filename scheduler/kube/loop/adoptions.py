@@ -13,6 +13,7 @@ from scheduler.kube.gangs import observed_gangs, plans
 from scheduler.kube.loop import decisions
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.kube.views import running_parts
+from scheduler.kube.writer import devices_free
 from scheduler.model import names
 
 log = structlog.get_logger()
@@ -104,8 +105,11 @@ def _kept_pods(running: observed_gangs.ObservedGang) -> int:
     The leader before may have given their devices to another gang, for which this one would have to leave once more.
     """
     staying = [turn for turn, member in enumerate(running.members, 1) if not member.pod.deleting]
-    enough = staying and running.gang is not None and staying[-1] >= running.gang.minimum
-    return staying[-1] if enough else len(running.members)
+    if not staying or running.gang is None:
+        return len(running.members)
+    # A gang that lacks pods does not show its minimum, but only pods above that are evicted alone to make room.
+    spare = all(member.pod.disrupted in devices_free.FOR_ROOM for member in running.members[staying[-1] :])
+    return staying[-1] if spare or staying[-1] >= running.gang.minimum else len(running.members)
 
 
 def _ran_s(workload: observed_gangs.ObservedGang) -> float:

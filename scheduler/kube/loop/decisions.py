@@ -84,6 +84,7 @@ class Decisions:
 
     def __post_init__(self) -> None:
         self.overdue = overdue_pods.OverduePods(self.known)
+        self.executor.overdue = self.overdue.text
         self._pins = pins.Pins(self.known)
 
     @property

@@ -67,6 +67,8 @@ class Executor(gang_reports.GangReports):
         Tasks that have written nothing yet, since others may still have the devices, with the plan that stands meanwhile.
     late : set of str
         Gangs whose devices somebody else has for longer than others do.
+    overdue : callable
+        Says which of some pods should have ended, and what helps.
     """
 
     evictor: evictors.Evictor
@@ -79,6 +81,7 @@ class Executor(gang_reports.GangReports):
     late: set[str] = field(default_factory=set)
     _done: list[WriteResult] = field(default_factory=list)
     reword: Callable[[str, str], None] = field(default=lambda _uid, _message: None, kw_only=True)
+    overdue: Callable[[Sequence[pods.Pod]], str] = field(default=lambda _: "", init=False)
     _still_gated: set[str] = field(default_factory=set, init=False)
 
     def __post_init__(self) -> None:
@@ -379,11 +382,19 @@ class Executor(gang_reports.GangReports):
             await devices_free.wait(self.known, new, soon_s)
         except TimeoutError as problem:
             ran = {pod.uid for pod in before.pods} if before else set()
-            await self.say_occupied(gang, str(problem), any(pod.uid in ran for pod in new.pods))
+            grows, said = any(pod.uid in ran for pod in new.pods), ""
+            await self.say_occupied(gang, str(problem), grows)
+
+            async def say_overdue(holders: list[pods.Pod]) -> None:
+                nonlocal said
+                if (text := self.overdue(holders).removeprefix("; ")) and text != said:
+                    said = text
+                    await self.say_occupied(gang, text, grows)
+
             self.late.add(gang.key)
             self.known.wake.set()
             try:
-                await devices_free.wait(self.known, new)
+                await devices_free.wait(self.known, new, late=say_overdue)
             except TimeoutError as last:
                 raise plan_writer.StartFailed(str(last), before) from None
             finally:

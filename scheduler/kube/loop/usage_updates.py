@@ -180,7 +180,7 @@ class UsageUpdates:
         pod = self.known.pod_of(uid)
         if pod is None or pod.finished:
             return devices_free.WAIT_S - known_s
-        return devices_free.left_s(pod) if self._leaves(uid) else 0.0
+        return devices_free.awaited_s(self.known, pod) if self._leaves(uid) else 0.0
 
     def update_conflicts(self, now: float) -> None:
         """Close devices that are given out twice."""

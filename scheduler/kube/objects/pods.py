@@ -104,6 +104,8 @@ class Pod:
         Why kube-scheduler could not bind it when it last tried, "" for a pod that it has not refused.
     spreads_of_others : tuple of (Balance, AffinityTerm)
         Its topology spreads whose selectors do not match the pod itself.
+    disrupted : str
+        The reason of its condition ``DisruptionTarget``, whoever wrote it; "" without one.
     """
 
     namespace: str
@@ -147,6 +149,7 @@ class Pod:
     features: tuple[str, ...] = ()
     disks: tuple[tuple[str, str], ...] = ()
     spreads_of_others: tuple[tuple[gangs.Balance, pod_spreading.AffinityTerm], ...] = ()
+    disrupted: str = ""
 
     @property
     def key(self) -> str:
@@ -241,6 +244,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         ends=metadata.get("deletionTimestamp") or "",
         ended=_ended(status) if status.get("phase") == "Succeeded" else "",
         evicted=_evicted(status),
+        disrupted=_true(status, names.DISRUPTED).get("reason") or "",
         nodes=_nodes(metadata, spec),
         ready=not spec.get("resourceClaims") or _is_ready(status),
         unbound="" if spec.get("nodeName") else _unbound(status),
@@ -290,8 +294,13 @@ def _ended(status: JsonObject) -> str:
 
 
 def _is_ready(status: JsonObject) -> bool:
+    return bool(_true(status, "Ready"))
+
+
+def _true(status: JsonObject, kind: str) -> JsonObject:
+    """Return a condition that holds; empty for one that does not."""
     conditions = status.get("conditions") or ()
-    return any(condition["type"] == "Ready" and condition["status"] == "True" for condition in conditions)
+    return next((each for each in conditions if each["type"] == kind and each["status"] == "True"), {})
 
 
 def controller(metadata: JsonObject) -> Owner:

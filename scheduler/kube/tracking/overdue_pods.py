@@ -14,17 +14,18 @@ from scheduler.apiserver import timestamps
 from scheduler.kube.cluster import mirror, world
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import pods
+from scheduler.kube.writer import devices_free
 from scheduler.model import gangs, reasons
 from scheduler.snapshot import admissions, topologies
 
 LATE_S = 60.0
 """A pod ends within its grace period; its kubelet needs some time to say so."""
 
-ALIKE_S = 600.0
+ALIKE_S = 2 * devices_free.VICTIM_S
 """Pods of one gang or owner that hang on two nodes which answer have the cause in common, such as a file server that is down.
 
 The others would hang too, so they are not evicted for so long after the last of these should have ended. One pod that hangs
-says nothing about others.
+says nothing about others. This outlasts the wait for victims, so that other gangs leave first.
 """
 
 NAMED = 2
@@ -75,7 +76,9 @@ class OverduePods:
             if left_s > 0:
                 self.next_due = min(self.next_due, now + left_s)
             else:
-                self._late[key] = self._said(pod)
+                awaited_s = devices_free.awaited_s(self.known, pod) if devices_free.is_victim(self.known, pod) else 0.0
+                self._late[key] = self._said(pod) + (_spares(pod) if awaited_s > 0 else "")
+                self.next_due = min(self.next_due, now + awaited_s if awaited_s > 0 else math.inf)
         self._note_hanging(now)
         return sorted(key for key in before.keys() | self._late.keys() if before.get(key) != self._late.get(key))
 
@@ -130,3 +133,8 @@ class OverduePods:
             f"{keeps}, since node {pod.node} does not answer: once that machine is certainly off, "
             f"kubectl delete pod --force ends it, or the taint {OUT_OF_SERVICE} on the node"
         )
+
+
+def _spares(victim: pods.Pod) -> str:
+    until = timestamps.timestamp(timestamps.seconds(victim.ends) + devices_free.VICTIM_S)
+    return f" (it was evicted to make room, and no other pod has to leave in its place before {until})"

@@ -7,10 +7,11 @@ so that no device is ever in two claims.
 import asyncio
 import math
 import time
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import NamedTuple
 
 from scheduler.apiserver import timestamps
+from scheduler.gang import effects
 from scheduler.kube.cluster import mirror, world
 from scheduler.kube.gangs import plans
 from scheduler.kube.objects import pods
@@ -20,10 +21,20 @@ from scheduler.model import claims, devices, nodes
 WAIT_S = 90.0
 """Pods that are deleted are waited for so long, and so long after the time that they have to end is over."""
 
+VICTIM_S = 600.0
+"""A pod that was evicted to make room is waited for so long after its time, as long as its node answers.
+
+kube-scheduler evicts nobody else for a pod while a victim of it ends on a node that is still open, however long that takes
+(``PodEligibleToPreemptOthers``). Here it has an end, since a process that hangs in a GPU's driver stays until a reboot.
+"""
+
+FOR_ROOM = frozenset(reason.value for reason in effects.CHOSEN)
+
 LONG_S = 35.0
 """Most pods are given 30 seconds to end. For the devices of one that may take longer than this, others are looked for at once."""
 
 POLL_S = 0.05
+LATE_POLL_S = 1.0
 
 
 class Holder(NamedTuple):
@@ -34,13 +45,20 @@ class Holder(NamedTuple):
     claim: Claim
 
 
-async def wait(known: world.World, new: plans.Plan, timeout_s: float | None = None) -> None:
+async def wait(
+    known: world.World,
+    new: plans.Plan,
+    timeout_s: float | None = None,
+    late: Callable[[list[pods.Pod]], Awaitable[None]] | None = None,
+) -> None:
     """Return when no other claim has a device of the plan.
 
     Parameters
     ----------
     timeout_s : float, optional
-        `WAIT_S`, and longer for pods with a longer grace period.
+        `WAIT_S`, and longer for pods with a longer grace period and for victims.
+    late : callable, optional
+        Gets the pods that are still waited for after `WAIT_S`, every `LATE_POLL_S`.
 
     Raises
     ------
@@ -53,10 +71,16 @@ async def wait(known: world.World, new: plans.Plan, timeout_s: float | None = No
         while holding := [
             holder for holder in holding if known.on_pool.get(holder.node, {}).get(holder.key) is holder.claim
         ]:
-            if loop.time() >= end and (timeout_s is not None or not _may_end(known, holding)):
+            if loop.time() < end:
+                await asyncio.sleep(POLL_S)
+                continue
+            users = _users(known, holding)
+            if timeout_s is not None or not any(pod.ends and awaited_s(known, pod) > 0 for pod in users):
                 named = sorted({name for holder in holding for name in _holders_of(known, holder)})
                 raise TimeoutError(f"its devices are given back when these have ended: {', '.join(named[:3])}")
-            await asyncio.sleep(POLL_S)
+            if late is not None:
+                await late(users)
+            await asyncio.sleep(LATE_POLL_S)
 
 
 def holders(known: world.World, new: plans.Plan) -> list[Holder]:
@@ -106,21 +130,31 @@ def _milli(rows: Iterable[claims.Allocation], device: str) -> int:
     return sum(dict(row.consumed).get(claims.MILLI, 0) for row in rows if row.share_id and row.device == device)
 
 
-def _may_end(known: world.World, holding: list[Holder]) -> bool:
-    """Return whether a pod of some claims still has time to end."""
-    users = (known.pod(key) for holder in holding for key in known.gangs.users(holder.claim))
-    return any(pod is not None and pod.ends and left_s(pod) > 0 for pod in users)
+def _users(known: world.World, holding: list[Holder]) -> list[pods.Pod]:
+    """Return the pods of some claims."""
+    keys = dict.fromkeys(key for holder in holding for key in known.gangs.users(holder.claim))
+    return [pod for pod in map(known.pod, keys) if pod is not None]
 
 
 def is_held_long(known: world.World, new: plans.Plan) -> bool:
     """Return whether a pod that has devices of the plan may take long to end."""
-    users = (known.pod(key) for holder in holders(known, new) for key in known.gangs.users(holder.claim))
-    return any(pod is not None and pod.ends and left_s(pod) - WAIT_S > LONG_S for pod in users)
+    return any(pod.ends and left_s(pod) - WAIT_S > LONG_S for pod in _users(known, holders(known, new)))
 
 
 def left_s(pod: pods.Pod) -> float:
     """Return for how long a pod may still take to end; infinite for one that is not being deleted."""
     return timestamps.seconds(pod.ends) + WAIT_S - time.time() if pod.ends else math.inf
+
+
+def awaited_s(known: world.World, pod: pods.Pod) -> float:
+    """Return for how long the devices of a pod still count as about to be free, so that nobody else leaves."""
+    return left_s(pod) + (VICTIM_S - WAIT_S if is_victim(known, pod) else 0.0)
+
+
+def is_victim(known: world.World, pod: pods.Pod) -> bool:
+    """Return whether a pod was evicted to make room, on a node that answers."""
+    node = known.live.node(pod.node)
+    return (pod.evicted or pod.disrupted) in FOR_ROOM and node is not None and node.ready
 
 
 def _holders_of(known: world.World, holder: Holder) -> list[str]:

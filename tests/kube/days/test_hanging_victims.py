@@ -15,7 +15,7 @@ async def _contest(town):
     await asyncio.sleep(30)
     steps.take(town, ("linger", "hangs", 1))
     town.submit(towns.Gang("grows", "owned", 2, 8, 300, least=1))
-    await asyncio.sleep(300)
+    await asyncio.sleep(800)
 
 
 def _bound(town, gang):
@@ -120,6 +120,37 @@ def test_a_gang_whose_pods_hang_on_two_nodes_is_not_shrunk_again(restarts, tmp_p
     _play(tmp_path, monkeypatch, 5, play)
 
 
+@pytest.mark.parametrize("then", ["ends", "restart", "room appears", "node fails", "never ends"])
+def test_one_victim_that_hangs_causes_no_second_eviction(then, tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(towns.Gang("low", "bare", 4, 8, 0, least=1))
+        town.submit(towns.Gang("other", "bare", 1, 8, 200))
+        await asyncio.sleep(10)
+        town.submit(towns.Gang("high", "job", 2, 8, 100))
+        await asyncio.sleep(1)
+        victim = next(pod for pod in town.pods("low") if not truths.alive(pod))
+        name = victim["metadata"]["name"]
+        town._ended_at[victim["metadata"]["uid"]] = math.inf
+        await asyncio.sleep(150)
+        if then == "restart":
+            await town.restart()
+        await asyncio.sleep(50)
+        said = truths.records(town)["job-high"][2]
+        assert _staying(town, "low") == 2
+        assert f"{name} should have ended" in said and "no other pod has to leave in its place before" in said
+        if then == "room appears":
+            town.end("other")
+        elif then == "node fails":
+            town.ready(victim["spec"]["nodeName"], False)
+        elif then != "never ends":
+            town.delete("pods", name, 0)
+        await asyncio.sleep(450 if then == "never ends" else 20)
+        assert _staying(town, "high") == 2
+        assert _staying(town, "low") == (1 if then in ("node fails", "never ends") else 2)
+
+    _play(tmp_path, monkeypatch, 5, play)
+
+
 @pytest.mark.parametrize("other", [False, True])
 def test_nobody_waits_for_ever_behind_a_gang_whose_pods_hang(other, tmp_path, monkeypatch):
     """Another gang leaves as soon as for one pod that hangs. Where there is none, the next pods are tried later."""
@@ -132,7 +163,7 @@ def test_nobody_waits_for_ever_behind_a_gang_whose_pods_hang(other, tmp_path, mo
         await asyncio.sleep(1)
         for pod in [pod for pod in town.pods("low") if not truths.alive(pod)]:
             town._ended_at[pod["metadata"]["uid"]] = math.inf
-        await asyncio.sleep(140 if other else 650)
+        await asyncio.sleep(650 if other else 1250)
         assert [_staying(town, gang) for gang in ("low", "other", "high")] == ([3, 0, 2] if other else [1, 2, 2])
 
     _play(tmp_path, monkeypatch, 7, play)

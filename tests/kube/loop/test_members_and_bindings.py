@@ -723,6 +723,7 @@ async def test_another_gang_leaves_where_the_pods_of_the_first_do_not_end(
 ) -> None:
     """A process that hangs in the GPU's driver can't be killed, and its node is well."""
     monkeypatch.setattr(devices_free, "WAIT_S", 1.0)
+    monkeypatch.setattr(devices_free, "VICTIM_S", 1.0)
     await home.start(preempt="execute")
     low = [await owned(home, f"low-{i}") for i in range(4)]
     for pod in low:

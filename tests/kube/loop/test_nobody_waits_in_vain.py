@@ -265,6 +265,7 @@ async def test_a_preemptor_waits_as_long_as_its_victim_is_given_to_end(
 ) -> None:
     monkeypatch.setattr(patience, "SAY_S", patient(0.5))  # the victim is seen to be deleted by then
     monkeypatch.setattr(devices_free, "WAIT_S", 0.2)
+    monkeypatch.setattr(devices_free, "VICTIM_S", 0.2)
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         await home.start(preempt="execute", bind_s=0.5)
         weak, important = await bindable(home, "weak"), await bindable(home, "important")
