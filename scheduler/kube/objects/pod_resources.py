@@ -6,9 +6,12 @@ k8s.io/component-helpers/resource, `PodRequests`: sidecars (KEP-753), requests o
 resized while they run (KEP-1287), and what devices take of the node (KEP-5517).
 """
 
+import functools
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+
+import msgspec
 
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.model import quantities, requests
@@ -26,6 +29,14 @@ CONTESTED = {
     "rbd": ("pool", "image"),
 }
 """Fields of a pod's volume by which it keeps other users of the disk off its node, each with its fields that name the disk."""
+
+KNOWN = 1024
+"""So many readings are remembered: every change of every pod is read, and the pods of a template need the same."""
+
+OF_SPEC = ("resources", "overhead", "hostNetwork")
+OF_STATUS = ("resources", "allocatedResources", "nodeAllocatableResourceClaimStatuses")
+OF_CONTAINER = ("name", "resources", "allocatedResources", "ports", "restartPolicy")
+"""Fields that count; those of a container stand in its spec or in its status."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +88,26 @@ def read(spec: JsonObject, status: JsonObject, largest_sum: bool = False) -> Pod
     ValueError
         A quantity that no API server would accept.
     """
-    running, refused = _running(status), _is_refused(status)
+    wanted = _trimmed(spec, OF_SPEC, "containers", "initContainers")
+    wanted["volumes"] = [volume for volume in spec.get("volumes") or () if not CONTESTED.keys().isdisjoint(volume)]
+    had = _trimmed(status, OF_STATUS, "containerStatuses", "initContainerStatuses")
+    return _read(msgspec.json.encode((wanted, had)), _is_refused(status), largest_sum)
+
+
+def _trimmed(part: JsonObject, fields: Sequence[str], *lists: str) -> dict[str, object]:
+    """Return some fields of a pod's spec or status, and what counts of its lists of containers."""
+    trimmed: dict[str, object] = {field: part[field] for field in fields if field in part}
+    for name in lists:
+        if containers := part.get(name):
+            trimmed[name] = [{field: each[field] for field in OF_CONTAINER if field in each} for each in containers]
+    return trimmed
+
+
+@functools.lru_cache(maxsize=KNOWN)
+def _read(trimmed: bytes, refused: bool, largest_sum: bool) -> PodResources:
+    """Read a spec and a status as JSON: what is not in the key of the cache can't count."""
+    spec, status = msgspec.json.decode(trimmed)
+    running = _running(status)
     totals = _totals(status) if largest_sum else ()
     stepwise = largest_sum and (len(running) > 1 or bool(totals))  # with one container both ways give the same
 

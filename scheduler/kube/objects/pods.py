@@ -1,7 +1,11 @@
 """The few fields of a pod by which it is recognised, placed and followed."""
 
+import functools
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
+from typing import Any
+
+import msgspec
 
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.objects import node_selection, pod_resources, pod_spreading, volumes
@@ -11,6 +15,9 @@ FINISHED = ("Succeeded", "Failed")
 
 PROGRESS = ("phase", "started", "ready")
 """Fields of a `Pod` that change while its containers start."""
+
+RULES = ("nodeSelector", "tolerations", "affinity", "topologySpreadConstraints")
+"""Fields of a pod's spec that say where it may run."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,7 +225,6 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         node=spec.get("nodeName") or "",
         nominated="" if spec.get("nodeName") else status.get("nominatedNodeName") or "",
         pinned=_pinned(spec) or _loose_node(metadata, spec),
-        affine=bool(_required(spec)),
         phase=status.get("phase") or "Pending",
         deleting="deletionTimestamp" in metadata,
         priority=spec.get("priority") or 0,
@@ -230,11 +236,6 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         extended=needed.extended,
         claimed=_claimed(status),
         resources=needed.others,
-        caps=pod_spreading.caps(metadata, spec),
-        shared_rules=pod_spreading.shared_rules(metadata, spec),
-        spread=pod_spreading.spread_terms(metadata, spec),
-        affinity=pod_spreading.terms(metadata, spec),
-        spreads_of_others=pod_spreading.spreads_of_others(metadata, spec),
         volumes=pod_resources.volumes(metadata["name"], spec),
         disks=volumes.inline_disks(spec),
         features=tuple(_features(spec)),
@@ -245,11 +246,34 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         ended=_ended(status) if status.get("phase") == "Succeeded" else "",
         evicted=_evicted(status),
         disrupted=_true(status, names.DISRUPTED).get("reason") or "",
-        nodes=_nodes(metadata, spec),
         ready=not spec.get("resourceClaims") or _is_ready(status),
         unbound="" if spec.get("nodeName") else _unbound(status),
         rejected=status.get("phase") == "Failed" and bool(status.get("reason")) and not status.get("containerStatuses"),
+        **_rules(metadata, spec),
     )
+
+
+def _rules(metadata: JsonObject, spec: JsonObject) -> Mapping[str, Any]:
+    """Return the fields of a `Pod` that say where it may run."""
+    rules = {field: spec[field] for field in RULES if field in spec}
+    compared = ("namespace", "labels") if "affinity" in spec or "topologySpreadConstraints" in spec else ()
+    own = {field: metadata[field] for field in compared if field in metadata}
+    return _read_rules(msgspec.json.encode((own, rules)), _planned(metadata, spec))
+
+
+@functools.lru_cache(maxsize=pod_resources.KNOWN)
+def _read_rules(trimmed: bytes, planned: bool) -> Mapping[str, Any]:
+    """Read metadata and a spec as JSON: what is not in the key of the cache can't count."""
+    metadata, spec = msgspec.json.decode(trimmed)
+    return {
+        "affine": bool(_required(spec)),
+        "caps": pod_spreading.caps(metadata, spec),
+        "shared_rules": pod_spreading.shared_rules(metadata, spec),
+        "spread": pod_spreading.spread_terms(metadata, spec),
+        "affinity": pod_spreading.terms(metadata, spec),
+        "spreads_of_others": pod_spreading.spreads_of_others(metadata, spec),
+        "nodes": _nodes(metadata, spec, planned),
+    }
 
 
 def _features(spec: JsonObject) -> Iterator[str]:
@@ -272,9 +296,9 @@ def _claimed(status: JsonObject) -> frozenset[str]:
     return frozenset(mapping["resourceName"] for mapping in mappings)
 
 
-def _nodes(metadata: JsonObject, spec: JsonObject) -> node_admission.Admission:
+def _nodes(metadata: JsonObject, spec: JsonObject, planned: bool) -> node_admission.Admission:
     """Return which nodes take a pod by what it says of them, and by the labels that its rules about other pods compare."""
-    nodes, compared = node_selection.read(spec, pinned=_planned(metadata, spec)), pod_spreading.labels(metadata, spec)
+    nodes, compared = node_selection.read(spec, pinned=planned), pod_spreading.labels(metadata, spec)
     return replace(nodes, selector=tuple(sorted({*nodes.selector, *compared}))) if compared else nodes
 
 
@@ -321,8 +345,9 @@ def _claim(entry: JsonObject, made: Mapping[str, str]) -> ClaimRef:
 
 def _planned(metadata: JsonObject, spec: JsonObject) -> bool:
     """Return whether a plan has pinned a pod: it does so, and writes the rank, with the same write that ungates it."""
-    gated = any(gate["name"] == names.GATE for gate in spec.get("schedulingGates") or ())
-    return names.PLANNED_RANK in (metadata.get("annotations") or {}) and bool(_pinned(spec)) and not gated
+    if names.PLANNED_RANK not in (metadata.get("annotations") or {}):
+        return False
+    return bool(_pinned(spec)) and all(gate["name"] != names.GATE for gate in spec.get("schedulingGates") or ())
 
 
 def _loose_node(metadata: JsonObject, spec: JsonObject) -> str:
