@@ -4,6 +4,7 @@ So a log that says nothing new has the bytes that it always had, and a log of 0.
 """
 
 import dataclasses
+import re
 from typing import Any
 
 import msgspec
@@ -63,7 +64,7 @@ def _texts() -> tuple[bytes, ...]:
     return tuple(sorted(texts))
 
 
-_TEXTS = _texts()
+_DEFAULTS = re.compile(b"|".join(map(re.escape, _texts())))
 
 
 def encode(value: Any) -> bytes:
@@ -73,7 +74,4 @@ def encode(value: Any) -> bytes:
     -----
     Bytes are cut out, which is exact: inside a JSON string a quotation mark has a backslash before it.
     """
-    data = msgspec.json.encode(value)
-    for text in _TEXTS:
-        data = data.replace(text, b"")
-    return data
+    return _DEFAULTS.sub(b"", msgspec.json.encode(value))
