@@ -29,8 +29,8 @@ ROUNDS, WARM_PODS = 3, 20
 PODS = {500: 300, 5000: 200}
 """Lone pods of a burst; stock takes 18 s for 200 at 5,000 nodes."""
 
-FOREIGN_PODS = 300
-"""Pods without claims, which Muster is to cost nothing."""
+FOREIGN_PODS = 1500
+"""Pods without claims, which Muster is to cost nothing. With 300, two rounds alike differed by more than half."""
 
 SCORED_PODS = 50
 """Pods that kube-scheduler gives devices itself, on the node that our extender scores best."""
