@@ -114,8 +114,8 @@ class Machine(machine_state.MachineState):
 
     def _note(self, event: events.Event, now: float) -> bool:
         match event:
-            case events.GangSubmitted(gang, waited_s):
-                return self._submit(gang, now - waited_s)
+            case events.GangSubmitted(gang, waited_s, queued_us):
+                return self._submit(gang, now - waited_s, queued_us)
             case events.GangFinished(name):
                 self._learn(name, now)
                 return self._forget(name)
@@ -202,12 +202,17 @@ class Machine(machine_state.MachineState):
             case _:
                 return self._wake(now)
 
-    def _submit(self, gang: gangs.Gang, since: float) -> bool:
+    def _submit(self, gang: gangs.Gang, since: float, queued_us: int) -> bool:
         """Queue a gang unless it is known or can never run."""
         if not self.knows(gang.name):
-            self._submissions += 1
-            self.admit(gang, self._submissions, since)
+            self.admit(gang, self._number(queued_us), since)
         return False
+
+    def _number(self, queued_us: int) -> int:
+        """Return the place of a gang among its equals: the one that it brings, else the last."""
+        number = queued_us or self._submissions + 1
+        self._submissions = max(self._submissions, number)
+        return number
 
     def _learn(self, name: str, now: float) -> None:
         """Remember how long a gang ran, unless it is not known that it ever did."""
@@ -288,8 +293,7 @@ class Machine(machine_state.MachineState):
         if waiting is not None:
             number = waiting.number
         elif not number:
-            self._submissions += 1
-            number = self._submissions
+            number = self._number(event.queued_us)
         placement = replacements.located(self.snapshot.topology, gang, grants, self.scoring, self.tiers)
         taken = replacements.hold_all(self.snapshot, grants)
         if taken:
@@ -299,6 +303,8 @@ class Machine(machine_state.MachineState):
             gang, placement, number, self.decisions, now, crippled=event.crippled, earlier_s=event.ran_s
         )
         self.keep(holding, event.confirmed)
+        if event.waited_s and self.config.mode == "quick":
+            self.submitted.setdefault(gang.name, now - event.waited_s)
         return counted or waiting is not None
 
     def _change(self, event: events.GangChanged, now: float) -> bool:

@@ -18,10 +18,13 @@ class GangSubmitted:
     waited_s : float
         For how long it waited under earlier leaders: its place in the queue, and what is done for those that wait long,
         outlast them.
+    queued_us : int
+        Its place among its equals, the lowest first; 0 for the last.
     """
 
     gang: gangs.Gang
     waited_s: float = 0.0
+    queued_us: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +86,8 @@ class Adopted:
         Whether it is what is left of a gang of which pods lost their devices: it gets others for them or leaves whole.
     ran_s : float
         For how long it has run already.
+    waited_s, queued_us
+        How long ago it was submitted, and its place as in `GangSubmitted`: it has both again after an eviction.
     """
 
     gang: gangs.Gang
@@ -91,6 +96,8 @@ class Adopted:
     holders: tuple[str, ...] = ()
     crippled: bool = False
     ran_s: float = 0.0
+    waited_s: float = 0.0
+    queued_us: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -43,11 +43,11 @@ ADDED: dict[type, tuple[str, ...]] = {
     placements.Placement: ("choices", "wish"),
     effects.Evict: ("lost_gpu_s", "spared"),
     effects.Refill: ("keeps", "shrunk"),
-    events.Adopted: ("ran_s",),
+    events.Adopted: ("ran_s", "waited_s", "queued_us"),
     events.BudgetsChanged: ("cover",),
     events.DeviceFailed: ("evict",),
     events.GangChanged: ("ending", "overdue", "evicts"),
-    events.GangSubmitted: ("waited_s",),
+    events.GangSubmitted: ("waited_s", "queued_us"),
     events.NodeCordoned: ("entrance",),
     events.Occupied: ("device_taints", "waits", "yields", "profile"),
     queue_config.QueueConfig: ("patience_s", "least_bandwidth", "shrink", "awaits_pods"),
@@ -64,7 +64,7 @@ def _texts() -> tuple[bytes, ...]:
     return tuple(sorted(texts))
 
 
-_DEFAULTS = re.compile(b"|".join(map(re.escape, _texts())))
+_DEFAULTS = re.compile(b"(?:%s)(?=[,}])" % b"|".join(map(re.escape, _texts())))  # 0.05 begins with 0.0
 
 
 def encode(value: Any) -> bytes:

@@ -54,7 +54,9 @@ class Adoptions:
         self.core.executor.remember(plan, gang.key)
         holders = tuple(name for pod in plan.pods for name in self._vacated(workload.identity.namespace, pod))
         crippled = any(view.unplugged(member.pod, compiled) for member in workload.members)
-        self.core.decide(events.Adopted(running.gang, grants, True, holders, crippled, _ran_s(running)), now)
+        queued_us = self.core.places.take(workload, now)
+        times = _ran_s(running), self.core.places.waited_s(gang.key)
+        self.core.decide(events.Adopted(running.gang, grants, True, holders, crippled, *times, queued_us), now)
         holding = self.core.holding(gang)
         if holding is not None:
             gang.holds(holding.placement)

@@ -244,6 +244,9 @@ class ControlLoop:
         registry = gang_registry.GangRegistry(self._mark, self.tracked)
         journal = self.make(compiled)
         self.core = decisions.Decisions(self.known, self.view, self.executor, registry, journal, compiled)
+        records = self.executor.writer.records
+        self.core.places.restore(records.inherited, self.clock() + patience.OWNER_S)
+        records.queued_s = self.core.places.since_s
         self._usage = usage_updates.UsageUpdates(
             self.known, self.core, self.foreign, self.verifier, settings.policy, settings.target
         )

@@ -3,14 +3,15 @@
 This is the only place that feeds the machine.
 """
 
+import math
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
-from scheduler.apiserver import backoffs
+from scheduler.apiserver import backoffs, timestamps
 from scheduler.gang import decision_machine, effects, events, holdings
 from scheduler.kube.cluster import fleet, shared_claims, world
-from scheduler.kube.gangs import assigned_domains, kueue_domains, marks, plans
+from scheduler.kube.gangs import assigned_domains, kueue_domains, marks, observed_gangs, plans
 from scheduler.kube.loop import executors
 from scheduler.kube.objects import pods
 from scheduler.kube.reports import (
@@ -22,7 +23,7 @@ from scheduler.kube.reports import (
     silent_nodes,
     true_reasons,
 )
-from scheduler.kube.tracking import gang_registry, messages, overdue_pods, tracked_gangs
+from scheduler.kube.tracking import gang_registry, messages, overdue_pods, queue_places, tracked_gangs
 from scheduler.kube.views import gang_views, node_demand, plan_builder, remade_gangs
 from scheduler.kube.writer import pins
 from scheduler.model import names, reasons
@@ -67,6 +68,7 @@ class Decisions:
     evicted : list of Pod
         Pods of gangs that have to leave, since disruption budgets were last looked at.
     overdue : OverduePods
+    places : QueuePlaces
     """
 
     known: world.World
@@ -80,6 +82,7 @@ class Decisions:
     room_appeared: bool = False
     evicted: list[pods.Pod] = field(default_factory=list)
     overdue: overdue_pods.OverduePods = field(init=False)
+    places: queue_places.QueuePlaces = field(default_factory=queue_places.QueuePlaces, init=False)
     _pins: pins.Pins = field(init=False)
 
     def __post_init__(self) -> None:
@@ -110,6 +113,16 @@ class Decisions:
         gates = {gate for member in gang.workload.members for gate in member.pod.gates} - {names.GATE}
         return bool(gates) if gang.reserver else gang.key in self.declined and marks.KUEUE_ADMISSION_GATE in gates
 
+    def submit(self, workload: observed_gangs.ObservedGang, now: float) -> None:
+        """Queue a gang in its place. It is due from when it got that, and has waited since its pods are there."""
+        assert workload.gang is not None
+        resumes = self.machine.config.mode == "quick" and self.places.since_s(workload.identity.key) < math.inf
+        queued_us = self.places.take(workload, now)
+        created = pods.newest_created(member.pod for member in workload.members)
+        earlier_s = time.time() - timestamps.seconds(created) if created and created < self.places.began else 0.0
+        waited_s = self.places.waited_s(workload.identity.key) if resumes else max(0.0, earlier_s)
+        self.decide(events.GangSubmitted(workload.gang, waited_s, queued_us), now)
+
     def decide(self, event: events.Event, now: float) -> None:
         """Let the machine decide, and have its effects carried out."""
         kept = {name: other.nodes for name, other in self.machine.short.items()}
@@ -117,6 +130,8 @@ class Decisions:
         began = time.perf_counter()
         follows = self.journal.handle(event, now)
         took_s = time.perf_counter() - began
+        if isinstance(event, events.GangCancelled | events.GangFinished):
+            self.places.leave(event.name)
         follows = [true_reasons.of_effect(self.machine, effect, event) for effect in follows]
         self.executor.observer.decided(event, follows, took_s)
         self.room_appeared |= isinstance(event, GIVES_ROOM) or any(
@@ -277,6 +292,7 @@ class Decisions:
             case effects.Reject(_, rejection):
                 gang.refused(node_demand.would_end(rejection, self.compiled.topology.tree), now)
                 gang.rejected()
+                self.places.leave(gang.key)
                 left_out = "" if rejection.reason is reasons.Reason.QUOTA else messages.left_out(self.compiled)
                 advice = self._advice(gang, rejection)
                 self.executor.say_rejected(gang, rejection, left_out + advice)

@@ -47,8 +47,6 @@ class GangUpdates:
 
     Attributes
     ----------
-    began : str
-        When this term did: gangs whose pods are older have waited since before it.
     _unranked : dict of gang key to dict of UID to float
         When it is to be said that a pod has no rank; infinite once it is said.
     """
@@ -61,7 +59,6 @@ class GangUpdates:
     signs: scheduler_signs.SchedulerSigns
     priorities: workload_priorities.WorkloadPriorities
     patience: patience.Patience
-    began: str = field(default_factory=timestamps.timestamp)
     _late: set[str] = field(default_factory=set)
     _unranked: dict[str, dict[str, float]] = field(default_factory=dict)
     _missing: missing_pods.MissingPods = field(init=False)
@@ -112,11 +109,11 @@ class GangUpdates:
         held = self.core.machine.held
         # Gangs that run come first: what is free may be what one of them has lacked since before this leader. The others come
         # in the order of the queue, which the first list of a new leader does not have: each may start before the next is seen.
-        members = self.core.known.gangs.members
-        turn = {key: (key not in held, *_turn(members(key))) for key in changed}
+        members, since_s = self.core.known.gangs.members, self.core.places.since_s
+        turn = {key: (key not in held, *_turn(members(key), since_s(key))) for key in changed}
         # One that only wants pods above its minimum stands before its equals: a more important gang would evict it for them.
         for key in [key for key in changed if key in held and self._only_grows(key)]:
-            turn[key] = True, True, turn[key][2], ""
+            turn[key] = True, True, turn[key][2], 0.0
             self._protect(self.core.registry.gangs[key], now)
         for identity in sorted(changed.values(), key=lambda identity: turn[identity.key]):
             self.budgets.update(now)  # the gang before may have made others leave
@@ -284,6 +281,7 @@ class GangUpdates:
         workload = self.refused.apply(self.priorities.apply(workload), now)
         self._take_over(workload, now)
         gang = self.track(workload)
+        self.core.places.meet(workload, now)
         if gang.plan is None and workload.gang is not None:
             self.core.registry.look_at(gang, self.refused.opens_at(workload))
         workload = self._fellows.awaited(gang, unplaced_members.awaited(self.core, gang, workload, now), now)
@@ -322,7 +320,7 @@ class GangUpdates:
                 self.core.decide(events.GangChanged(workload.gang), now)
             self._complete_again(gang)
         else:
-            self._submit(gang, workload.gang, now)
+            self._submit(gang, now)
 
     def _take_over(self, workload: observed_gangs.ObservedGang, now: float) -> None:
         """Forget the gangs that had pods of this one: a Job was deleted without its pods, or a label was changed.
@@ -336,7 +334,7 @@ class GangUpdates:
                 self.end(other, now)
                 self.core.registry.look_again(other)
 
-    def _submit(self, gang: tracked_gangs.TrackedGang, asked: gangs.Gang, now: float) -> None:
+    def _submit(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Submit a gang that the machine does not know, unless it has its devices or gets them from kube-scheduler."""
         workload = gang.workload
         if workload.evicted or self.adoptions.adopt(gang, now) or self.core.view.left_alone(workload):
@@ -344,9 +342,7 @@ class GangUpdates:
         if gang.state is not tracked_gangs.State.REJECTED:
             if gang.completed(time.time()):
                 self.core.executor.say_unread(gang)
-            created = pods.newest_created(member.pod for member in workload.members)
-            earlier_s = time.time() - timestamps.seconds(created) if created and created < self.began else 0.0
-            self.core.decide(events.GangSubmitted(asked, max(0.0, earlier_s, self._ends.resume(gang, now))), now)
+            self.core.submit(workload, now)
 
     def _complete_again(self, gang: tracked_gangs.TrackedGang) -> None:
         """Say why a gang waits that waited for pods or claims until now."""
@@ -382,13 +378,15 @@ class GangUpdates:
             gang.reopen()
             self.core.decide(events.GangCancelled(gang.key), now)
             self.core.room_appeared = True
-            self._submit(gang, asked, now)
+            self._submit(gang, now)
 
 
-def _turn(members: list[pods.Pod]) -> tuple[bool, int, str]:
-    """Return what orders gangs by their pods alone: those that run first, then the more important, then the older.
+def _turn(members: list[pods.Pod], queued_s: float) -> tuple[bool, int, float]:
+    """Return what orders gangs before they are read: those that run first, then the more important, then the older.
 
     A gang that runs may be still to adopt, as when it inherits a shared claim.
     """
     runs = any(pod.node and pod.claims and not (pod.gone or pod.deleting) for pod in members)
-    return not runs, -min((pod.priority for pod in members if pod.claims), default=0), pods.newest_created(members)
+    if queued_s == math.inf and (created := pods.newest_created(members)):
+        queued_s = timestamps.seconds(created)
+    return not runs, -min((pod.priority for pod in members if pod.claims), default=0), queued_s

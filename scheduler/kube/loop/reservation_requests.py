@@ -151,7 +151,7 @@ class ReservationRequests:
             self.core.answers[gang.key] = reservation_answer.Wait(text)
         elif not self.core.machine.knows(gang.key) and workload.gang is not None:
             gang.see(workload)
-            self.core.decide(events.GangSubmitted(workload.gang), now)
+            self.core.submit(workload, now)
 
     def _change(
         self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, reserver: str, now: float

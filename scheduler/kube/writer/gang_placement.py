@@ -1,10 +1,11 @@
 """GangPlacement: the record of a gang's plan, written before anything else, and what people read about it."""
 
+import contextlib
 import math
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from enum import Enum
-from typing import Any
+from typing import Any, NamedTuple
 
 from scheduler.apiserver import timestamps
 from scheduler.apiserver.json_objects import JsonDict
@@ -31,8 +32,21 @@ class Phase(Enum):
     REJECTED = "Rejected"
 
 
-def body(gang: observed_gangs.ObservedGang, planned: plans.Plan | None, term: int, traceparent: str = "") -> JsonDict:
-    """Return the object without its status."""
+class Queued(NamedTuple):
+    """When a gang was queued, in seconds since 1970, and the UIDs of the owners of the record that says so."""
+
+    at_s: float
+    owners: frozenset[str]
+
+
+def body(
+    gang: observed_gangs.ObservedGang,
+    planned: plans.Plan | None,
+    term: int,
+    traceparent: str = "",
+    queued_s: float = math.inf,
+) -> JsonDict:
+    """Return the object without its status; `queued_s` is infinite for a gang without a place in the queue."""
     identity = gang.identity
     metadata: JsonDict = {"name": identity.name, "namespace": identity.namespace}
     if traceparent:
@@ -40,6 +54,8 @@ def body(gang: observed_gangs.ObservedGang, planned: plans.Plan | None, term: in
     if owners := _owners(gang):
         metadata["ownerReferences"] = owners
     spec: JsonDict = {"kind": identity.kind}
+    if queued_s < math.inf:
+        spec["queuedAt"] = timestamps.micro_timestamp(queued_s)
     if gang.gang is not None:
         spec["tenant"], spec["priority"] = gang.gang.tenant, gang.gang.priority
         spec["roles"] = [{"name": role.name, "count": role.count} for role in gang.gang.roles]
@@ -142,6 +158,18 @@ def term(item: Mapping[str, Any]) -> int:
 def phase(item: Mapping[str, Any]) -> str:
     """Return what a record says how far its gang is."""
     return str((item.get("status") or {}).get("phase") or "")
+
+
+def read_queued(items: Iterable[Mapping[str, Any]]) -> dict[str, Queued]:
+    """Return when gangs were queued, by their keys, as far as their records say it."""
+    queued = {}
+    for item in items:
+        metadata = item["metadata"]
+        owners = frozenset(owner["uid"] for owner in metadata.get("ownerReferences") or ())
+        with contextlib.suppress(ValueError):
+            at_s = timestamps.seconds(item["spec"].get("queuedAt") or "")
+            queued[f"{metadata['namespace']}/{metadata['name']}"] = Queued(at_s, owners)
+    return queued
 
 
 def read_plan(item: Mapping[str, Any]) -> plans.Plan | None:

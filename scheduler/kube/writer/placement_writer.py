@@ -1,6 +1,7 @@
 """Writes the GangPlacements of one leader: their plans, and the status that users read."""
 
 import asyncio
+import math
 import weakref
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -23,15 +24,25 @@ log = structlog.get_logger()
 
 @dataclass(slots=True, eq=False)
 class PlacementWriter:
-    """The records of one leader."""
+    """The records of one leader.
+
+    Attributes
+    ----------
+    queued_s : callable
+        Finds when a gang was queued, by its key.
+    inherited : dict of gang key to Queued
+        What the records said of that when this leader began.
+    """
 
     api: fenced_client.FencedClient
     trace: Callable[[observed_gangs.ObservedGang], str] = lambda _: ""
     _turns: "weakref.WeakValueDictionary[str, asyncio.Lock]" = field(default_factory=weakref.WeakValueDictionary)
+    queued_s: Callable[[str], float] = field(default=lambda _: math.inf, init=False)
+    inherited: dict[str, gang_placement.Queued] = field(default_factory=dict, init=False)
 
     async def write(self, gang: observed_gangs.ObservedGang, new: plans.Plan) -> JsonDict:
         """Write a plan down, and return its record; raises `fenced_client.Refused` for one that no object can hold."""
-        body = gang_placement.body(gang, new, self.api.term, self.trace(gang))
+        body = self._body(gang, new)
         _check_size(body, len(new.pods))
         async with self._turn(gang.identity):
             item = await self._put(body)
@@ -48,7 +59,7 @@ class PlacementWriter:
     ) -> None:
         """Write the state of a gang without a plan, and what would let it start."""
         async with self._turn(gang.identity):
-            item = await self._put(gang_placement.body(gang, None, self.api.term, self.trace(gang)))
+            item = await self._put(self._body(gang, None))
             faultpoint.reach("state-recorded")
             await self.update_status(item, phase, reason, text, offered)
 
@@ -151,6 +162,9 @@ class PlacementWriter:
             faultpoint.reach("status-written")
             return written
         return item
+
+    def _body(self, gang: observed_gangs.ObservedGang, planned: plans.Plan | None) -> JsonDict:
+        return gang_placement.body(gang, planned, self.api.term, self.trace(gang), self.queued_s(gang.identity.key))
 
     async def _put(self, body: JsonDict) -> JsonDict:
         """Create or replace a record; what others have in its metadata stays."""

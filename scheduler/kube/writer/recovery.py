@@ -145,6 +145,7 @@ class Cluster:
 async def recover(writer: plan_writer.PlanWriter) -> int:
     """Finish or undo every unfinished plan; return how many there were."""
     recorded = [(item, gang_placement.read_plan(item)) for item in await _records(writer.fenced)]
+    writer.records.inherited = gang_placement.read_queued(item for item, _ in recorded)
     there = Cluster(*[await writer.fenced.listed(path) for path in LISTS])
     await _touch_begun(writer.fenced, there.claims)
     planned = [(item, there.compare(plan)) for item, plan in recorded if plan is not None]

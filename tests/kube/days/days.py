@@ -128,8 +128,10 @@ async def _settled(town: towns.Town) -> list[str]:
     wrong = list(truths.faults(town))
     pods, records = truths.seen(town), truths.records(town)
     keeps = town.settings["queue"] == "quick" and truths.kept_nodes(town)
+    places = truths.places(town)
     await town.restart()
     await asyncio.sleep(AFTER_S)
+    wrong += [f"restarted: place of {each}" for each in truths.moved(places, truths.places(town))]
     if keeps:  # a new scheduler reckons who is due by the run times of now: another gang may be first, and start
         ran = {name: pod for name, pod in pods.items() if pod.node}
         runs = {name: pod for name, pod in truths.seen(town).items() if name in ran}

@@ -88,10 +88,20 @@ def said_anew(town: towns.Town, before: dict[str, Record], after: dict[str, Reco
     for name in before.keys() & after.keys() if town.settings["queue"] == "fifo" else ():
         if before[name][1] in LACKING and after[name][1] == "BehindInQueue":  # it was first once, and both are true
             after = after | {name: before[name]}
-    for name in (record_of(town, gang) for gang in town.gangs.values() if gang.group):
-        if name in before and name in after and before[name][0] == after[name][0] == "Waiting":
-            after = after | {name: before[name]}  # either of two gangs of one age may keep the devices
     return differences(before, after)
+
+
+def places(town: towns.Town) -> dict[str, str]:
+    """Return when each gang was queued that has a place."""
+    return {item["metadata"]["name"]: at for item in town.of(RECORDS) if (at := item["spec"].get("queuedAt"))}
+
+
+def moved(before: dict[str, str], after: dict[str, str]) -> Iterator[str]:
+    """Yield the gangs that have another place in the queue, of those that still have one."""
+    return differences(
+        {name: at for name, at in before.items() if name in after},
+        {name: at for name, at in after.items() if name in before},
+    )
 
 
 def record_of(town: towns.Town, gang: towns.Gang) -> str:

@@ -50,6 +50,7 @@ spec:
                 kind: {type: string, maxLength: 63, description: What the gang was recognised from}
                 tenant: {type: string, maxLength: 253}
                 priority: {type: integer, format: int32}
+                queuedAt: {type: string, format: date-time, description: Its place among gangs of its priority}
                 pool: {type: string, maxLength: 1024, description: Inference pool of which the gang is a replica}
                 roles:
                   type: array

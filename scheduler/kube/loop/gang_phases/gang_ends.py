@@ -1,6 +1,6 @@
 """Ends gangs, and waits for those whose owners are about to make all their pods anew."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from scheduler.gang import events
 from scheduler.gang.forecasts import due_times
@@ -13,18 +13,11 @@ from scheduler.kube.views import remade_gangs
 
 @dataclass(slots=True, eq=False)
 class GangEnds:
-    """Looks at gangs of which no pod is left.
-
-    Attributes
-    ----------
-    _paused : dict of str to tuple of float
-        Since when gangs had waited that were evicted, and until when their owners may make the next pods.
-    """
+    """Looks at gangs of which no pod is left."""
 
     core: decisions.Decisions
     usage: usage_updates.UsageUpdates
     missing: missing_pods.MissingPods
-    _paused: dict[str, tuple[float, float]] = field(default_factory=dict)
 
     def end(self, gang: tracked_gangs.TrackedGang, now: float, keep_record: bool = False) -> None:
         """Forget a gang, and its record unless that is to stay; what it holds in the API is foreign until given back.
@@ -73,15 +66,8 @@ class GangEnds:
 
     def pause(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Remember the place in the queue of an evicted gang whose owner takes its time to make the next pods."""
-        self._paused = {key: place for key, place in self._paused.items() if now < place[1]}
-        since = self.core.machine.submitted.get(gang.key)
-        if since is not None and remade_gangs.comes_back(self.core.view, gang.workload.identity):
-            self._paused[gang.key] = since, now + patience.OWNER_S
-
-    def resume(self, gang: tracked_gangs.TrackedGang, now: float) -> float:
-        """Return for how many seconds a gang that is submitted has waited before its pause."""
-        since, _ = self._paused.pop(gang.key, (now, now))
-        return now - since
+        if remade_gangs.comes_back(self.core.view, gang.workload.identity):
+            self.core.places.keep(gang.key, now, now + patience.OWNER_S)
 
     def _comes_back(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
         """Return whether all pods are about to be made anew; their owner needs no more than a moment for that."""

@@ -1,0 +1,99 @@
+"""When each gang was queued. That time is its place among its equals, and stands in its record for the next leader.
+
+The age of its pods does not tell it: an evicted gang keeps its place and gets new pods.
+"""
+
+import math
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+
+from scheduler.apiserver import timestamps
+from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.objects import pods
+from scheduler.kube.writer import gang_placement
+
+MICROS = 1_000_000
+
+
+@dataclass(frozen=True, slots=True)
+class _Kept:
+    """The place of a gang that the machine does not know now.
+
+    Attributes
+    ----------
+    until : float
+        By the loop's clock.
+    owners : frozenset of str
+        UIDs of which the gang has to have one, else it is other work of the same name; empty where that is settled.
+    """
+
+    queued_us: int
+    until: float
+    owners: frozenset[str] = frozenset()
+
+
+@dataclass(slots=True, eq=False)
+class QueuePlaces:
+    """The places of one leader's gangs, in microseconds since 1970; no two are the same.
+
+    Attributes
+    ----------
+    began : str
+        When this term did: gangs whose pods are older have waited since before it.
+    """
+
+    began: str = field(default_factory=timestamps.timestamp)
+    _taken: dict[str, int] = field(default_factory=dict)
+    _kept: dict[str, _Kept] = field(default_factory=dict)
+    _last_us: int = 0
+    _unrecorded: int = 0
+
+    def restore(self, recorded: Mapping[str, gang_placement.Queued], until: float) -> None:
+        """Keep the places that an earlier leader has recorded, for gangs that come until some time."""
+        for key, (at_s, owners) in recorded.items():
+            self._kept[key] = _Kept(round(at_s * MICROS), until, owners)
+            self._last_us = max(self._last_us, self._kept[key].queued_us)  # its clock may have been ahead
+
+    def meet(self, workload: observed_gangs.ObservedGang, now: float) -> None:
+        """Drop the place that is kept under the name of a gang if it is too old, or that of other work."""
+        key = workload.identity.key
+        kept = self._kept.pop(key, None)
+        if kept is None or now >= kept.until:
+            return
+        own = {workload.owner.uid, *(member.pod.uid for member in workload.members)}
+        if not kept.owners or not kept.owners.isdisjoint(own):
+            self._kept[key] = replace(kept, owners=frozenset())
+
+    def take(self, workload: observed_gangs.ObservedGang, now: float) -> int:
+        """Return the place of a gang that is submitted or adopted: the one that was kept for it, else the last."""
+        self.meet(workload, now)
+        key, created = workload.identity.key, pods.newest_created(member.pod for member in workload.members)
+        if key in self._kept:
+            self._taken[key] = self._kept.pop(key).queued_us
+        elif created and created < self.began:
+            self._unrecorded += 1
+            self._taken[key] = round(timestamps.seconds(created) * MICROS) + self._unrecorded
+        else:
+            self._taken[key] = self._last_us = max(self._last_us + 1, round(time.time() * MICROS))
+        return self._taken[key]
+
+    def keep(self, key: str, now: float, until: float) -> None:
+        """Keep the place of a gang that is about to leave the machine."""
+        self._kept = {other: kept for other, kept in self._kept.items() if now < kept.until}
+        if key in self._taken:
+            self._kept[key] = _Kept(self._taken[key], until)
+
+    def leave(self, key: str) -> None:
+        """Forget the place of a gang that the machine knows no more."""
+        self._taken.pop(key, None)
+
+    def since_s(self, key: str) -> float:
+        """Return when a gang was queued, in seconds since 1970; infinite for one without a place."""
+        if key in self._taken:
+            return self._taken[key] / MICROS
+        return self._kept[key].queued_us / MICROS if key in self._kept else math.inf
+
+    def waited_s(self, key: str) -> float:
+        """Return how long ago a gang was queued."""
+        return max(0.0, time.time() - self.since_s(key))
