@@ -149,13 +149,21 @@ class Ledger:
         need, quota = self._more(gang, had), self._quota(gang.tenant)
         used = self.used.get(gang.tenant, 0)
         ceiling = (quota.nominal + quota.borrow) * WHOLE
-        exceeded = "its quota" if used + need > ceiling else "what other tenants leave idle"
         least, whole, most = self.least(gang), self.need(gang), min(ceiling, self._pool())
         permanent = (had is None or self.edition < 5) and least > most
         missing = least - most if permanent and self.edition > 4 else self._excess(quota, used + need, need)
         if not permanent and self.edition > 6:  # within its nominal quota a tenant starts whatever the others hold
             missing = min(missing, used + need - quota.nominal * WHOLE)
         why = f" for its minimum of {reasons.counted(gang.minimum, 'pod')}" if had is None and least < whole else ""
+        uses, more = f"uses {used / WHOLE:g} of {quota.nominal}+{quota.borrow} GPUs", f"{need / WHOLE:g} more{why}"
+        if self.edition > 11:
+            detail = (
+                f"{uses} and asks for {more}{'' if used + need > ceiling else '; other tenants leave too little idle'}"
+            )
+        else:
+            detail = (
+                f"{uses}; {more} exceed {'its quota' if used + need > ceiling else 'what other tenants leave idle'}"
+            )
         return reasons.Rejection(
             gang.name,
             reasons.Reason.QUOTA,
@@ -163,7 +171,7 @@ class Ledger:
             missing=-(-missing // WHOLE),
             resource="GPUs",
             permanent=permanent,
-            detail=f"uses {used / WHOLE:g} of {quota.nominal}+{quota.borrow} GPUs; {need / WHOLE:g} more{why} exceed {exceeded}",
+            detail=detail,
         )
 
     def _more(self, gang: gangs.Gang, had: gangs.Gang | None) -> int:

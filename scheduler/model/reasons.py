@@ -1,9 +1,13 @@
 """Why a gang was refused: the words that Events, metrics and HTTP answers share."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum
 
-from scheduler.model import requests
+from scheduler.model import devices, requests
+
+PARTITION_SETS = " partition sets"
+"""Ends the `Rejection.resource` of several partitions that have to be on one GPU."""
 
 
 class Reason(Enum):
@@ -112,10 +116,52 @@ def amount(number: int, resource: str) -> str:
         return f"{number} MiB of {resource}"
     if resource.startswith(f"{requests.ONE_PER_NODE}port "):
         return f"{resource.removeprefix(requests.ONE_PER_NODE)} on {counted(number, 'node')}"
+    if resource.startswith((requests.ADDRESSES, requests.DISK_USES)):
+        return called(resource)  # their numbers only serve to say who may share, and count nothing that users know
+    if resource.endswith(PARTITION_SETS):
+        return f"room for {counted(number, 'set')} of {_partitions(resource)} on one GPU"
+    if resource.startswith(("sets of ", "devices of class ")):
+        things, _, rest = resource.partition(" ")
+        return f"{counted(number, things.removesuffix('s'))} {rest}"
     if resource.startswith(requests.VOLUMES):
         return counted(number, f"volume of {resource.removeprefix(requests.VOLUMES)}", resource)
-    own = resource.rpartition(" ")[2] in ("pods", "GPUs", "NICs", "slots", "partitions", "sets")
+    own = resource.rpartition(" ")[2] in ("pods", "GPUs", "NICs", "slots", "partitions")
     return counted(number, resource.removesuffix("s") if own else resource, resource)
+
+
+def called(resource: str) -> str:
+    """Return a `Rejection.resource` without a number, in the words of users.
+
+    >>> called("addresses for port 80/TCP"), called("milli-CPU"), called("1g.10gb,4g.40gb partition sets")
+    ('a free port 80/TCP', 'milli-CPU', 'GPUs with room for the partitions 1g.10gb + 4g.40gb')
+    """
+    if resource.startswith(requests.ADDRESSES):
+        return f"a free {resource.removeprefix(requests.ADDRESSES)}"
+    if resource.startswith(requests.DISK_USES):
+        return f"the use of disk {resource.removeprefix(requests.DISK_USES).rpartition(requests.ALIKE)[0]}"
+    return f"GPUs with room for {_partitions(resource)}" if resource.endswith(PARTITION_SETS) else resource
+
+
+def _partitions(resource: str) -> str:
+    return f"the partitions {resource.removesuffix(PARTITION_SETS).replace(devices.BESIDE, ' + ')}"
+
+
+def first(names: Sequence[str], most: int) -> str:
+    """Join the first of some names, where their number is said beside them or does not matter.
+
+    >>> first(["a", "b", "c"], 2), first(["a", "b"], 2)
+    ('a, b, ...', 'a, b')
+    """
+    return ", ".join([*names[:most], *["..."] * (len(names) > most)])
+
+
+def some(names: Sequence[str], most: int) -> str:
+    """Join the first of some names and count the others.
+
+    >>> some(["a", "b", "c"], 2), some(["a", "b"], 2)
+    ('a, b and 1 more', 'a, b')
+    """
+    return ", ".join(names[:most]) + (f" and {len(names) - most} more" if len(names) > most else "")
 
 
 def counted(number: int, singular: str, plural: str = "") -> str:

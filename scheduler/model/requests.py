@@ -79,13 +79,15 @@ def devices_of_class(name: str, each: int) -> str:
     return f"devices of class {name}{ALIKE}{each}"
 
 
+DISK_USES = "uses of disk "
+
 READERS = 1024
 """Pods of one node that may read a disk together: more than any node has."""
 
 
 def disk_use(disk: str, shared: bool) -> tuple[str, int]:
     """Return what a pod takes of a disk that it names without a claim, as a resource; one that writes is alone on its node."""
-    return f"uses of disk {disk}{ALIKE}{READERS}", 1 if shared else READERS
+    return f"{DISK_USES}{disk}{ALIKE}{READERS}", 1 if shared else READERS
 
 
 def unstated(resource: str) -> int:

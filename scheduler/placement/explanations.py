@@ -110,24 +110,33 @@ def _passed_over(
         nearest = np.lexsort((vertices, -held[0].whole[vertices]))
         rest = [v for v in vertices[nearest].tolist() if tree.names[v] not in shown]
         for vertex in rest[:most]:
-            why = _why(snapshot, gang, wanted, held, vertex)
+            why = _lacks(snapshot, gang, wanted, held, vertex) or _others_first(gang, placed=bool(compared))
             yield placements.Candidate(tree.names[vertex], tree.levels[level], refusal=why)
 
 
-def _why(
+def _lacks(
     snapshot: snapshots.Snapshot,
     gang: gangs.Gang,
     wanted: Sequence[demands.Demand],
     held: Sequence[domain_capacity.Capacity],
     vertex: int,
 ) -> str:
-    """Say why a domain was not chosen: what it lacks, or that others came first."""
+    """Say what a domain lacks for a role; "" where it has room for each by itself."""
     for role, pod, capacity in zip(gang.roles, wanted, held, strict=True):
         room = int(capacity.whole[vertex])
         if room < role.count:
             who = f" of role {role.name}" if len(gang.roles) > 1 else ""
+            who += " with their first alternative" * bool(role.request.alternatives)
             return f"holds {room} of {role.count} pods{who}: {_allowances(snapshot, pod, capacity, vertex)}"
-    return "holds every role, but was not among the best by the order of the domain rule"
+    return ""
+
+
+def _others_first(gang: gangs.Gang, placed: bool) -> str:
+    """Say why a domain was not chosen that has room for each role; whether they fit there together was not tried."""
+    holds = "holds each role by itself" if len(gang.roles) > 1 else "holds every role"
+    if not placed:
+        return f"{holds}, but no place for the whole gang was found in it"
+    return f"{holds}, but was not among the best by the order of the {'pod' if engine.lone(gang) else 'domain'} rule"
 
 
 def _allowances(
@@ -140,7 +149,9 @@ def _allowances(
     for limit in node_capacity.limits(snapshot, pod):
         pods = int(limit.pods[part].sum(dtype=np.int64))
         if limit.reason is not reasons.Reason.PODS or not words:
-            resource = limit.unit.removeprefix("milli-").removeprefix("MiB of ")  # pods are counted, not units
+            resource = (
+                reasons.called(limit.unit).removeprefix("milli-").removeprefix("MiB of ")
+            )  # pods are counted, not units
             words.append(f"{pods} by {resource}" if words else f"room for {pods} by {resource}")
     together = int(node_capacity.pods_that_fit(snapshot, pod, part.start, part.stop).sum())
     if int(capacity.whole[vertex]) < together:
@@ -155,11 +166,13 @@ def _lines(story: Explanation) -> Iterator[str]:
         answer = story.decision
         pods = f"{len(answer.grants)} of {answer.gang.size} pods"
         yield f"placed: {pods} on {reasons.counted(len(answer.nodes), 'node')} of {answer.where}"
-        yield f"predicted bandwidth: {answer.bandwidth_mb_s} MB/s"
+        if answer.bandwidth_mb_s:
+            yield f"predicted bandwidth: {answer.bandwidth_mb_s} MB/s"
     else:
         yield f"refused: {story.decision}"
     for turn, candidate in enumerate(story.compared):
-        terms = ", ".join(f"{name} {value}" for name, value in candidate.terms) or "first in the order of the rule"
+        terms = ", ".join(f"{name} {value}" for name, value in candidate.terms)
+        terms = terms or f"{'next' if turn else 'first'} in the order of the rule"
         yield f"{'chosen' if not turn else f'runner-up {turn}'}: {placements.called(candidate.level, candidate.domain)}: {terms}"
     for candidate in story.passed_over:
         yield f"passed over: {placements.called(candidate.level, candidate.domain)}: {candidate.refusal}"

@@ -21,6 +21,9 @@ from scheduler.replica import forecast_workers
 REST_S = 15.0
 """Between two forecasts, and before the first of a gang: most start sooner."""
 
+QUIET_S = 600.0
+"""Between two Events about the start of a gang; its status has each change at once."""
+
 SLOW_S = 120.0
 """A forecast that takes longer is given up."""
 
@@ -29,13 +32,22 @@ log = structlog.get_logger()
 
 @dataclass(slots=True, eq=False)
 class Forecasts(observers.Listener):
-    """The forecasts of one term."""
+    """The forecasts of one term.
+
+    Attributes
+    ----------
+    _said : dict of gang to Expected
+        What its status has.
+    _recorded : dict of gang to (Expected, float)
+        What its last Event has, and when that was.
+    """
 
     loop: control_loop.ControlLoop
     worker: forecast_workers.Worker = field(default_factory=forecast_workers.Worker)
     past: past_gangs.PastGangs = field(init=False)
     earlier: past_forecasts.PastForecasts = field(default_factory=past_forecasts.PastForecasts)
     _said: dict[str, start_times.Expected] = field(default_factory=dict)
+    _recorded: dict[str, tuple[start_times.Expected, float]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         now = self.loop.clock()
@@ -63,7 +75,7 @@ class Forecasts(observers.Listener):
         """Forecast once."""
         machine = self.loop.machine
         if not machine.queue.waiting:
-            self.loop.expected = {}
+            self.loop.expected, self._said, self._recorded = {}, {}, {}
             return
         asked_at = self.loop.clock()
         self.past.ending, self.past.leaving = self._ending(), self._leaving()
@@ -113,11 +125,17 @@ class Forecasts(observers.Listener):
             del self._said[name]
             if name in self.loop.machine.queue.waiting and name in self.loop.tracked:
                 self.loop.executor.say_unexpected(self.loop.tracked[name])
+        self._recorded = {
+            name: recorded for name, recorded in self._recorded.items() if name in self.loop.machine.queue.waiting
+        }
         for name, start in expected.items():
-            gang = self.loop.tracked.get(name)
-            if gang is not None and _is_news(start, self._said.get(name), now):
+            gang, (recorded, recorded_at) = self.loop.tracked.get(name), self._recorded.get(name, (None, -math.inf))
+            tells = now >= recorded_at + QUIET_S and _is_news(start, recorded, now)
+            if gang is not None and (tells or _is_news(start, self._said.get(name), now)):
                 self._said[name] = start
-                self.loop.executor.say_expected(gang, start, now)
+                if tells:
+                    self._recorded[name] = start, now
+                self.loop.executor.say_expected(gang, start, now, quiet=not tells)
 
 
 def _gone_in_s(members: Iterable[pods.Pod]) -> float:

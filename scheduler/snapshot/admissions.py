@@ -8,7 +8,7 @@ from typing import Generic, TypeVar
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.model import levels, node_admission
+from scheduler.model import gangs, levels, node_admission
 from scheduler.snapshot import fleet_caches, topologies, trees
 
 Mask = NDArray[np.bool_]
@@ -40,10 +40,14 @@ class Admitted:
     open: Mask | None = None
 
     @property
+    def lasting(self) -> Mask:
+        """Return the nodes that are fit wherever other pods run."""
+        return np.asarray(self.selected & self.tolerated)
+
+    @property
     def both(self) -> Mask:
         """Return the nodes that are fit in every respect."""
-        both = self.selected & self.tolerated
-        return np.asarray(both if self.open is None else both & self.open)
+        return self.lasting if self.open is None else np.asarray(self.lasting & self.open)
 
 
 def admitted(fleet: topologies.Topology, wanted: node_admission.Admission) -> Admitted:
@@ -62,6 +66,17 @@ def admitted(fleet: topologies.Topology, wanted: node_admission.Admission) -> Ad
     tolerated = np.array([wanted.tolerates(taint) for taint in taints.values], dtype=np.bool_)[taints.code]
     free = [_open(fleet, wanted.closed), *(_holds(fleet, requirement) for requirement in passing)]
     return Admitted(selected, tolerated, np.logical_and.reduce(free) if wanted.closed or passing else None)
+
+
+def asked_by(gang: gangs.Gang) -> frozenset[node_admission.Admission]:
+    """Return what the pods of a gang say of their nodes, with all their alternatives."""
+    return frozenset(each.nodes for role in gang.roles for each in (role.request, *role.request.alternatives))
+
+
+def of_any_pod(fleet: topologies.Topology, gang: gangs.Gang) -> Admitted:
+    """Return which nodes take a pod of a gang. In `Admitted.lasting` and `Admitted.both`, one pod is fit in all respects."""
+    masks = [admitted(fleet, wanted) for wanted in asked_by(gang)]
+    return Admitted(*np.logical_or.reduce([(mask.selected, mask.lasting, mask.both) for mask in masks]))
 
 
 def _open(fleet: topologies.Topology, closed: Iterable[str]) -> Mask:

@@ -58,10 +58,13 @@ def test_a_refusal_counts_the_gpus_beyond_the_ceiling_and_says_whose_it_is() -> 
     assert refused is not None
     assert (refused.reason, refused.nearest, refused.missing) == (reasons.Reason.QUOTA, "tenant ml", 2)
     assert not refused.permanent
-    assert refused.detail == "uses 5 of 4+2 GPUs; 3 more exceed its quota"
+    assert refused.detail == "uses 5 of 4+2 GPUs and asks for 3 more"
     shared = ledger(ml=4, web=3).refusal(gang("a", "ml", gpus=2))
     assert shared is not None
-    assert (shared.missing, shared.detail) == (1, "uses 4 of 4+2 GPUs; 2 more exceed what other tenants leave idle")
+    assert (shared.missing, shared.detail) == (
+        1,
+        "uses 4 of 4+2 GPUs and asks for 2 more; other tenants leave too little idle",
+    )
     part = ledger(ml=6).refusal(gang("a", "ml", gpu_milli=100))
     assert part is not None and part.missing == 1, "a part of a GPU that is missing is told as one"
 

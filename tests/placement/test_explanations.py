@@ -85,3 +85,18 @@ def test_the_terms_of_a_lone_pod_are_those_of_the_policy_and_add_up_to_its_score
     assert sum(term for _, term in chosen.terms) == dict(story.decision.terms)["cost"]
     assert "open" in dict(other.terms) and "open" not in dict(chosen.terms)
     assert f"chosen: node {chosen.domain}: {chosen.terms[0][0]} " in str(story)
+
+
+def test_a_domain_is_not_said_to_have_lost_against_others_where_the_gang_was_refused() -> None:
+    fleet = fleets.racks(1, 1)
+    [role] = fleets.workers(1, gpus=4).roles
+    both = gangs.Gang("g", (role, gangs.Role("other", 1, role.request)), constraint=gangs.TopologyConstraint("rack"))
+    story = explanations.explain(snapshots.empty(fleet), both, fleets.compiled(fleet))
+    said = {candidate.refusal for candidate in story.passed_over}
+    assert said == {"holds each role by itself, but no place for the whole gang was found in it"}
+
+
+def test_a_pod_with_one_gpu_has_no_bandwidth_and_no_domain_rule() -> None:
+    fleet = fleets.racks(6)
+    text = str(explanations.explain(snapshots.empty(fleet), fleets.workers(1, gpus=1), fleets.compiled(fleet)))
+    assert "bandwidth: 0" not in text and "order of the pod rule" in text and "domain rule" not in text

@@ -10,7 +10,7 @@ import pytest
 
 from scheduler.apiserver import timestamps
 from scheduler.gang import decision_machine, events
-from scheduler.gang.forecasts import past_gangs
+from scheduler.gang.forecasts import past_gangs, start_times
 from scheduler.kube.cluster import foreign_usage
 from scheduler.replica import forecast_workers, forecasts
 from tests.gang.test_machine_live import core, gang
@@ -90,7 +90,7 @@ async def test_no_forecast_is_over_while_the_gang_still_waits() -> None:
     machine.handle(events.GangSubmitted(gang("long", 6, expected_s=7200.0)), 0)
     machine.handle(events.GangSubmitted(gang("next", 6)), 0)
     now, said = 0.0, []
-    executor = types.SimpleNamespace(say_expected=lambda _, start, at: said.append(start.median - at))
+    executor = types.SimpleNamespace(say_expected=lambda _, start, at, quiet: said.append(start.median - at))
     loop = types.SimpleNamespace(
         machine=machine,
         foreign=foreign_usage.ForeignUsage(),
@@ -104,6 +104,30 @@ async def test_no_forecast_is_over_while_the_gang_still_waits() -> None:
         await told_by.renew()
         assert loop.expected["next"].median > now
     assert len(said) == 3 and min(said) > 0, "once the time that was said is over, another is said"
+
+
+async def test_a_forecast_that_swings_is_in_the_status_at_once_and_in_an_event_after_a_pause() -> None:
+    machine = core(mode="quick")
+    machine.handle(events.GangSubmitted(gang("long", 6, expected_s=7200.0)), 0)
+    machine.handle(events.GangSubmitted(gang("next", 6)), 0)
+    now, median, said = 0.0, 0.0, []
+
+    class Swinging(Worker):
+        async def ask(self, *_: object) -> forecast_workers.Expectations:  # type: ignore[override]
+            return {"next": start_times.Expected(median - 100, median, median + 100)}
+
+    loop = types.SimpleNamespace(
+        machine=machine,
+        foreign=foreign_usage.ForeignUsage(),
+        clock=lambda: now,
+        expected={},
+        tracked={"next": ""},
+        executor=types.SimpleNamespace(say_expected=lambda *_, quiet: said.append((now, not quiet))),
+    )
+    told_by = forecasts.Forecasts(loop, Swinging())  # type: ignore[arg-type]
+    for now, median in ((15.0, 900.0), (30.0, 5000.0), (45.0, 20_000.0), (60.0, 20_000.0), (700.0, 20_000.0)):
+        await told_by.renew()
+    assert said == [(15.0, True), (30.0, False), (45.0, False), (700.0, True)]
 
 
 async def test_a_service_is_not_expected_to_end_as_the_jobs_of_its_tenant_do() -> None:

@@ -16,6 +16,9 @@ from scheduler.model import gangs
 LATEST = 15
 """Runs of each kind that count. Odd, so that the median is one of them."""
 
+TELLING_OWN = 3
+"""Runs of a template from which on they tell something of the next: one may have failed, or was deleted."""
+
 TELLING = 5
 """Runs of other templates of a tenant from which on they tell something of a new one."""
 
@@ -113,8 +116,16 @@ class RunTimes:
         return None
 
     def tells_of(self, gang: gangs.Gang) -> bool:
-        """Return whether more than a guess can be said of a gang: by its template, its declaration, or its tenant's habits."""
-        if gang.expected_s or any(kind in self._runs for kind in own_kinds(gang)):
+        """Return whether more than a guess can be said of a gang: by its template, its declaration, or its tenant's habits.
+
+        Even one run of its template comes before the two others, so a few tell only where they bear out a declaration.
+        """
+        own = [self._runs[kind] for kind in own_kinds(gang) if kind in self._runs]
+        if own:
+            return len(own[-1]) >= TELLING_OWN or all(
+                gang.expected_s / 2 < ran <= 2 * gang.expected_s for ran in own[0]
+            )
+        if gang.expected_s:
             return True
         return any(
             kind.tenant == gang.tenant and len(self._runs.get(kind, ())) >= TELLING for kind in other_kinds(gang)

@@ -555,7 +555,8 @@ class Fleet:
         """Return why nothing can start on some nodes."""
         nodes_of = ((name, self._nodes[name]) for name in sorted(self._machines))
         reasons = {name: nodes.closed(node, nodes.opened(node, self._tolerations)) for name, node in nodes_of}
-        return {name: reason for name, reason in (reasons | self._gaps).items() if reason}
+        gaps = {name: gap for name, gap in self._gaps.items() if not self._nodes[name].away}
+        return {name: reason for name, reason in (reasons | gaps).items() if reason}
 
     def _tainted(self) -> Iterator[tuple[str, str, resource_slices.DeviceTaint]]:
         """Yield the devices that a taint keeps off, by node."""

@@ -86,7 +86,7 @@ class MissingPods:
         there = {member.pod.uid for member in gang.workload.members}
         gone = [pod.name for pod in (gang.plan.pods if gang.plan else ()) if pod.uid not in there]
         nodeless = self._nodeless(gang)
-        return messages.kept([name for name in gone if name not in nodeless], self._places_kept_s(gang))
+        return messages.kept(gang, [name for name in gone if name not in nodeless], self._places_kept_s(gang))
 
     def _nodeless(self, gang: tracked_gangs.TrackedGang) -> set[str]:
         """Return the names of the planned pods whose nodes have left the cluster."""

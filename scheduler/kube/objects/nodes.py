@@ -68,6 +68,11 @@ class Node:
     features: tuple[str, ...] = ()
     absent: bool = False
 
+    @property
+    def away(self) -> bool:
+        """Return whether it leaves or does not answer: that is then the cause of whatever its drivers do not publish."""
+        return self.deleting or not self.ready
+
 
 def read(item: JsonObject) -> Node:
     """Project a Node of the API.
@@ -122,7 +127,7 @@ def closed(node: Node, opened: Iterable[Taint] = ()) -> str:
         Taints that some pods tolerate: they close the node to the others only.
     """
     if node.deleting:
-        return "is being deleted"
+        return "was deleted" if node.absent else "is being deleted"
     if not node.ready:
         return "is not ready"
     if node.unschedulable:

@@ -22,7 +22,11 @@ def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang
     """Name the GPUs that suit a gang, if these are a few of many, and the pods that have them; "" else."""
     [first, *others] = gang.roles
     fleet = machine.snapshot.topology
-    if others or first.request.kind not in (requests.RequestKind.WHOLE, requests.RequestKind.SHARE):
+    if (
+        others
+        or alternatives.exist(gang)
+        or first.request.kind not in (requests.RequestKind.WHOLE, requests.RequestKind.SHARE)
+    ):
         return ""
     suiting = machine.scoring.demand(first.request).eligible & fleet.all_gpus
     count = int(np.bitwise_count(suiting).sum())
@@ -104,7 +108,7 @@ def _why_kept(known: world.World, machine: decision_machine.Machine, claim: clai
     leaves |= any(pod.evicted or pod.uid in known.leaving for pod in users)
     if not shared or leaves or all(pod.priority >= gang.priority for pod in users):
         return ""
-    some = ", ".join(pod.name for pod in users[:FEW]) + (" and others" if len(users) > FEW else "")
+    some = reasons.some([pod.name for pod in users], FEW)
     return f"{claim.key}, which pods {some} share: not all of them can be evicted, so none is"
 
 

@@ -27,11 +27,10 @@ def founded(state: machine_state.MachineState, waiting: Iterable[str], ending: M
     judged: dict[frozenset[node_admission.Admission], bool] = {}
 
     def has_grounds(name: str) -> bool:
-        asked = frozenset(role.request.nodes for role in state.queue.waiting[name].gang.roles)
+        gang = state.queue.waiting[name].gang
+        asked = admissions.asked_by(gang)
         if asked not in judged:
-            masks = (admissions.admitted(fleet, nodes) for nodes in asked)
-            usable = np.logical_or.reduce([mask.selected & mask.tolerated for mask in masks])
-            judged[asked] = int(lead[usable].sum()) >= 0
+            judged[asked] = int(lead[admissions.of_any_pod(fleet, gang).lasting].sum()) >= 0
         return judged[asked]
 
     return set(filter(has_grounds, waiting))

@@ -109,9 +109,12 @@ class GangReports:
         elif gang.says(text):
             self._write_status(gang, word, text, proposal)
 
-    def say_expected(self, gang: tracked_gangs.TrackedGang, expected: start_times.Expected, now: float) -> None:
-        """The gang is expected to start at another time than was said last."""
-        self._record(gang, kubernetes_events.Reason.START_EXPECTED, expected.in_words(now))
+    def say_expected(
+        self, gang: tracked_gangs.TrackedGang, expected: start_times.Expected, now: float, quiet: bool = False
+    ) -> None:
+        """The gang is expected to start at another time than was said last; if `quiet`, only its status says so."""
+        if not quiet:
+            self._record(gang, kubernetes_events.Reason.START_EXPECTED, expected.in_words(now))
         if gang.recorded:
             times = gang_placement.expected_start(expected, now)
             self._later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, times))

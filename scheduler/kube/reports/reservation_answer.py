@@ -82,7 +82,7 @@ STATES = {Start: "Ready", Wait: "Retry", Reject: "Rejected"}
 
 def entry(answer: Answer, workload: kueue.Workload, now: float, retried: bool = False) -> dict[str, Any]:
     """Return an entry of ``status.admissionChecks`` without its name; `retried` if the check has said Retry before."""
-    tail = KEEPS_QUOTA if retried and isinstance(answer, Wait) else ""
+    tail = KEEPS_QUOTA if retried and isinstance(answer, Wait) and not answer.soon else ""
     status: dict[str, Any] = {
         "state": STATES[type(answer)],
         "lastTransitionTime": timestamps.timestamp(now),

@@ -2,11 +2,9 @@
 
 from functools import lru_cache
 
-import numpy as np
-
 from scheduler.kube.cluster import fleet
 from scheduler.kube.reports import device_holders
-from scheduler.model import gangs, reasons
+from scheduler.model import gangs, reasons, requests
 from scheduler.snapshot import admissions, topologies
 
 TYPE = "node.kubernetes.io/instance-type"
@@ -18,13 +16,13 @@ NAMED = 3
 def text(live: fleet.Fleet, topology: topologies.Topology, gang: gangs.Gang, refusal: reasons.Rejection) -> str:
     """Name those that a gang selects which lacks GPUs; "" for none. Where it has a selector, its refusal names them."""
     lacks = refusal.reason in device_holders.LACKING or refusal.reason is reasons.Reason.TOO_LARGE
+    lacks = lacks and any(role.request.kind is not requests.RequestKind.CPU for role in gang.roles)
     if not lacks or "no such devices" in refusal.detail or not (rows := _rows(live, topology)):
         return ""
-    masks = (admissions.admitted(topology, role.request.nodes) for role in gang.roles)
-    selected = np.logical_or.reduce([mask.selected for mask in masks])
-    names = [topology.nodes[row].name for row in rows if selected[row]]
-    some = ", ".join(names[:NAMED] + ["..."] * (len(names) > NAMED))
-    return f"; nodes of an instance type with GPUs publish none, see whether their driver runs: {some}" if names else ""
+    selected = admissions.of_any_pod(topology, gang).selected
+    nodes = filter(None, (live.node(topology.nodes[row].name) for row in rows if selected[row]))
+    some = reasons.first([node.name for node in nodes if not node.away], NAMED)
+    return f"; nodes of an instance type with GPUs publish none, see whether their driver runs: {some}" if some else ""
 
 
 @lru_cache(maxsize=1)

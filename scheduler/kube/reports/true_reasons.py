@@ -4,6 +4,7 @@ The engine counts only what is open to a gang, so it says that GPUs lack where a
 refusals are in decision logs word for word, and stay as they are.
 """
 
+from collections import Counter
 from dataclasses import replace
 
 import numpy as np
@@ -13,7 +14,7 @@ from scheduler.gang.node_choice import closed_domains, followed_gangs, short_gan
 from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.placement import alternatives, engine
 from scheduler.placement.feasibility import blocks, node_capacity, refusals, role_pools
-from scheduler.snapshot import admissions, trees
+from scheduler.snapshot import admissions, snapshots, trees
 
 Reason = reasons.Reason
 
@@ -93,8 +94,7 @@ def _selects_any(machine: decision_machine.Machine, gang: gangs.Gang, nodes: fro
     """Return whether the selectors and tolerations of a gang let a pod of it on one of some nodes."""
     fleet = machine.scoring.topology
     rows = [fleet.row[name] for name in nodes if name in fleet.row]
-    masks = (admissions.admitted(fleet, role.request.nodes) for role in gang.roles)
-    return any((mask.selected & mask.tolerated)[rows].any() for mask in masks)
+    return bool(admissions.of_any_pod(fleet, gang).lasting[rows].any())
 
 
 def _of_leaders(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> reasons.Rejection:
@@ -203,7 +203,7 @@ def _beside_devices(
     devices, *others = node_capacity.limits(machine.open_to(entry.gang), machine.scoring.demand(asked.roles[0].request))
     pods = devices.pods[part]
     short = [each.unit for each in others if np.minimum(each.pods[part], pods).sum() < asked.minimum <= pods.sum()]
-    detail = f"it has the devices, but not enough {' and '.join(short)} beside them" if short else ""
+    detail = f"it has the devices, but lacks {' and '.join(map(reasons.called, short))} beside them" if short else ""
     return replace(refusal, detail=blocks.join(detail, refusal.detail))
 
 
@@ -258,12 +258,36 @@ def _of_growth(
     if refusal.reason not in SHORTAGES:
         return restated(machine, refusal)
     asked = machine.asked(event.gang)
+    room = machine.open_to(event.gang, [grant for old, grant in enumerate(grants) if old not in event.stays])
+    refusal = _of_all_new_pods(machine, room, asked, kept, refusal) if kept else refusal
     opened = _without_rules(asked, event.gang)
     if opened == asked:
         return refusal
-    room = machine.open_to(event.gang, [grant for old, grant in enumerate(grants) if old not in event.stays])
     answer = replacements.fill(room, opened, kept, machine.scoring, machine.tiers)
     return refusal if isinstance(answer, reasons.Rejection) else _kept_off(machine, asked, refusal)
+
+
+def _of_all_new_pods(
+    machine: decision_machine.Machine,
+    room: snapshots.Snapshot,
+    asked: gangs.Gang,
+    kept: replacements.Kept,
+    refusal: reasons.Rejection,
+) -> reasons.Rejection:
+    """Return what the new pods of a gang lack together: the engine names what the first role, segment or pod lacks."""
+    tree = machine.scoring.topology.tree
+    vertex = trees.vertices(tree).get(refusal.nearest)
+    binds_all = vertex == 0 or (vertex and tree.level_index(asked.constraint.required) == tree.level[vertex])
+    counts = Counter(role.request for rank, role, _ in asked.ranks() if rank not in kept)
+    if vertex is None or not binds_all or counts.total() < 2 or alternatives.exist(asked):
+        return refusal
+    roles = (
+        gangs.Role(f"new-{turn}", count, replace(pod, caps=())) for turn, (pod, count) in enumerate(counts.items())
+    )
+    new = gangs.Gang(asked.name, tuple(roles))
+    summed = refusals.refuse(room, new, [machine.scoring.demand(role.request) for role in new.roles], vertex)
+    alike = (summed.reason, summed.nearest, summed.resource) == (refusal.reason, refusal.nearest, refusal.resource)
+    return replace(refusal, missing=summed.missing) if alike and summed.missing > refusal.missing else refusal
 
 
 def _with_oversized_pods(

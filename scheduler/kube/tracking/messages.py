@@ -37,6 +37,8 @@ NO_NODES = "no node has room for this pod and the rest of its gang; it keeps its
 NOT_REMADE = "no controller makes them anew: apply them again, or run them by a Job"
 """Of evicted pods without an owner."""
 
+ONE_NOT_REMADE = "no controller makes it anew: apply it again, or run it by a Job"
+
 RUNS_WITHOUT = "the gang runs without"
 """Begins what is said of its pods without devices that have no node."""
 
@@ -92,7 +94,8 @@ def older_pods(gang: tracked_gangs.TrackedGang) -> str:
 def incomplete(gang: tracked_gangs.TrackedGang, why: str = "") -> str:
     """Say what a gang still waits for before it can be planned."""
     if gang.left:
-        return f"evicted: its pods end, and {NOT_REMADE}{f'; {why}' if why else ''}"
+        ends = f"the pod ends, and {ONE_NOT_REMADE}" if _is_one_pod(gang) else f"its pods end, and {NOT_REMADE}"
+        return f"evicted: {ends}{f'; {why}' if why else ''}"
     workload = gang.workload
     what = workload.waiting_for or f"{workload.missing} more pods"
     return f"not planned yet: waiting for {what}{f'; {why}' if why else ''}"
@@ -197,8 +200,7 @@ def work(gpu_s: int) -> str:
 
 def _some(names: list[str]) -> str:
     """Join the first of some words and count the others."""
-    more = f" and {len(names) - NAMED} more" if len(names) > NAMED else ""
-    return ", ".join(names[:NAMED]) + more
+    return reasons.some(names, NAMED)
 
 
 def closed(compiled: fleet.Compiled, gang: gangs.Gang | None = None) -> str:
@@ -222,8 +224,7 @@ def closed(compiled: fleet.Compiled, gang: gangs.Gang | None = None) -> str:
 
 def _wanted(compiled: fleet.Compiled, gang: gangs.Gang | None) -> dict[node_admission.Admission, admissions.Mask]:
     """Return the nodes that the pods of a gang select, by what these say of their nodes; all nodes without a gang."""
-    every = [each for role in gang.roles for each in (role.request, *role.request.alternatives)] if gang else []
-    asked = {each.nodes for each in every} or {node_admission.Admission()}
+    asked = admissions.asked_by(gang) if gang else {node_admission.Admission()}
     return {nodes: admissions.admitted(compiled.topology, nodes).selected for nodes in asked}
 
 
@@ -238,8 +239,7 @@ def _counted(why: list[tuple[str, str]]) -> str:
     said = []
     for reason, count in sorted(Counter(reason for _, reason in why).items(), key=lambda each: (-each[1], each[0])):
         nodes = sorted({node for node, its in why if its == reason})
-        some = ", ".join(nodes[:EXAMPLES] + ["..."] * (len(nodes) > EXAMPLES))
-        said.append(f"{count} ({reason}) [{some}]")
+        said.append(f"{count} ({reason}) [{reasons.first(nodes, EXAMPLES)}]")
     return _some(said)
 
 
@@ -319,12 +319,19 @@ def short(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float, nodel
         text = "all pods that are left of the gang are being deleted"
     elif workload.missing and any(run) and all(beside) and not lost:  # maybe for good: it was made smaller
         text = f"the gang runs with {len(run)} of {len(run) + workload.missing} pods; more join it when they are made"
-    return text + kept([name for name in lost if name not in nodeless], kept_s)
+    return text + kept(gang, [name for name in lost if name not in nodeless], kept_s)
 
 
-def kept(lost: list[str], kept_s: float) -> str:
-    """Say after a semicolon for how long the devices of lost pods are kept; "" for no pods."""
+def kept(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float) -> str:
+    """Say after a semicolon for how long the devices of lost pods are kept; "" for no pods.
+
+    Another limit holds once no pod is left, so none is named while the last ones end.
+    """
+    planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
+    left = [member.pod for member in gang.workload.members if member.pod.uid in planned and not member.pod.gone]
     limit = f"for up to {kept_s:.0f} s" if kept_s else "until the gang ends"
+    if left and all(pod.deleting for pod in left):
+        limit = "while the last old pods end"
     return f"; the devices of {_some(lost)} are kept for the next pod {limit}" if lost else ""
 
 
@@ -355,10 +362,15 @@ def vanished(kept_s: float) -> str:
 
 def evicted(gang: tracked_gangs.TrackedGang, reason: effects.Eviction, lost_gpu_s: int = 0, spared: str = "") -> str:
     """Say why a gang has to leave."""
-    follows = "the gang waits for its pods to be made anew"
-    if gang.bare:
-        follows = NOT_REMADE
-    return f"the pods are deleted: {why_evicted(reason, lost_gpu_s, spared)}; {follows}"
+    why = why_evicted(reason, lost_gpu_s, spared)
+    if _is_one_pod(gang):
+        return f"the pod is deleted: {why}; {ONE_NOT_REMADE if gang.bare else 'its controller has to make another'}"
+    return f"the pods are deleted: {why}; {NOT_REMADE if gang.bare else 'the gang waits for its pods to be made anew'}"
+
+
+def _is_one_pod(gang: tracked_gangs.TrackedGang) -> bool:
+    """Return whether a gang is a pod by itself; other gangs with one member may have pods without devices."""
+    return gang.workload.identity.kind == "Pod"
 
 
 def shrunk(reason: effects.Eviction, pods: int) -> str:

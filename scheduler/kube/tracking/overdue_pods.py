@@ -8,8 +8,6 @@ import time
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-import numpy as np
-
 from scheduler.apiserver import timestamps
 from scheduler.kube.cluster import mirror, world
 from scheduler.kube.gangs import observed_gangs
@@ -119,8 +117,7 @@ class OverduePods:
         """Say `text` of the pods on nodes that a gang may choose, whatever their taints: a dead node has some."""
         if not self._late:
             return ""
-        asked = {each.nodes for role in gang.roles for each in (role.request, *role.request.alternatives)}
-        chosen = np.logical_or.reduce([admissions.admitted(fleet, nodes).selected for nodes in asked])
+        chosen = admissions.of_any_pod(fleet, gang).selected
         late = filter(None, map(self.known.pod, self._late))
         return self.text(pod for pod in late if pod.node not in fleet.row or chosen[fleet.row[pod.node]])
 

@@ -142,7 +142,7 @@ def _unit(pod: demands.Demand) -> str:
     if pod.kind is requests.RequestKind.SHARE:
         return "GPU milli"
     if devices.BESIDE in pod.request.mig:
-        return f"{pod.request.mig} partition sets"
+        return f"{pod.request.mig}{reasons.PARTITION_SETS}"
     return f"{pod.request.mig} partitions" if pod.kind is requests.RequestKind.MIG else "GPUs"
 
 

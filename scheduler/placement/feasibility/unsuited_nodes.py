@@ -55,9 +55,9 @@ def left_out(fleet: topologies.Topology, pod: demands.Demand) -> str:
 def _without_devices(fleet: topologies.Topology, nodes: admissions.Mask) -> str:
     """Name the nodes that a pod selects in vain, such as a new one whose driver does not run yet; "" for none."""
     rows = np.flatnonzero(nodes)
-    names = [fleet.nodes[row].name for row in rows[:NAMED]] + ["..."] * (len(rows) > NAMED)
+    names = reasons.first([fleet.nodes[row].name for row in rows[: NAMED + 1]], NAMED)
     count = reasons.counted(len(rows), "more node that it selects publishes", "more nodes that it selects publish")
-    return f"{count} no such devices: {blocks.join(*names)}" if names else ""
+    return f"{count} no such devices: {names}" if names else ""
 
 
 def _closed(fleet: topologies.Topology, pod: demands.Demand, able: admissions.Mask) -> str:

@@ -278,7 +278,7 @@ def test_other_tenants_use_what_is_kept_and_all_are_told_why_they_wait():
     late = gang("late", 1, tenant="ml", expected_s=20 * HOUR)
     assert submit(machine, 20, late, gang("web", 5, tenant="web", expected_s=20 * HOUR)) == ["web"]
     big, behind = machine.why("big"), machine.why("late")
-    assert big is not None and "8 more exceed its quota; what gets free of it is kept for this gang" in big.detail
+    assert big is not None and "asks for 8 more; what gets free of it is kept for this gang" in big.detail
     assert behind is not None and behind.reason is reasons.Reason.QUEUED
     assert behind.detail.startswith("behind gang big, for which the quota of tenant ml is kept")
     machine.handle(events.GangFinished("web"), 30)

@@ -105,3 +105,10 @@ def test_servers_and_other_work_say_nothing_of_each_other():
     assert known.expected_s(server) is None
     known.learn(server, 86_400)
     assert (known.expected_s(server), known.expected_s(training(template="Job/new"))) == (86_400, 2)
+
+
+def test_a_few_runs_tell_nothing_unless_they_bear_out_a_declaration() -> None:
+    assert not learned(20).tells_of(training()) and not learned(20, 30).tells_of(training())
+    assert learned(20, 30, 25).tells_of(training())
+    assert learned().tells_of(training(expected_s=3600.0)) and learned(3000).tells_of(training(expected_s=3600.0))
+    assert not learned(20).tells_of(training(expected_s=3600.0))

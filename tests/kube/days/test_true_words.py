@@ -106,7 +106,7 @@ def test_a_gang_beside_free_gpus_waits_for_whoever_is_first_now(lived):
     ("asked", "words"),
     [
         ({"size": 3, "cpu": "150"}, "milli-CPU (for one more pod, and 3 pods lack room)"),
-        ({"gpus": 1, "cpu": "40", "level": "node"}, "it has the devices, but not enough milli-CPU"),
+        ({"gpus": 1, "cpu": "40", "level": "node"}, "it has the devices, but lacks milli-CPU"),
     ],
 )
 def test_cpu_is_named_where_gpus_are_free(lived, asked, words):
@@ -143,11 +143,13 @@ def test_a_rule_between_pods_is_named(lived, rule, words):
     lived(play)
 
 
-def test_a_node_whose_driver_never_ran_is_named(lived):
+@pytest.mark.parametrize("ready", [True, False])
+def test_a_node_whose_driver_never_ran_is_named_if_it_is_ready(lived, ready):
     async def play(town: Town) -> None:
         town.withdraw(N0)
+        town.ready(N0, ready)
         await town.restart()
-        assert (await waits(town, 3)).endswith(f"see whether their driver runs: {N0}")
+        assert (await waits(town, 3)).endswith(f"see whether their driver runs: {N0}") is ready
 
     lived(play)
 
@@ -166,6 +168,37 @@ def test_an_important_gang_learns_why_nobody_leaves_for_it(lived):
         assert text.endswith("less important gangs stay (it has preemptionPolicy: Never): default/gang-a")
 
     lived(play, preempt="execute")
+
+
+def test_less_important_gangs_are_not_named_where_their_room_would_not_do(lived):
+    async def play(town: Town) -> None:
+        await submit(town, Gang("a", "bare", 1, 8), Gang("b", "bare", 2, 8, priority=9))
+        assert "less important" not in await waits(town, priority=9, preemptionPolicy="Never")
+
+    lived(play, preempt="execute")
+
+
+def test_a_node_that_is_away_is_not_said_to_lack_a_driver(lived):
+    async def play(town: Town) -> None:
+        await asyncio.sleep(5)
+        town.withdraw(N0)
+        assert f"(its devices are not published any more) [{N0}]" in await waits(town, 3)
+        town.delete("nodes", N0)
+        assert f"(was deleted) [{N0}]" in await status(town)
+
+    lived(play)
+
+
+def test_the_new_pods_of_several_roles_lack_their_sum(lived):
+    async def play(town: Town) -> None:
+        await submit(town, Gang("a", "bare", 2, 8), Gang("b", "bare", 3, 1))
+        for number, role in enumerate("aaaaaabb"):
+            pod = live.pod(f"w-{number}", "w", 8, "gpus-1", role=role, min_member="5")
+            pod["metadata"]["labels"] = {"gang": "w"}
+            town.create("pods", pod)
+        assert "5 pods run, 3 more wait: gang default/gang-w lacks 3 GPUs" in await status(town)
+
+    lived(play)
 
 
 def test_an_offer_does_not_hide_closed_nodes(lived):

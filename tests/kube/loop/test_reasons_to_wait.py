@@ -52,6 +52,23 @@ async def test_the_holder_of_the_only_gpu_that_suits_is_named(home: live.Cluster
     await told(home, "second", "only 1 of 8 GPUs suits what it asks for", f"of {name}, which pod default/first has")
 
 
+async def test_the_gpus_of_a_first_alternative_are_not_called_the_only_ones(home: live.Cluster) -> None:
+    third, fourth = ({"cel": {"expression": f'device.attributes["gpu.muster.dev"].index == {at}'}} for at in (3, 4))
+    either = live.template("either", 1)
+    [request] = either["spec"]["spec"]["devices"]["requests"]
+    exact = request.pop("exactly")
+    request["firstAvailable"] = [
+        exact | {"name": "a", "selectors": [third]},
+        exact | {"name": "b", "selectors": [fourth]},
+    ]
+    await home.create(either)
+    await home.start()
+    await home.create(live.pod("first", claim="either"), live.pod("second", claim="either"))
+    await home.bound("first", "second")
+    await home.create(live.pod("third", claim="either"))
+    assert "only 1 of 8" not in await told(home, "third", "InsufficientGPUs")
+
+
 async def test_all_who_share_the_only_gpu_that_suits_are_counted(home: live.Cluster) -> None:
     selector = {"cel": {"expression": 'device.attributes["gpu.muster.dev"].index == 3'}}
     await home.create(live.template("half", 1, selectors=[selector], capacity={"requests": {"milli": "500"}}))

@@ -78,4 +78,4 @@ def test_bad_quantity_names_node_and_field() -> None:
 )
 def test_a_deleted_node_may_come_back_if_it_was_well(change: dict[str, bool], comes_back: bool) -> None:
     missing = nodes.missing(replace(nodes.Node("n"), **change))
-    assert (missing is not None and nodes.closed(missing) == "is being deleted") is comes_back
+    assert (missing is not None and nodes.closed(missing) == "was deleted") is comes_back

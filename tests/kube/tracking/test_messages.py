@@ -4,11 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.gang import effects
+from scheduler.gang import effects, serving
 from scheduler.kube.gangs import observed_gangs, plans
-from scheduler.kube.objects import pods
+from scheduler.kube.objects import kueue, pods
+from scheduler.kube.reports import reservation_answer
 from scheduler.kube.tracking import messages, tracked_gangs
-from scheduler.model import reasons
+from scheduler.model import reasons, requests
 
 IDENTITY = observed_gangs.Identity("ml", "gang-train", "Annotated")
 
@@ -42,11 +43,12 @@ def test_a_lost_pod_does_not_run(uids: tuple[str, ...], text: str) -> None:
 def test_a_gang_whose_last_pod_is_being_deleted_does_not_run(deleting: bool, text: str) -> None:
     """The group of a LeaderWorkerSet is recreated as a whole: the next leader comes while the old worker still ends."""
     old, leader = member(1, "b"), member(0, "new")
-    workers = replace(old, pod=replace(old.pod, deleting=deleting))
+    workers = replace(old, pod=replace(old.pod, deleting=deleting, node="n"))
     planned = tuple(plans.PlannedPod(rank, "worker", f"w-{rank}", uid, "n") for rank, uid in enumerate("ab"))
     gang = tracked_gangs.TrackedGang(observed_gangs.ObservedGang(IDENTITY, pods.Owner(), None, (leader, workers)))
     gang.keeps(plans.Plan(IDENTITY, planned, 1))
     assert messages.short(gang, ["w-0"], 60.0).startswith(text)
+    assert messages.short(gang, ["w-0"], 60.0).endswith("while the last old pods end" if deleting else "up to 60 s")
 
 
 @pytest.mark.parametrize(
@@ -89,3 +91,34 @@ def test_only_pods_of_a_controller_are_said_to_be_made_anew() -> None:
         assert ("apply them again" in text, "waits for its pods" in text, gang.left) == (bare, not bare, bare)
         gang.see(replace(gang.workload, members=(member(0, "again"),)))
         assert not gang.left, "somebody has applied it again"
+
+
+@pytest.mark.parametrize(
+    ("missing", "resource", "words"),
+    [
+        (3, requests.listening(80)[1][0], "a free port 80/TCP"),
+        (2, requests.disk_use("pd-1", False)[0], "the use of disk pd-1"),
+        (1, "1g.10gb,4g.40gb partition sets", "room for 1 set of the partitions 1g.10gb + 4g.40gb on one GPU"),
+        (1, "sets of devices that agree in numa", "1 set of devices that agree in numa"),
+        (1, requests.devices_of_class("nic", 2), "1 device of class nic, of which each node has 2"),
+    ],
+)
+def test_what_lacks_is_said_in_the_words_of_users(missing: int, resource: str, words: str) -> None:
+    refusal = reasons.Rejection("g", reasons.Reason.RESOURCE, "", messages.WHOLE_FLEET, missing, resource)
+    assert f"gang g lacks {words} on the nodes" in messages.refusal_text(refusal)
+
+
+def test_a_pod_by_itself_is_evicted_as_one() -> None:
+    identity = observed_gangs.Identity("ml", "pod-w-0", "Pod")
+    gang = tracked_gangs.TrackedGang(observed_gangs.ObservedGang(identity, pods.Owner(), None, (member(0, "a"),)))
+    text = messages.evicted(gang, effects.Eviction.PREEMPTED)
+    assert text.startswith("the pod is deleted: ") and "pods" not in text and "them" not in text
+
+
+@pytest.mark.parametrize(("why", "advised"), [("no room", True), (serving.ENDING, False)])
+def test_nobody_is_to_deactivate_a_workload_that_is_about_to_start(why: str, advised: bool) -> None:
+    workload = kueue.read_workload(
+        {"metadata": {"namespace": "ml", "name": "w", "uid": "u", "resourceVersion": "1"}, "spec": {"podSets": []}}
+    )
+    said = reservation_answer.entry(reservation_answer.Wait(why), workload, 0.0, retried=True)
+    assert ("deactivate" in said["message"]) is advised

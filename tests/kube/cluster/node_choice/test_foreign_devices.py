@@ -33,7 +33,7 @@ def in_gang(pods: list[dict[str, Any]]) -> list[dict[str, Any]]:
     return pods
 
 
-async def waits(home: live.Cluster, pod: dict[str, Any], why: str = f"devices of class {DRIVER}") -> None:
+async def waits(home: live.Cluster, pod: dict[str, Any], why: str = f"of class {DRIVER}") -> None:
     await home.create(pod)
     assert why in " ".join(await home.until(lambda: notes(home, pod["metadata"]["name"])))
 

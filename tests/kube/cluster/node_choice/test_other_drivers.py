@@ -59,7 +59,7 @@ async def test_a_pod_goes_to_a_node_that_reaches_a_device_of_several_nodes(home:
         await publish(home, "east", {"nodeSelector": EAST}, perDeviceNodeSelection=True)
     await home.start()
     await home.create(with_port("w"))
-    assert f"devices of class {DRIVER}" in " ".join(await home.until(lambda: notes(home, "w")))
+    assert f"of class {DRIVER}" in " ".join(await home.until(lambda: notes(home, "w")))
     await label(home, SWITCH, n2="east")
     assert await pinned(home, "w") == (await nodes(home))[2]
 
@@ -87,7 +87,7 @@ async def test_a_device_of_all_nodes_serves_those_that_have_none_of_their_own(ho
 async def test_a_pod_holds_no_gpus_while_no_node_has_its_other_devices(home: live.Cluster) -> None:
     await home.start()
     await home.create(with_port("w"))
-    assert f"devices of class {DRIVER}" in " ".join(await home.until(lambda: notes(home, "w")))
+    assert f"of class {DRIVER}" in " ".join(await home.until(lambda: notes(home, "w")))
     assert not await home.claims()
     node = (await nodes(home))[1]
     await publish(home, node, nodeName=node)
