@@ -33,6 +33,12 @@ LATE = (("MPIJob", "launcher"), ("RayJob", "submitter"))
 POD_SETS = {leader_worker_sets.BESIDE: leader_worker_sets.WORKER}
 """Pod sets of the roles that are called otherwise."""
 
+POD_SET = f"{kueue.GROUP}/role-hash"
+"""Annotation by which a pod of a plain group names its pod set."""
+
+WISHES = (names.REQUIRED_LEVEL, names.PREFERRED_LEVEL, names.MIN_MEMBER)
+"""Annotations that are read from the templates of pod sets."""
+
 
 class NoGang(ValueError):
     """The pods of a Workload are placed as they come, or not by Muster: there is nothing to reserve before."""
@@ -98,7 +104,8 @@ def _gang(
 ) -> observed_gangs.ObservedGang:
     asked, identity = _completed(asked, raw, view), identities.of_workload(raw)
     if identity is not None and identity.kind == "KueuePodGroup":
-        asked = _without_old_pins(asked, view.known.gangs.members(identity.key))
+        members = list(view.known.gangs.members(identity.key))
+        asked = _with_wishes(_without_old_pins(asked, members), members)
     podsets = [podset for podset in asked.podsets if not _comes_late(podset, asked)]
     asked = replace(asked, podsets=tuple(podset for podset in podsets if _has_devices(podset, asked, view, compiled)))
     if not asked.podsets:
@@ -189,6 +196,17 @@ def _without_old_pins(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kue
         return replace(template, nodes=node_selection.unpinned(template.nodes))
 
     return replace(asked, podsets=tuple(replace(podset, template=free(podset.template)) for podset in asked.podsets))
+
+
+def _with_wishes(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kueue.Workload:
+    """Return a pod group's Workload with what its pods ask of their gang: Kueue copies only their specs."""
+    notes = {pod.annotations.get(POD_SET): pod.annotations for pod in members if not (pod.gone or pod.deleting)}
+
+    def wishing(podset: kueue.PodSet) -> kueue.PodSet:
+        said = {key: value for key, value in notes.get(podset.name, {}).items() if key in WISHES}
+        return replace(podset, template=replace(podset.template, annotations={**said, **podset.template.annotations}))
+
+    return replace(asked, podsets=tuple(map(wishing, asked.podsets)))
 
 
 def _bound(

@@ -176,3 +176,20 @@ async def test_the_check_waits_for_the_ending_pod_of_a_set_that_is_on_hold(home:
     await test_kueue_whole.admit(home, "next", 1, {host: 1})
     said = await home.until(status(home, "job-next", "lacks"))
     assert serving.ENDING in said["message"]
+
+
+async def test_what_the_pods_of_a_plain_group_require_holds_at_the_check(home: live.Cluster) -> None:
+    """Kueue copies no annotations into their Workload, which would be admitted without room and keep its quota."""
+    await test_kueue_whole.job(home, "group", 2)
+    for name in "ab":
+        pod = live.pod(name)
+        pod["metadata"]["labels"] = {"kueue.x-k8s.io/pod-group-name": "job-group"}
+        notes = {"kueue.x-k8s.io/pod-group-total-count": "2", "kueue.x-k8s.io/role-hash": "main"}
+        pod["metadata"]["annotations"] = notes | {names.REQUIRED_LEVEL: test_kueue_whole.HOST}
+        pod["spec"]["schedulingGates"].append({"name": "kueue.x-k8s.io/admission"})
+        await home.create(pod)
+    owners = [{"apiVersion": "v1", "kind": "Pod", "name": name, "uid": name} for name in "ab"]
+    await home.api.patch(test_kueue_whole.workload_path("group"), {"metadata": {"ownerReferences": owners}})
+    await home.start()
+    await test_kueue_whole.admit(home, "group", 2)
+    assert "no node can hold" in (await test_kueue_whole.state(home, "group", "Retry"))["message"]
