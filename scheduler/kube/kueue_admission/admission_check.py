@@ -16,8 +16,8 @@ is set back here.
 Beside a ProvisioningRequest, Kueue assigns domains only when all checks are Ready. So that assignment is not waited for:
 the planner is asked without it, and again when it has come.
 
-Kueue 0.19 keeps the quota of a Workload in Retry until the delay is over, then evicts it and sets the check back to
-Pending: a long delay starves others of quota, a missing one spins. So the delay is always set and kept within bounds.
+Most Workloads give up their quota for the delay of a Retry (`quota_releases`). The others keep it until Kueue evicts them
+after the delay: a long one starves others of quota, a missing one spins. So that delay is always set and kept within bounds.
 """
 
 import math
@@ -26,6 +26,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from scheduler.apiserver.timestamps import timestamp
+from scheduler.kube.kueue_admission import quota_releases
 from scheduler.kube.objects import kueue
 from scheduler.kube.reports import reservation_answer
 
@@ -78,14 +79,16 @@ class Report:
 
     workload: kueue.Workload
     entries: tuple[Mapping[str, Any], ...]
+    conditions: tuple[Mapping[str, Any], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Reset:
-    """Take back Ready of a Workload without quota, unless it has changed since `workload`."""
+    """Take back Ready or Retry of a Workload without quota, unless it has changed since `workload`."""
 
     workload: kueue.Workload
     entries: tuple[Mapping[str, Any], ...]
+    conditions: tuple[Mapping[str, Any], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,6 +152,7 @@ class CheckedWorkloads:
         self.workloads: dict[str, kueue.Workload] = {}
         self._cases: dict[str, _Case] = {}
         self._without_quota: set[str] = set()
+        self._releases = quota_releases.QuotaReleases()
 
     @property
     def open(self) -> tuple[str, ...]:
@@ -184,6 +188,7 @@ class CheckedWorkloads:
         """Take over a Workload as it is now."""
         uid, states = workload.uid, self._states(workload)
         self.workloads[uid] = workload
+        self._releases.changed(workload)
         case = self._cases.get(uid)
         if "Ready" in states and not workload.reserved:
             self._without_quota.add(uid)
@@ -271,6 +276,8 @@ class CheckedWorkloads:
         effects: list[Effect] = []
         for uid, case in tuple(self._cases.items()):
             effects += self._overdue(uid, case, now) if case.again_at is None else self._stay_pending(case, now)
+        for workload in self._releases.take_due(now, self.workloads):
+            effects.append(Reset(workload, *quota_releases.ended(workload, self.checks, now)))
         uids, self._without_quota = self._without_quota, set()
         return effects + [effect for uid in uids & self.workloads.keys() for effect in self._reset(uid, now)]
 
@@ -365,6 +372,9 @@ class CheckedWorkloads:
         own = [check for check in case.workload.checks if check.name in self.checks]
         if not any(_is_stale(check, case.answer, case.reworded) for check in own):
             return []
+        if isinstance(case.answer, reservation_answer.Wait) and self._releases.releases(case.workload, self.checks):
+            said = reservation_answer.entry(case.answer, case.workload, now)
+            return [Report(case.workload, *self._releases.begin(case.workload, said))]
         said = reservation_answer.entry(case.answer, case.workload, now, any(check.retries for check in own))
         return [Report(case.workload, tuple(_entry(check, said) for check in own))]
 

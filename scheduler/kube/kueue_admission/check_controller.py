@@ -164,7 +164,8 @@ class Controller:
     async def _report(self, effect: admission_check.Report | admission_check.Reset, version: str) -> None:
         workload = effect.workload
         metadata = {"name": workload.name, "namespace": workload.namespace, "resourceVersion": workload.version}
-        body = _body(version, "Workload", metadata, {"admissionChecks": list(effect.entries)})
+        conditions = {"conditions": list(effect.conditions)} if effect.conditions else {}
+        body = _body(version, "Workload", metadata, {"admissionChecks": list(effect.entries), **conditions})
         path = paths.of(version, kueue.WORKLOADS, workload.namespace, workload.name, "status")
         await self.api.apply(path, body, FIELD_MANAGER)
         faultpoint.reach("check-answered")

@@ -3,6 +3,7 @@
 Both served versions are read; v1beta1 writes a topology assignment as a plain list of domains, v1beta2 compressed.
 """
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
@@ -19,6 +20,8 @@ WORKLOADS, CHECKS, FLAVORS, TOPOLOGIES = "workloads", "admissionchecks", "resour
 
 MAX_DOMAINS = 100_000
 """Kueue's own limit of domains in one slice of an assignment; ours for all slices together."""
+
+_PREEMPTOR = re.compile(r"\(UID: ([^,)]+)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +102,8 @@ class PodSet:
 class Check:
     """An entry of ``status.admissionChecks``; `state` is Pending, Ready, Retry or Rejected, since `since_s` (of the epoch).
 
-    `updates` are its ``podSetUpdates``, which Kueue lets nobody change while it is Ready.
+    `updates` are its ``podSetUpdates``, which Kueue lets nobody change while it is Ready. `delay_s` is its
+    ``requeueAfterSeconds``, which Kueue leaves there after a Retry.
     """
 
     name: str
@@ -108,6 +112,7 @@ class Check:
     retries: int = 0
     since_s: float = 0.0
     updates: tuple[JsonObject, ...] = ()
+    delay_s: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +129,10 @@ class Workload:
         Types of the conditions that are True.
     assigning : bool
         A topology assignment is still to come (``delayedTopologyRequest: Pending``).
+    preemptor : str
+        UID of the Workload for which Kueue has taken its quota; "" once it has quota again.
+    eviction : Mapping
+        The condition Evicted while it is True.
     """
 
     namespace: str
@@ -141,6 +150,8 @@ class Workload:
     assigning: bool = False
     labels: Mapping[str, str] = field(default_factory=dict)
     annotations: Mapping[str, str] = field(default_factory=dict)
+    preemptor: str = ""
+    eviction: JsonObject = field(default_factory=dict)
 
     @property
     def key(self) -> str:
@@ -212,6 +223,7 @@ def read_workload(item: JsonObject) -> Workload:
         assignment["name"]: assignment for assignment in (status.get("admission") or {}).get("podSetAssignments") or ()
     }
     where = f"Workload {metadata['namespace']}/{metadata['name']}"
+    true = {each["type"]: each for each in status.get("conditions") or () if each["status"] == "True"}
     return Workload(
         namespace=metadata["namespace"],
         name=metadata["name"],
@@ -225,13 +237,13 @@ def read_workload(item: JsonObject) -> Workload:
         podsets=tuple(
             _podset(pod_set, assigned.get(pod_set["name"], {}), metadata, where) for pod_set in spec["podSets"]
         ),
-        true=frozenset(
-            condition["type"] for condition in status.get("conditions") or () if condition["status"] == "True"
-        ),
+        true=frozenset(true),
         checks=tuple(_check(admission_check) for admission_check in status.get("admissionChecks") or ()),
         assigning=any(assignment.get("delayedTopologyRequest") == "Pending" for assignment in assigned.values()),
         labels=metadata.get("labels") or {},
         annotations=metadata.get("annotations") or {},
+        preemptor=_preemptor(true.get("Preempted", {})),
+        eviction=true.get("Evicted", {}),
     )
 
 
@@ -300,13 +312,20 @@ def _request(item: JsonObject) -> TopologyRequest:
     )
 
 
+def _preemptor(preempted: JsonObject) -> str:
+    """Return for whom a Workload is preempted, which Kueue says only in a message."""
+    found = _PREEMPTOR.search(preempted.get("message") or "")
+    return found[1] if found else ""
+
+
 def _check(item: JsonObject) -> Check:
     try:
         since_s = timestamps.seconds(item.get("lastTransitionTime") or "")
     except ValueError:
         since_s = 0.0
     updates = tuple(item.get("podSetUpdates") or ())
-    return Check(item["name"], item["state"], item.get("message") or "", item.get("retryCount") or 0, since_s, updates)
+    retries, delay_s = item.get("retryCount") or 0, item.get("requeueAfterSeconds") or 0
+    return Check(item["name"], item["state"], item.get("message") or "", retries, since_s, updates, delay_s)
 
 
 def read_assignment(item: JsonObject, where: str) -> Assignment:

@@ -198,17 +198,18 @@ async def test_start_admits_the_job_and_its_pods_carry_the_plan(queue: Queue) ->
         assert planner.cancelled == []
 
 
-async def test_wait_gives_quota_back_after_the_delay_and_is_asked_again(queue: Queue) -> None:
+async def test_wait_gives_quota_back_at_once_and_is_asked_again_after_the_delay(queue: Queue) -> None:
     planner = Planner([reservation_answer.Wait("no rack can hold it; nearest is r3, which lacks 2 nodes", 5), START])
     async with checking(queue, planner):
         await queue.job()
         entry = await queue.state("Retry")
-        assert entry["requeueAfterSeconds"] == 5 and "lacks 2 nodes" in entry["message"]
+        assert "lacks 2 nodes" in entry["message"]
+        await queue.condition("Evicted")
         assert await queue.pods() == []
         await queue.condition("Admitted", deadline_s=40)
         assert len(planner.asked) == 2 and planner.cancelled == [planner.asked[0].uid]
         [entry] = (await queue.workload())["status"]["admissionChecks"]
-        assert entry["state"] == "Ready"  # Kueue keeps the old requeueAfterSeconds, and reads it only in Retry
+        assert entry["state"] == "Ready"
 
 
 async def test_reject_deactivates_the_workload(queue: Queue) -> None:

@@ -490,7 +490,6 @@ async def test_a_full_host_that_kueue_assigned_is_named_although_others_are_free
     await job(home, "ring", hosts)
     await admit(home, "ring", hosts, dict.fromkeys((busy, free)[:hosts], 1))
     entry = await state(home, "ring", "Retry")
-    assert entry["requeueAfterSeconds"] == 30
     assert f"nearest is {busy}, which lacks 8 GPUs" in entry["message"]
     assert "the assigned places cannot hold" in entry["message"] and "Kueue has assigned them" in entry["message"]
     await forgotten(home, "ring")

@@ -13,7 +13,7 @@ from tests.testbed.controllers import kueue, manifests
 
 CHECK = "muster-placement"
 RETRY_S = 30
-"""After which Kueue is to ask again, as Muster tells it."""
+"""After which Muster lets Kueue ask again."""
 
 
 async def submit(team: teams.Team, pods: int) -> None:
@@ -54,7 +54,7 @@ async def test_a_jobset_without_room_is_told_what_is_missing_and_runs_later(team
         shut = "nodes with GPUs that take nothing new: 3 (is cordoned)"
         nearest = f"nearest is {test_waiting.RACK}, which lacks room for 1 pod; {shut}"
         text = f"NoDomainLargeEnough: no rack can hold gang {team.name}/jobset-train now; {nearest}"
-        assert (test_waiting.lacking(entry["message"]), entry["requeueAfterSeconds"]) == (text, RETRY_S)
+        assert test_waiting.lacking(entry["message"]) == text
         status = (await team.phase("jobset-train", "Waiting"))["status"]
         assert test_waiting.lacking(f"{status['reason']}: {status['message']}") == text
         assert test_waiting.lacking(await team.event_note("JobSet/train", "GangWaiting")) == text
@@ -79,3 +79,5 @@ async def test_a_jobset_that_never_fits_is_told_so_and_stays_active(team: teams.
 
     assert text in (await team.until(retried))[0]
     assert await team.pods() == [] and await team.devices() == {}
+    await team.apply(work.job("small", 1, "one", labels={work.QUEUE_LABEL: "main"}))
+    await team.phase("job-small", "Running")  # the JobSet would need all of the quota

@@ -1,0 +1,100 @@
+"""A Workload without room gives up its quota with the Retry, and may have it again after the delay."""
+
+import copy
+import dataclasses
+from typing import Any
+
+import pytest
+
+from scheduler.apiserver.timestamps import timestamp
+from scheduler.kube.kueue_admission import admission_check
+from scheduler.kube.objects import kueue
+from scheduler.kube.reports import reservation_answer
+from tests.kube.kueue_admission import test_admission_check
+from tests.kube.kueue_admission.test_admission_check import CHECK, QUOTA, WAIT, WORKLOAD, desk
+
+__all__ = ["desk"]
+
+Desk = admission_check.CheckedWorkloads
+
+
+def workload(state: str = "Pending", **given: Any) -> kueue.Workload:
+    """Return a Workload with no check but ours."""
+    alone: dict[str, Any] = {"checks": (kueue.Check("place", state),)}
+    return test_admission_check.workload(**alone | given)
+
+
+def written(effects: list[admission_check.Effect]) -> kueue.Workload:
+    """Return the Workload after the only write."""
+    [write] = effects
+    assert isinstance(write, admission_check.Report | admission_check.Reset)
+    return kueue.read_workload(
+        WORKLOAD | {"status": {"admissionChecks": write.entries, "conditions": write.conditions}}
+    )
+
+
+def refused(desk: Desk, **given: Any) -> kueue.Workload:
+    desk.changed(workload(**given), 100)
+    return written(desk.answered("u", WAIT, 100))
+
+
+def preempted(status: str = "True") -> kueue.Workload:
+    item = copy.deepcopy(WORKLOAD)
+    item["metadata"]["uid"] = "victim"
+    item["status"] = {"conditions": [{"type": "Preempted", "status": status, "message": "for (UID: u, JobUID: j)"}]}
+    return kueue.read_workload(item)
+
+
+@pytest.mark.parametrize(("asked", "delay"), [(30, 30), (0, 5), (1e9, 600)])
+def test_the_quota_is_free_for_the_delay_and_then_kueue_is_made_to_look(desk: Desk, asked: float, delay: int) -> None:
+    desk.changed(workload(), 100)
+    retry = written(desk.answered("u", reservation_answer.Wait("lacks 2", asked), 100))
+    assert retry.eviction["reason"] == "AdmissionCheck"
+    assert retry.checks == (kueue.Check("place", "Retry", "lacks 2", since_s=100),), "Kueue is told no delay"
+    desk.changed(retry, 101)
+    assert desk.tick(99 + delay) == []
+    pending = written(desk.tick(100 + delay))
+    assert (pending.checks[0].state, pending.eviction) == ("Pending", retry.eviction)
+    desk.changed(pending, 100 + delay)
+    queued = written(desk.tick(101 + delay))
+    assert queued.eviction != retry.eviction and queued.eviction["lastTransitionTime"] == timestamp(100)
+    assert "Requeued" in queued.true
+    assert queued.checks[0].message.endswith("when the Workload has quota; the last answer was lacks 2")
+    assert desk.changed(queued, 101 + delay) + desk.tick(9000) == []
+
+
+def test_the_next_leader_ends_the_retry_once_the_quota_is_gone(desk: Desk) -> None:
+    retry, successor = refused(desk), Desk()
+    successor.changed(dataclasses.replace(retry, true=retry.true | QUOTA), 110)
+    successor.check_changed(CHECK, 110)
+    assert successor.tick(140) == []
+    successor.changed(retry, 141)
+    assert written(successor.tick(141)).checks[0].state == "Pending"
+    successor.changed(retry, 142)  # the write has met a conflict
+    assert written(successor.tick(142)).checks[0].state == "Pending"
+
+
+def test_the_delay_of_an_earlier_retry_is_overwritten(desk: Desk) -> None:
+    desk.changed(workload(checks=(kueue.Check("place", "Pending", retries=1, delay_s=30),)), 0)
+    [report] = desk.answered("u", WAIT, 1)
+    assert isinstance(report, admission_check.Report)
+    assert (report.entries[0]["requeueAfterSeconds"], report.entries[0]["message"]) == (0, WAIT.message)
+
+
+def test_a_workload_that_has_preempted_keeps_its_quota_until_it_is_admitted(desk: Desk) -> None:
+    desk.changed(preempted(), 0)
+    kept = refused(desk)
+    assert not kept.eviction and kept.checks[0].delay_s == 30
+    desk.gone("victim")
+    desk.changed(workload(true=frozenset()), 130)
+    desk.tick(130)
+    assert not refused(desk).eviction
+    desk.changed(workload("Ready", true=QUOTA | {"Admitted"}), 200)
+    desk.changed(workload(true=frozenset()), 300)
+    desk.changed(preempted("False"), 300)
+    assert refused(desk).eviction
+
+
+def test_beside_another_check_kueue_evicts(desk: Desk) -> None:
+    kept = refused(desk, checks=(kueue.Check("place", "Pending"), kueue.Check("budget", "Ready")))
+    assert not kept.eviction and kept.checks[0].delay_s == 30
