@@ -13,18 +13,20 @@ from tests.kube.tracking import groups
 from tests.kube.tracking.groups import job, running
 
 
-def group(town: towns.Town, name: str, least: int) -> None:
+def group(town: towns.Town, name: str, least: int, priority: int = 0) -> None:
     town.create(
-        groups.NATIVE, {"metadata": {"name": name}, "spec": {"schedulingPolicy": {"gang": {"minCount": least}}}}
+        groups.NATIVE,
+        {"metadata": {"name": name}, "spec": {"schedulingPolicy": {"gang": {"minCount": least}}, "priority": priority}},
     )
 
 
-def gang(town: towns.Town, name: str, size: int) -> None:
+def gang(town: towns.Town, name: str, size: int, priority: int = 0) -> None:
     """Make a gang in the PodGroup that has the first letter of its name."""
     for index in range(size):
         pod = live.pod(f"{name}-{index}", name, size)
         pod["metadata"]["labels"] = {"gang": name[0]}
         pod["spec"]["schedulingGroup"] = {"podGroupName": name[0]}
+        pod["spec"]["priority"] = priority
         town.create("pods", pod)
 
 
@@ -53,6 +55,26 @@ def test_none_starts_until_enough_have_room(tmp_path: Path, monkeypatch: pytest.
         end(town, "first")
         await asyncio.sleep(30)
         assert running(town) == 4
+
+    groups.run(tmp_path, monkeypatch, play, 4)
+
+
+@pytest.mark.parametrize(("low", "free"), [(2, 0), (1, 1), (1, 2)])
+def test_none_evicts_until_that_makes_room_for_enough(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, low: int, free: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await job(town, "equal", 4 - low - free, priority=100)
+        await job(town, "low", low)
+        before = [pod["metadata"]["uid"] for pod in town.pods("low")]
+        group(town, "g", 4, 100)
+        gang(town, "g1", 2, 100)
+        gang(town, "g2", 2, 100)
+        await asyncio.sleep(100)
+        assert [pod["metadata"]["uid"] for pod in town.pods("low") if truths.alive(pod)] == before
+        end(town, "equal")
+        await asyncio.sleep(100)
+        assert (running(town), running(town, "low")) == (4, 0)
 
     groups.run(tmp_path, monkeypatch, play, 4)
 

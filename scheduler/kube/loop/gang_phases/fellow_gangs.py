@@ -7,6 +7,7 @@ that each kept a part would wait for each other for ever: only the first of them
 from collections import Counter
 from dataclasses import dataclass, field, replace
 
+from scheduler.gang import room_search
 from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.gangs.owners import group_rules, pod_groups
 from scheduler.kube.loop import decisions, patience
@@ -14,6 +15,7 @@ from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import engine
+from scheduler.snapshot import bulk
 
 PAUSE_S = 60.0
 """A gang that has left its devices to another group asks again after this: its own group may fit beside that one by then."""
@@ -68,7 +70,8 @@ class FellowGangs:
         if self._yields(gang, workload, others, now):
             return replace(workload, waiting_for=why, unbindable=True)
         if self.core.holding(gang) is None:
-            return workload
+            in_vain = self._evicts_in_vain(workload.gang, others, lacks, now)
+            return replace(workload, gang=replace(workload.gang, preempts=False)) if in_vain else workload
         self._keeping[gang.key] = _turn(workload, others)
         return replace(workload, waiting_for=f"{why}; its own devices are kept")
 
@@ -77,13 +80,7 @@ class FellowGangs:
 
         Otherwise a part of the group would keep its devices for ever.
         """
-        asked: list[tuple[requests.PodRequest, str]] = []
-        present = {pod.uid for pod in others}
-        for fellow in dict.fromkeys(filter(None, map(self._gang_of, others))):
-            other = fellow.workload.gang
-            if other is not None and other.minimum == other.size:
-                pairs = zip(other.ranks(), fellow.workload.members, strict=False)
-                asked += ((role.request, other.tenant) for (_, role, _), each in pairs if each.pod.uid in present)
+        asked = self._asked(others)
         needed -= len(others) - len(asked)  # nothing is known of those, so they cost nothing
         if needed <= 0 or own.minimum < own.size:
             return ""
@@ -96,6 +93,41 @@ class FellowGangs:
         if needed < len(asked) and len({request for request, _ in asked}) > 1:
             return ""  # other pods than the smallest might fit
         return "a larger fleet" if engine.never(whole, self.core.compiled.scoring) is not None else ""
+
+    def _asked(self, others: list[pods.Pod]) -> list[tuple[requests.PodRequest, str]]:
+        """Return request and tenant of those of some pods whose gangs are known, and start whole."""
+        asked: list[tuple[requests.PodRequest, str]] = []
+        present = {pod.uid for pod in others}
+        for fellow in dict.fromkeys(filter(None, map(self._gang_of, others))):
+            other = fellow.workload.gang
+            if other is not None and other.minimum == other.size:
+                pairs = zip(other.ranks(), fellow.workload.members, strict=False)
+                asked += ((role.request, other.tenant) for (_, role, _), each in pairs if each.pod.uid in present)
+        return asked
+
+    def _evicts_in_vain(self, own: gangs.Gang, others: list[pods.Pod], lacks: int, now: float) -> bool:
+        """Return whether a group would still lack room if all gangs had left that may be evicted for one of its own."""
+        machine = self.core.machine
+        if not (machine.config.preempt and own.preempts):
+            return False
+        waiting = [pod for pod in others if not self._has_room(pod)]
+        fellows = [fellow.workload.gang if fellow else None for fellow in dict.fromkeys(map(self._gang_of, waiting))]
+        holders = machine.holders(now)
+        evicting = [own, *filter(None, fellows)]
+        sets = (weaker for each in evicting for _, weaker in room_search.victim_sets(each, holders, widely=True))
+        victims = {victim.gang.name for weaker in sets for victim in weaker}
+        if not victims:
+            return False
+        if None in fellows:
+            return True  # what they ask for is known in a moment
+        asked = sorted((request for request, _ in self._asked(waiting)), key=lambda request: request.gpus)
+        needed = lacks - (len(waiting) - len(asked))
+        if needed <= 0 or own.minimum < own.size or (needed < len(asked) and len(set(asked)) > 1):
+            return False  # other pods than the smallest might fit
+        whole = _sum(own, [*(role.request for _, role, _ in own.ranks()), *asked[:needed]])
+        room = machine.open_to(whole).copy()
+        bulk.release_all(room, [grant for key in sorted(victims) for grant in machine.held[key].placement.grants])
+        return not engine.fits(room, whole, machine.scoring, machine.tiers)
 
     def _yields(
         self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, others: list[pods.Pod], now: float
