@@ -41,7 +41,12 @@ COUNTED_GROUPS = (
 )
 """Of early coscheduling, Koordinator and Armada, whose pods may also say how many the group needs."""
 
-GROUPED = frozenset({GANG_NAME, JOBSET_NAME, SIGS_GROUP, TASK_GROUP, TASK_GROUPS, *COUNTED_GROUPS})
+VOLCANO_GROUPS = ("scheduling.k8s.io/group-name", "scheduling.volcano.sh/group-name")
+KAI_GROUP = "pod-group-name"
+
+GROUPED = frozenset(
+    {GANG_NAME, JOBSET_NAME, SIGS_GROUP, TASK_GROUP, TASK_GROUPS, KAI_GROUP, *VOLCANO_GROUPS, *COUNTED_GROUPS}
+)
 """Labels and annotations of which a pod without claims has one if it may have to wait for its gang."""
 
 TENANT = "muster.dev/tenant"

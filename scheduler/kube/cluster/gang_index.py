@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from scheduler.kube.cluster import mirror
 from scheduler.kube.gangs import identities, marks, observed_gangs, outlines
-from scheduler.kube.gangs.owners import group_rules
+from scheduler.kube.gangs.owners import group_marks, group_rules, linked_groups
 from scheduler.kube.objects import claims, kueue, pods
 from scheduler.model import names
 
@@ -18,7 +18,15 @@ Entry = TypeVar("Entry")
 OWNERS = ("jobsets", "jobs", "leaderworkersets", "podgroups.x-k8s.io", "workloads.raw")
 """Kinds that describe gangs; a change of one concerns the gangs that name it."""
 
-GROUPS = {marks.POD_GROUP: "podgroups", marks.COMPOSITE_POD_GROUP: "compositepodgroups", marks.JOB: "jobs"}
+BATCH_GROUPS = {marks.VOLCANO_POD_GROUP: "podgroups.volcano.sh", marks.KAI_POD_GROUP: "podgroups.run.ai"}
+
+GROUPS = {
+    marks.POD_GROUP: "podgroups",
+    marks.COMPOSITE_POD_GROUP: "compositepodgroups",
+    marks.JOB: "jobs",
+    marks.SIGS_POD_GROUP: "podgroups.x-k8s.io",
+    **BATCH_GROUPS,
+}
 """Kinds that say of which gang the pods of a PodGroup are, with their stores."""
 
 
@@ -51,6 +59,7 @@ class GangIndex:
     starting: dict[str, dict[str, pods.Pod]] = field(default_factory=dict)
     _grouped: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _sharing: dict[mirror.Key, Counter[str]] = field(default_factory=dict)
+    _linking: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
     _single: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
     _revisions: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _identity: dict[mirror.Key, observed_gangs.Identity] = field(default_factory=dict)
@@ -83,13 +92,21 @@ class GangIndex:
             case "jobs" if (own := group_rules.share(change.after))[0] and own != group_rules.share(change.before):
                 self._regroup(self._grouped.get((change.key[0], own[0]), ()))
                 self._mark(self._named.get(change.key, ()))
-            case "podgroups.x-k8s.io":
-                self._mark(sorted(self._sharing.get((change.key[0], group_rules.sigs(change.key[1])), ())))
-                self._mark(self._named.get(change.key, ()))
+            case kind if kind == "podgroups.x-k8s.io" or kind in BATCH_GROUPS.values():
+                self._pod_group(change)
             case "revisions":
                 self._revision(change)
             case kind if kind in OWNERS:
                 self._mark(self._named.get(change.key, ()))
+
+    def served(self, kind: str) -> None:
+        """Take note that a kind is watched from now on, or no more: pods that name such a PodGroup may be other gangs."""
+        if kind in BATCH_GROUPS.values():
+            self._regroup({key for keys in self._grouped.values() for key in keys})
+
+    def naming(self, namespace: str, group: str) -> list[pods.Pod]:
+        """Return the pods that name a group of another scheduler, also those that start alone."""
+        return [self._members[self._identity[key].key][key] for key in sorted(self._naming(namespace, group))]
 
     def members(self, gang: str) -> list[pods.Pod]:
         """Return the pods of a gang that exist, in the order of their names."""
@@ -145,6 +162,19 @@ class GangIndex:
         users = {*self._users.get((claim.namespace, claim.name), ())}
         return sorted(users | ({(claim.namespace, claim.owner.name)} if claim.owner.kind == "Pod" else set()))
 
+    def _naming(self, namespace: str, group: str) -> set[mirror.Key]:
+        spellings = group_rules.sigs(group), group_rules.marked(group)
+        return {key for each in spellings for key in self._grouped.get((namespace, each), ())}
+
+    def _pod_group(self, change: mirror.Change) -> None:
+        """Take note of a PodGroup of another scheduler; the coscheduling plugin rewrites the status for each pod."""
+        before, after = (
+            item and (item.get("spec"), outlines.annotations(item)) for item in (change.before, change.after)
+        )
+        if before != after:
+            self._regroup(self._naming(*change.key))
+        self._mark(sorted({*self._named.get(change.key, ()), *self._linking.get(change.key, ())}))
+
     def _mark(self, gangs: Iterator[str] | list[str] | tuple[str, ...] | set[str]) -> None:
         for gang in gangs:
             if gang in self._known:
@@ -164,6 +194,8 @@ class GangIndex:
         if old != new or had != has:
             self._count_sharing(before, old, -1)
             self._count_sharing(after, new, +1)
+            for group in {each[0].partition("/")[2] for each in (had, has) if each}:
+                self._mark(sorted(self._linking.get((key[0], group), ())))
         if old is not None and old != new:
             self._members[old.key].pop(key, None)
             self.dirty[old.key] = old
@@ -179,6 +211,8 @@ class GangIndex:
         self._identity[key] = new
         self._known[new.key] = new
         self._named[new.namespace, new.owner].add(new.key)
+        for link in _links(new):
+            self._linking[link].add(new.key)
         self._members.setdefault(new.key, {})[key] = after
         for ref in after.claims:
             if ref.claim:
@@ -191,7 +225,7 @@ class GangIndex:
 
     def _count_sharing(self, pod: pods.Pod | None, gang: observed_gangs.Identity | None, change: int) -> None:
         """Count a pod of a group, and have the other gangs of that group looked at again: its minimum is for all."""
-        if pod is None or gang is None or not (name := group_rules.key_of(pod)):
+        if pod is None or gang is None or gang.kind == "Pod" or not (name := group_rules.key_of(pod)):
             return
         group = pod.namespace, name
         gangs = self._sharing.setdefault(group, Counter())
@@ -258,6 +292,8 @@ class GangIndex:
             self.by_node.discard(gang.key)
             self.starting.pop(gang.key, None)
             _discard(self._named, (gang.namespace, gang.owner), gang.key)
+            for group in _links(gang):
+                _discard(self._linking, group, gang.key)
 
     def _claim(self, change: mirror.Change) -> None:
         """Have the gangs of a claim looked at again; a new one counts for its pod only when that names it."""
@@ -267,6 +303,12 @@ class GangIndex:
             identity = self._identity.get(user)
             if identity is not None:
                 self.dirty[identity.key] = identity
+
+
+def _links(gang: observed_gangs.Identity) -> list[mirror.Key]:
+    """Return the linked groups that a gang is made of."""
+    linked = gang.kind == marks.MARKED_GROUP and linked_groups.JOINT in gang.owner
+    return [(gang.namespace, name) for name in gang.owner.split(linked_groups.JOINT)] if linked else []
 
 
 def _policy(pool: Any) -> Any:
@@ -301,9 +343,10 @@ def _fields_but(kind: type, but: tuple[str, ...]) -> Callable[[Any], Any]:
 
 def _for_quorum(pod: pods.Pod | None) -> tuple[str, bool, bool] | None:
     """Return the group of a pod, and what other gangs of that group read of it; None for a pod of no group."""
-    if pod is None or not (group := group_rules.key_of(pod)):
+    if pod is None:
         return None
-    return group, pod.finished, bool(pod.place)
+    group = group_rules.key_of(pod) or group_rules.marked(group_marks.written_name(pod.labels, pod.annotations))
+    return (group, pod.finished, bool(pod.place)) if group else None
 
 
 def _concerns_pods(before: kueue.Workload, after: kueue.Workload) -> bool:

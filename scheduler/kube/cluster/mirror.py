@@ -71,6 +71,8 @@ class Mirror:
         Called for every change, in the server's order per kind, on the event loop; it must not wait.
     heard : callable
         Called for every event of a watch with the name of the kind; for metrics.
+    serving : callable
+        Called with the name of a kind when it is watched from now on, or no more.
 
     Attributes
     ----------
@@ -92,6 +94,7 @@ class Mirror:
     unreadable: dict[tuple[str, Key], str] = field(default_factory=dict)
     trouble: dict[str, str] = field(default_factory=dict)
     served: dict[str, str] = field(default_factory=dict)
+    serving: Callable[[str], None] = lambda _: None
     _stores: dict[str, dict[Key, Any]] = field(default_factory=dict)
     _missing: dict[tuple[str, Key], asyncio.TimerHandle] = field(default_factory=dict)
     _synced: set[str] = field(default_factory=set)
@@ -171,14 +174,17 @@ class Mirror:
                     if kind.spare and isinstance(event, watch.Interrupted) and kind.name not in self.served:
                         self._refused(kind, event.cause)
                         return False
-                    if not isinstance(event, watch.Interrupted):  # a server that is away says nothing of what it has
+                    # A server that is away says nothing of what it has.
+                    if not isinstance(event, watch.Interrupted) and kind.name not in self.served:
                         self.served[kind.name] = path
+                        self.serving(kind.name)
                     self._note(kind, event)
             except errors.ApiError as error:
                 if not error.missing:
                     raise
             if self.served.pop(kind.name, None):
                 log.warning("a kind is not served any more in this version", kind=kind.name, path=path)
+                self.serving(kind.name)
                 return True
         return False
 

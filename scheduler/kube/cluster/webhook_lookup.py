@@ -69,7 +69,11 @@ class WebhookLookup:
         """Return whether a pod without claims waits until its gang has room."""
         known, read = self.known(), pods.read(pod)
         ours = read.scheduler not in ownership.OTHER_SCHEDULERS
-        return known is not None and ours and companions.waits(read, known.store["jobsets"], self.classes)
+        return (
+            known is not None
+            and ours
+            and companions.waits(read, known.store["jobsets"], self.classes, known.gangs.objects)
+        )
 
     def tenant(self, namespace: str, named: str = "") -> str:
         """Return the tenant of a pod that names one, or none, in a namespace."""

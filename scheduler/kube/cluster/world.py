@@ -12,6 +12,7 @@ from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.cluster import fleet, gang_index, mirror, node_volumes
 from scheduler.kube.device_requests import claim_drivers
 from scheduler.kube.gangs import marks, observed_gangs
+from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.objects import (
     claims,
     device_classes,
@@ -98,6 +99,12 @@ KINDS = (
         spare=True,
     ),
     mirror.Kind("podgroups.x-k8s.io", _each("scheduling.x-k8s.io", "podgroups", "v1alpha1"), mirror.raw),
+    *(
+        mirror.Kind(
+            name, (paths.of(batch_pod_groups.VERSIONS[kind], "podgroups"),), batch_pod_groups.without_status, spare=True
+        )
+        for kind, name in gang_index.BATCH_GROUPS.items()
+    ),
     mirror.Kind("budgets", _each("policy", "poddisruptionbudgets", "v1"), mirror.raw),
     mirror.Kind("inferencepools", _each("inference.networking.k8s.io", "inferencepools", "v1"), mirror.raw),
     mirror.Kind("workloads.raw", _each("kueue.x-k8s.io", "workloads", *kueue.VERSIONS), mirror.raw),
@@ -203,8 +210,18 @@ class World:
 
     def __post_init__(self) -> None:
         self.live = fleet.Fleet(self.options, self.gangs.mark_waiting, allocated=self._devices_in_use)
-        self.store = mirror.Mirror(self.api, KINDS, self.changed)
-        self.gangs.objects = lambda kind, *key: self.store[gang_index.GROUPS[kind]].get(key)
+        self.store = mirror.Mirror(self.api, KINDS, self.changed, serving=self._serving)
+        self.gangs.objects = self._group
+
+    def _group(self, kind: str, namespace: str, name: str) -> JsonObject | None:
+        """Return an object that says of which gang a pod is."""
+        if kind == marks.WATCHED:
+            return {} if gang_index.GROUPS[name] in self.store.served else None
+        return self.store[gang_index.GROUPS[kind]].get((namespace, name))
+
+    def _serving(self, kind: str) -> None:
+        self.gangs.served(kind)
+        self.wake.set()
 
     def count_largest_sums(self) -> None:
         """Have pods that are resized count as from Kubernetes 1.37 on; before the mirror runs."""

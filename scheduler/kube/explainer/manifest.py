@@ -36,6 +36,8 @@ WORKLOADS = {
     ("scheduling.k8s.io", "PodGroup"): marks.POD_GROUP,
     ("scheduling.k8s.io", "CompositePodGroup"): marks.COMPOSITE_POD_GROUP,
     ("scheduling.x-k8s.io", "PodGroup"): marks.SIGS_POD_GROUP,
+    ("scheduling.volcano.sh", "PodGroup"): marks.VOLCANO_POD_GROUP,
+    ("scheduling.run.ai", "PodGroup"): marks.KAI_POD_GROUP,
     ("", "Pod"): "Pod",
     ("", "ResourceClaim"): "ResourceClaim",
     ("resource.k8s.io", "ResourceClaim"): "ResourceClaim",

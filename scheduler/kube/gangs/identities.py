@@ -13,7 +13,8 @@ The first that applies counts:
 7. A plain pod group of Kueue, annotation before label as there. Not for the pods of a StatefulSet that Kueue admits
    before all exist, as it does those that it marks by itself: where the set makes a pod only after the one before is
    ready, a gang of all its pods would wait for ever.
-8. A group of another scheduler whose pods say how many it needs (`group_marks`).
+8. A group of another scheduler whose pods say how many it needs (`group_marks`). `group_rules.gang_of` adds
+   the groups that only their PodGroups tell of.
 9. The pod alone; so are the pods of Deployments and StatefulSets.
 
 Names are made to fit a label value (63 characters) and an object name at once; one that does not fit, or has other
@@ -119,6 +120,11 @@ def composite(namespace: str, name: str) -> observed_gangs.Identity:
     return _made(namespace, "compositepodgroup", marks.COMPOSITE_POD_GROUP, name)
 
 
+def marked(namespace: str, name: str) -> observed_gangs.Identity:
+    """Return the identity of a group of another scheduler."""
+    return _made(namespace, "group", marks.MARKED_GROUP, name)
+
+
 def staged(identity: observed_gangs.Identity, stage: str) -> observed_gangs.Identity:
     """Return the identity of a later stage of a gang.
 
@@ -188,7 +194,7 @@ def _kueue_group(pod: pods.Pod) -> observed_gangs.Identity | None:
 
 def _marked_group(pod: pods.Pod) -> observed_gangs.Identity | None:
     name = group_marks.counted(pod.labels, pod.annotations)
-    return _made(pod.namespace, "group", marks.MARKED_GROUP, name) if name else None
+    return marked(pod.namespace, name) if name else None
 
 
 def _admitted_whole(pod: pods.Pod) -> bool:

@@ -9,8 +9,10 @@ LWS = "LeaderWorkerSet"
 POD_GROUP = "PodGroup"
 COMPOSITE_POD_GROUP = "CompositePodGroup"
 SIGS_POD_GROUP = "SigsPodGroup"
+VOLCANO_POD_GROUP = "VolcanoPodGroup"
+KAI_POD_GROUP = "KaiPodGroup"
 MARKED_GROUP = "Group"
-"""Only a kind of gangs: no object stands for pods that name their group in the way of another scheduler."""
+"""Only a kind of gangs: pods that name their group in the way of another scheduler, and linked groups."""
 WORKLOAD = "Workload"
 """Of Kueue."""
 REVISIONS = "Revisions"
@@ -20,6 +22,10 @@ SINGLE_POD = "SinglePod"
 """By the name of a pod group of Kueue: one of its pods that is placed alone."""
 SHARED_GROUP = "SharedGroup"
 """By the `group_rules.key_of` of a group whose pods are of several gangs: these pods, in a list for each gang."""
+NAMED_GROUP = "NamedGroup"
+"""By the name of a group of another scheduler: all ``pods`` that name it, of whichever gang they are."""
+WATCHED = "Watched"
+"""By a kind of objects: something if the cluster serves that kind, and Muster may watch it."""
 
 # JobSet; labels of its Jobs and their pods.
 JOBSET_NAME = names.JOBSET_NAME
@@ -53,6 +59,7 @@ LWS_SUBGROUP_EXCLUSIVE = "leaderworkerset.sigs.k8s.io/subgroup-exclusive-topolog
 # KubeRay; labels of pods.
 RAY_OWNER = "ray.io/originated-from-crd"
 RAY_NODE = "ray.io/node-type"
+RAY_GROUP = "ray.io/group"
 
 # Owners of pods that run until somebody removes them.
 SERVICES = ("ReplicaSet", "StatefulSet", "Sandbox")
@@ -89,8 +96,18 @@ APPLICATIONS = ("yunikorn.apache.org/app-id", "applicationId", "spark-app-select
 OWN_APPLICATION = "-uniqueautogen"
 """With this at the end of that name, each pod is an application of its own."""
 SPARK_ROLE = "spark-role"
-UNREAD_GROUPS = ("scheduling.k8s.io/group-name", "scheduling.volcano.sh/group-name", "pod-group-name")
-"""Annotations by which pods name a PodGroup of Volcano, kube-batch or KAI."""
+UNREAD_GROUPS = (*names.VOLCANO_GROUPS, names.KAI_GROUP)
+"""Annotations by which pods name a PodGroup of Volcano, kube-batch or KAI. They say nothing more of it."""
+POD_GROUP_KEYS = {
+    **dict.fromkeys(names.VOLCANO_GROUPS, VOLCANO_POD_GROUP),
+    names.KAI_GROUP: KAI_POD_GROUP,
+    "pod-group.scheduling.sigs.k8s.io": SIGS_POD_GROUP,
+}
+"""The kind of object that a mark names if the pod carries no minimum."""
+VOLCANO_TASK = "volcano.sh/task-spec"
+"""Annotation or label of pods."""
+KAI_SUBGROUP = "kai.scheduler/subgroup-name"
+"""Label of pods."""
 OTHER_GANGS = (*UNREAD_GROUPS, names.TASK_GROUP, *names.COUNTED_GROUPS)
 """All annotations and labels by which pods name a gang for another batch scheduler."""
 

@@ -260,7 +260,8 @@ def _minimum(
     beside = sum(len(part.slots) for part in outline.parts) - size
     """Pods that need no devices: the owner's minimum counts them."""
     minimum = minimum or (outline.min_member and max(1, outline.min_member - beside))
-    return min(max(minimum, size - spare) if on_pods else minimum, size)
+    by_task = any(part.task_minimums for part in outline.parts)
+    return min(max(minimum, size - spare) if on_pods or by_task else minimum, size)
 
 
 def _tenant(outline: outlines.GangOutline, members: Sequence[pods.Pod], objects: outlines.Objects) -> str:

@@ -32,11 +32,17 @@ class IndexedPod:
     ----------
     among : range or None
         The indices of which a pod without one takes any, where the other pods of its role have theirs.
+    task : str
+        The part of its group that it is of, see `RoleOutline.task_minimums`; "" for none.
+    parted : bool
+        Whether that task may be a role of its own.
     """
 
     index: int | None
     pod: pods.Pod
     among: range | None = None
+    task: str = ""
+    parted: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +86,8 @@ class RoleOutline:
         the whole gang only.
     optional : bool
         The gang may start without any of these pods, if it is one of the `GangOutline.spare_parts`.
+    task_minimums : Mapping
+        So many pods of each task have to start with the gang; only where `role` is "".
     """
 
     role: str
@@ -100,6 +108,7 @@ class RoleOutline:
     together: str = ""
     followed_by: "RoleOutline | None" = None
     optional: bool = False
+    task_minimums: Mapping[str, int] = field(default_factory=dict)
 
     @property
     def annotations(self) -> Mapping[str, str]:
@@ -141,6 +150,8 @@ class GangOutline:
         So many optional parts may be left out where room is short.
     ranked_with : str
         Name of the stage with whose pods these count their ranks; "" for none.
+    lacks : str
+        Which tasks are below their minimums, if the gang waits for that; else "".
     """
 
     identity: observed_gangs.Identity
@@ -158,6 +169,7 @@ class GangOutline:
     in_all_stages: int = 0
     spare_parts: int = 0
     ranked_with: str = ""
+    lacks: str = ""
 
     @property
     def full(self) -> int:

@@ -194,6 +194,7 @@ def _workload(
             return replace(bare, waiting_for=NOTHING_LEFT)
         size = sum(role.count for role in gang_roles)
         short = tuple(roles.below_minimums(gang_roles))
+        short += (outline.lacks,) if outline.lacks and len(members) >= size else ()
         waits = "; ".join(dict.fromkeys(_waiting(outline, gang_roles, size, len(members), short)))
         gated = (member.pod for member in members if names.GATE in member.pod.gates)
         lacks = pod_quorums.lacking(gated, everyone, objects)
@@ -244,7 +245,7 @@ def _waiting(
 ) -> Iterator[str]:
     """Yield what the gang waits for; `short` is what its roles lack for their own minimums."""
     if present < size:
-        yield f"{size - present} of {size} pods{_in_turn(outline, gang_roles)}"
+        yield (outline.lacks or f"{size - present} of {size} pods") + _in_turn(outline, gang_roles)
     for role in gang_roles:
         if role.unread:
             yield role.unread

@@ -89,7 +89,7 @@ def of(outline: outlines.GangOutline, request_of: RequestOf, hopeless: Hopeless 
             (placed if role.request is None or has_devices(role.request) else others).append(role)
         if len(placed) > before:
             first += part.span or len(part.slots)
-    placed = _with_minimums(placed, outline)
+    placed = _with_tasks(_with_minimums(placed, outline))
     extra = _left_out(placed, outline, hopeless)
     needed = [role for role in placed if role.name not in extra] or others
     return (*_spare_last(needed, owner), *_whole_or_not(extra.values(), owner))
@@ -137,6 +137,25 @@ def _with_minimums(several: list[Role], outline: outlines.GangOutline) -> list[R
         replace(role, spare=max(0, role.count - least) if least else 0, own_minimum=True)
         for role, least in zip(several, own, strict=True)
     ]
+
+
+def _with_tasks(several: list[Role]) -> list[Role]:
+    """Return the roles of a group with the pods as spare that no task needs; a role of several tasks starts whole."""
+    if not several or not several[0].part.task_minimums or any(role.request is None for role in several):
+        return several
+    needs = Counter(several[0].part.task_minimums)
+    tasks = {seat.pod.uid: seat.task for seat in several[0].part.seated}
+    seated = {pod.uid for role in several for pod in role.seats.values()}
+    # Pods without devices count for their tasks too.
+    needs -= Counter(seat.task for seat in _staying(several[0].part) if seat.pod.uid not in seated)
+    kept = []
+    for role in several:
+        has = Counter(tasks[pod.uid] for pod in role.seats.values())
+        needed = role.count if len(has) > 1 and has & needs else (has & needs).total()
+        needs -= has
+        spare = role.count - needed
+        kept.append(replace(role, spare=min(role.spare, spare) if role.own_minimum else spare))
+    return kept
 
 
 def _minimum_on(pod: pods.Pod) -> int:
@@ -433,11 +452,12 @@ def shares_devices(pod: pods.Pod) -> bool:
     return bool(pod.claims) and all(ref.claim and not ref.template for ref in pod.claims)
 
 
-Kind = tuple[str, requests.PodRequest]
+Kind = tuple[str, requests.PodRequest, str]
+"""The role that the user wrote on pods, what they ask for, and their task."""
 
 
 def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> Iterator[Role]:
-    """Yield the roles of pods of several kinds: by their role annotation, else by what they ask for.
+    """Yield the roles of pods of several kinds: by their role annotation, else by their task and what they ask for.
 
     Which roles there are is not known before the request of the last pod is.
     """
@@ -448,7 +468,8 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> Ite
     kinds: dict[Kind, list[outlines.IndexedPod]] = {}
     try:
         for seat in staying:
-            kinds.setdefault((seat.pod.annotations.get(names.ROLE, ""), request_of(seat.pod)), []).append(seat)
+            task = seat.task if seat.parted else ""
+            kinds.setdefault((seat.pod.annotations.get(names.ROLE, ""), request_of(seat.pod), task), []).append(seat)
     except outlines.NotYet as missing:
         yield _unknown(part, staying, first, str(missing))
         return
@@ -482,7 +503,7 @@ def _lowest(members: Sequence[outlines.IndexedPod]) -> int:
 
 def _called(kinds: dict[Kind, list[outlines.IndexedPod]], where: str) -> dict[Kind, str]:
     """Name each kind of pods."""
-    unnamed = sorted(kind for kind in kinds if not kind[0])
+    unnamed = sorted(kind for kind in kinds if not (kind[0] or kind[2]))
     called = {kind: f"pods-{number}" if len(unnamed) > 1 else "pods" for number, kind in enumerate(unnamed)}
     for kind in (kind for kind in kinds if kind[0]):
         role = kind[0]
@@ -490,6 +511,9 @@ def _called(kinds: dict[Kind, list[outlines.IndexedPod]], where: str) -> dict[Ki
             _check_free([seats for each, seats in kinds.items() if each[0] == role], role)
         numbered = (f"{role}-{number}" for number in itertools.count(sum(each[0] == role for each in called)))
         called[kind] = next(name for name in itertools.chain((role,), numbered) if name not in called.values())
+    for kind in sorted(kind for kind in kinds if kind[2]):
+        numbered = (f"{kind[2]}-{number}" for number in itertools.count(1))
+        called[kind] = next(name for name in itertools.chain((kind[2],), numbered) if name not in called.values())
     return called
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.gang import events
 from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs, recognition
-from scheduler.kube.gangs.owners import pod_groups
+from scheduler.kube.gangs.owners import marked_groups, pod_groups
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import kueue
 from scheduler.kube.tracking import group_minimums, messages, tracked_gangs
@@ -105,7 +105,7 @@ class MissingPods:
             return False
         if group_minimums.count_new(gang) >= len(lost):  # each has its successor, whatever the minimum says
             return False
-        lacking = pod_groups.lacking(identity, self.core.known.gangs.members(identity.key), self.core.view.object)
+        lacking = marked_groups.lacking(identity, self.core.known.gangs.members(identity.key), self.core.view.object)
         if not lacking:
             return False
         kept_s = min(patience.OWNER_S, self.patience.missing_s or patience.OWNER_S)
@@ -129,7 +129,7 @@ class MissingPods:
         if not all(pod.node for pod in members) or all(pod.deleting for pod in members):
             return ""
         everyone = self.core.known.gangs.members(identity.key)
-        lacking = pod_groups.lacking(identity, everyone, self.core.view.object)
+        lacking = marked_groups.lacking(identity, everyone, self.core.view.object)
         living = sum(not pod.gone for pod in everyone)
         text = f"the gang runs with {living} of {living + lacking} pods; more join it when they are made"
         return text if lacking else ""

@@ -26,5 +26,7 @@ def new_pods(gang: tracked_gangs.TrackedGang) -> str:
 def remedy(gang: tracked_gangs.TrackedGang) -> str:
     """Say after a semicolon what helps where the minimum is out of date; "" for gangs of other kinds."""
     identity = gang.workload.identity
+    if identity.kind == marks.MARKED_GROUP and gang.workload.owner.kind == "PodGroup":
+        return f"; if no more pods will come, lower the minimums of PodGroup {identity.namespace}/{identity.owner}"
     field = FIELDS.get(identity.kind)
     return f"; if no more pods will come, lower {field} of {identity.where}" if field else ""

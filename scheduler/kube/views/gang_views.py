@@ -33,6 +33,7 @@ from scheduler.kube.gangs import (
     recognition,
     roles,
 )
+from scheduler.kube.gangs.owners import marked_groups
 from scheduler.kube.objects import claims, device_classes, node_selection, pods, tenants
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.kube.views import running_parts
@@ -47,6 +48,8 @@ PLURALS = {
     marks.POD_GROUP: "podgroups",
     marks.COMPOSITE_POD_GROUP: "compositepodgroups",
     marks.SIGS_POD_GROUP: "podgroups.x-k8s.io",
+    marks.VOLCANO_POD_GROUP: "podgroups.volcano.sh",
+    marks.KAI_POD_GROUP: "podgroups.run.ai",
     marks.WORKLOAD: "workloads.raw",
 }
 """Store by kind of the objects that describe gangs."""
@@ -385,6 +388,8 @@ class GangView:
 
     def _owner(self, identity: observed_gangs.Identity) -> Mapping[str, Any]:
         """Return the object that describes a gang; empty where there is none."""
+        if identity.kind == marks.MARKED_GROUP:
+            return marked_groups.described(self.known.gangs.members(identity.key), self.object)
         described = identity.kind in PLURALS
         return (self.object(identity.kind, identity.namespace, identity.owner) if described else None) or {}
 
@@ -510,6 +515,10 @@ class GangView:
             return None if labels is None else {"metadata": {"name": name, "labels": labels}}
         if kind == marks.SHARED_GROUP:
             return {"gangs": self.known.gangs.sharing(namespace, name)}
+        if kind == marks.NAMED_GROUP:
+            return {"pods": self.known.gangs.naming(namespace, name)}
+        if kind == marks.WATCHED:
+            return self.known.gangs.objects(kind, namespace, name)
         if kind == marks.REVISIONS:
             return {
                 "items": [self.known.store["revisions"][key] for key in self.known.gangs.revisions(namespace, name)]

@@ -7,7 +7,7 @@ from typing import Any
 
 from scheduler.apiserver.json_objects import JsonDict
 from scheduler.kube.gangs import observed_gangs, outlines, recognition
-from scheduler.kube.gangs.owners import group_rules
+from scheduler.kube.gangs.owners import batch_pod_groups, group_rules
 from scheduler.kube.objects import pods
 from scheduler.model import names, requests
 
@@ -43,7 +43,8 @@ class Cluster:
 
 
 def _kind(item: JsonDict) -> str:
-    return "SigsPodGroup" if item.get("apiVersion", "").startswith("scheduling.x-k8s.io") else item["kind"]
+    others = {version: kind for kind, version in batch_pod_groups.VERSIONS.items()}
+    return others.get(item.get("apiVersion", "")) or str(item["kind"])
 
 
 def pod(name: str, **more: Any) -> pods.Pod:

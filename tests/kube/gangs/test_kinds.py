@@ -843,9 +843,9 @@ def _annotated(name: str, size: int, **more: str) -> pods.Pod:
 
 @pytest.mark.parametrize(
     ("linked", "runs", "is_refused"),
-    [('["ml/a", "ml/b"]', False, True), ('["ml/a"]', False, False), ('["ml/a", "ml/b"]', True, False)],
+    [('["ml/a", "far/b"]', False, True), ('["ml/a"]', False, False), ('["ml/a", "far/b"]', True, False)],
 )
-def test_a_pod_group_does_not_start_without_those_that_it_is_linked_to(
+def test_a_pod_group_does_not_start_without_one_of_another_namespace_that_it_is_linked_to(
     linked: str, runs: bool, is_refused: bool
 ) -> None:
     metadata = {"namespace": "ml", "name": "a", "uid": "uid-a", "annotations": {marks.LINKED_GROUPS: linked}}
@@ -853,4 +853,4 @@ def test_a_pod_group_does_not_start_without_those_that_it_is_linked_to(
     pod = bodies.pod("a-0", labels={marks.SIGS_GROUP: "a"})
     pod = replace(pod, gates=(), node="n", annotations={names.PLANNED_RANK: "0"}) if runs else pod
     seen = bodies.Cluster(item).gang(pod)
-    assert ("together with ml/b" in seen.problem, seen.complete) == (is_refused, not is_refused)
+    assert ("together with far/b" in seen.problem, seen.complete) == (is_refused, not is_refused)

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from scheduler.apiserver import errors
-from scheduler.kube.cluster import webhook_lookup
+from scheduler.kube.cluster import gang_index, webhook_lookup
 from scheduler.kube.gangs import marks
 from scheduler.kube.loop import patience
 from scheduler.kube.loop.gang_phases import unplaced_members
@@ -286,7 +286,9 @@ OF_JOBSET = {marks.JOBSET_NAME: "train"}
     ],
 )
 def test_the_webhook_gates_members_without_devices(pod, owner, waits) -> None:
-    known = SimpleNamespace(store={"jobsets": {("default", "train"): owner} if owner else {}})
+    known = SimpleNamespace(
+        store={"jobsets": {("default", "train"): owner} if owner else {}}, gangs=gang_index.GangIndex()
+    )
     lookup = webhook_lookup.WebhookLookup(lambda: known, {"nvidia.com/gpu": "gpu.muster.dev"})
     verdict = admission.judged(lookup, "default", review.from_whole(pod), lambda: pod)
     gate = {"op": "add", "path": "/spec/schedulingGates", "value": [{"name": names.GATE}]}

@@ -60,20 +60,21 @@ def test_each_task_group_starts_with_its_own_minimum() -> None:
     assert names.TASK_GROUPS in bodies.Cluster().gang(second).waiting_for
     assert bodies.Cluster().gang(first, second).waiting_for == "1 of 1 pods of task group b"
     whole = bodies.Cluster().gang(first, second, third)
-    assert whole.complete and whole.gang and whole.gang.minimum == 3
+    assert whole.complete and whole.gang and (whole.gang.size, whole.gang.minimum) == (3, 2)
+    assert [(role.name, role.count) for role in whole.gang.roles] == [("b", 1), ("a", 2)]
 
 
 @pytest.mark.parametrize(
     ("notes", "words"),
     [
         *(({key: "g"}, f"{key} makes no gang") for key in (*marks.UNREAD_GROUPS, *names.COUNTED_GROUPS)),
-        (early(1, KOORDINATOR) | {marks.LINKED_GROUPS: '["ml/g", "ml/h"]'}, "does not wait for ml/h"),
+        (early(1, KOORDINATOR) | {marks.LINKED_GROUPS: '["ml/g", "far/h"]'}, "does not wait for far/h"),
         (tasks("a", a=2) | {f"{YUNIKORN}/app-id": ""}, "this pod starts alone"),
     ],
 )
 def test_a_pod_of_a_group_that_is_not_planned_starts_and_is_told(notes: dict[str, str], words: str) -> None:
     seen = bodies.Cluster().gang(bodies.pod("a", annotations=notes))
-    assert seen.complete and words in "".join(marked_groups.unread(seen))
+    assert seen.complete and words in "".join(marked_groups.unread(seen, bodies.Cluster().find))
 
 
 def test_a_driver_of_spark_with_devices_starts_before_the_executors_that_it_makes() -> None:
@@ -120,7 +121,7 @@ def test_pods_that_need_no_others_or_run_already_are_left_as_they_are() -> None:
 def test_a_job_is_its_own_gang_unless_its_group_needs_more(notes: dict[str, str], gang: str, warned: bool) -> None:
     cluster = bodies.Cluster(bodies.job("train", bodies.job_spec(2, notes=notes)))
     seen = cluster.gang(*bodies.job_pods("train", range(2), annotations=notes))
-    assert (seen.identity.name, seen.problem, any(marked_groups.unread(seen))) == (gang, "", warned)
+    assert (seen.identity.name, seen.problem, any(marked_groups.unread(seen, cluster.find))) == (gang, "", warned)
 
 
 @pytest.mark.parametrize(("notes", "others"), [(early(2), 0), (early(5), 3), ({VOLCANO: "decode-1-a"}, 0)])

@@ -3,7 +3,8 @@
 from collections.abc import Collection, Mapping
 
 from scheduler.apiserver.json_objects import JsonObject
-from scheduler.kube.gangs import identities, marks
+from scheduler.kube.gangs import marks, outlines
+from scheduler.kube.gangs.owners import group_rules
 from scheduler.kube.objects import pods
 
 KINDS = ("Annotated", marks.SIGS_POD_GROUP, marks.MARKED_GROUP)
@@ -12,12 +13,14 @@ the leader of a LeaderWorkerSet may have to run before its workers are made.
 """
 
 
-def waits(pod: pods.Pod, jobsets: Mapping[tuple[str, str], JsonObject], claimed: Collection[str] = ()) -> bool:
+def waits(
+    pod: pods.Pod, jobsets: Mapping[tuple[str, str], JsonObject], claimed: Collection[str], objects: outlines.Objects
+) -> bool:
     """Return whether a pod without claims is made together with others of its gang that may have some.
 
     `claimed` are the extended resources that become claims.
     """
-    identity = identities.of(pod)
+    identity = group_rules.gang_of(pod, objects)
     if identity is None or pod.group:
         return False
     if identity.kind != marks.JOBSET:

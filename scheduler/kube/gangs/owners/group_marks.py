@@ -1,7 +1,7 @@
 """The group that a pod names in the way of another scheduler, and how many pods it says the group needs.
 
 Early coscheduling, Koordinator, Armada and YuniKorn have that number on pods. Volcano, kube-batch and KAI have it in a PodGroup
-of their own, which Muster does not watch.
+of their own (`batch_pod_groups`).
 """
 
 import re
@@ -58,6 +58,12 @@ def counted(labels: Entries, notes: Entries) -> str:
     return mark.name if mark is not None and mark.counted else ""
 
 
+def named(labels: Entries, notes: Entries) -> str:
+    """Return the name of a group whose pods say how many it needs, or whose PodGroup may say it; "" for none."""
+    mark = of(labels, notes)
+    return mark.name if mark is not None and (mark.counted or mark.key in marks.POD_GROUP_KEYS) else ""
+
+
 def least(pod: pods.Pod) -> int | None:
     """Return how many pods a pod says its group needs; of YuniKorn's pods only the first has to say it.
 
@@ -90,11 +96,11 @@ def needed(members: Sequence[pods.Pod], beside: Sequence[pods.Pod]) -> int | Non
 
 
 def disagreement(group: str, among: Sequence[pods.Pod]) -> str:
-    """Say how the minimums differ that the pods of a group carry, `among` those of its namespace; "" if they agree."""
+    """Say how the minimums differ that the pods of a group carry, `among` those that name it; "" if they agree."""
     said = sorted(
         (int(written[1]), pod.name, written[0])
         for pod in among
-        if not pod.gone and _group(pod.labels, pod.annotations) == group
+        if not pod.gone and written_name(pod.labels, pod.annotations) == group
         if (written := _minimum(pod.labels, pod.annotations)) and re.fullmatch(r"[0-9]{1,9}", written[1])
     )
     if not said or said[0][0] == said[-1][0]:
@@ -136,7 +142,7 @@ def field(pod: pods.Pod, key: str) -> str:
     return f"metadata.{'labels' if key in pod.labels else 'annotations'}[{key}]"
 
 
-def _group(labels: Entries, notes: Entries) -> str:
+def written_name(labels: Entries, notes: Entries) -> str:
     """Return the name that stands beside a written minimum, also where the pod starts alone; "" for none."""
     return next(filter(None, (labels.get(key) or notes.get(key) for key in names.COUNTED_GROUPS)), "")
 

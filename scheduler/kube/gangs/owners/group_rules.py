@@ -9,7 +9,7 @@ from dataclasses import replace
 from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import identities, marks, observed_gangs, outlines
-from scheduler.kube.gangs.owners import composite_pod_groups, group_marks
+from scheduler.kube.gangs.owners import batch_pod_groups, composite_pod_groups, group_marks, linked_groups
 from scheduler.kube.objects import pods
 
 Key = tuple[str, str, str]
@@ -17,6 +17,9 @@ Key = tuple[str, str, str]
 
 LENIENT = "scheduling.k8s.io/v1alpha2"
 """The PodGroups of Kubernetes 1.36, whose pods may have any priority."""
+
+LOOSE = ("Pod", marks.SIGS_POD_GROUP, marks.MARKED_GROUP)
+"""Kinds of identities that may turn out to be a part of a larger group of another scheduler."""
 
 
 def top(pod: pods.Pod, objects: outlines.Objects) -> Key:
@@ -35,13 +38,24 @@ def gang_of(pod: pods.Pod, objects: outlines.Objects) -> observed_gangs.Identity
     identity = identities.of(pod)
     if identity is not None and identity.kind == marks.JOB and is_part(pod, objects):
         identity = identities.of(replace(pod, owner=pods.Owner()))
+    loose = identity.kind in LOOSE if identity is not None else marks.LWS_NAME not in pod.labels
+    if loose and (name := _marked_name(pod, objects)):
+        return identities.marked(pod.namespace, name)
     return identity and composite_pod_groups.joined(identity, objects)
+
+
+def _marked_name(pod: pods.Pod, objects: outlines.Objects) -> str:
+    """Return the name of linked groups, or of a group that only its PodGroup tells of; "" for other pods."""
+    if not key_of(pod):
+        return ""
+    group = batch_pod_groups.of(pod, objects)
+    return linked_groups.JOINT.join(linked_groups.of(pod, objects)) or (group.name if group else "")
 
 
 def key_of(pod: pods.Pod) -> str:
     """Return the name of a pod's PodGroup, else what stands for another group with a minimum; "" for neither."""
     other = sigs(pod.labels.get(marks.SIGS_GROUP, ""))
-    return pod.group or other or marked(group_marks.counted(pod.labels, pod.annotations))
+    return pod.group or other or marked(group_marks.named(pod.labels, pod.annotations))
 
 
 def sigs(name: str) -> str:
@@ -58,7 +72,7 @@ def share(job: JsonObject | None) -> tuple[str, int]:
     """Return the `key_of` of the group that the template of a Job names, and how many pods the Job runs at once."""
     spec = (job or {}).get("spec") or {}
     template = spec.get("template") or {}
-    group = _written(template) or marked(group_marks.counted(outlines.labels(template), outlines.annotations(template)))
+    group = _written(template) or marked(group_marks.named(outlines.labels(template), outlines.annotations(template)))
     return group, spec.get("parallelism", 1)
 
 
@@ -77,15 +91,24 @@ def is_part(pod: pods.Pod, objects: outlines.Objects) -> bool:
 
 
 def _is_marked_part(pod: pods.Pod, objects: outlines.Objects) -> bool:
-    """Return whether a Job has fewer pods than its group of another scheduler needs, or does not say how many that is."""
-    if marks.SIGS_GROUP in pod.labels or not (own := key_of(pod)):
+    """Return whether a Job is less than its group of another scheduler needs, or does not say how many pods that is."""
+    if not (own := key_of(pod)):
+        return False
+    if linked_groups.of(pod, objects):
+        return True
+    if marks.SIGS_GROUP in pod.labels:
         return False
     group, count = share(objects(marks.JOB, pod.namespace, pod.owner.name))
+    if group != own or count <= 0:
+        return False
     try:
-        least = group_marks.least(pod)
+        if group_marks.counted(pod.labels, pod.annotations):
+            least = group_marks.least(pod)
+            return least is None or count < least
+        above = batch_pod_groups.of(pod, objects)
+        return above is not None and (count < above.least() or sum(map(bool, above.tasks().values())) > 1)
     except ValueError:
         return False  # the Job is refused for it
-    return group == own and count > 0 and (least is None or count < least)
 
 
 def beside(namespace: str, group: str, members: Iterable[pods.Pod], objects: outlines.Objects) -> list[pods.Pod]:

@@ -1,81 +1,235 @@
-"""Pods that name their group in the way of another scheduler: they are one gang where they say how many it needs.
+"""Pods that name their group in the way of another scheduler: they are one gang where they or a PodGroup say its minimum.
 
 Other marks refuse no pod. Operators and Spark write them whatever the scheduler is, also on workloads that need no others.
 """
 
-from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
 
+from scheduler import bad_input
+from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import marks, observed_gangs, outlines
-from scheduler.kube.gangs.owners import group_marks, group_rules, namesakes, pod_groups
+from scheduler.kube.gangs.owners import (
+    batch_pod_groups,
+    group_marks,
+    group_rules,
+    linked_groups,
+    namesakes,
+    pod_groups,
+    task_minimums,
+)
 from scheduler.kube.objects import pods
-from scheduler.model import names
+from scheduler.model import annotations, names
 
 OWN_GANGS = ("Pod", marks.JOB, marks.JOBSET, marks.LWS)
 """Kinds of gangs that are made without regard to such a group."""
 
 REMEDY = f"for one gang, annotate all its pods with {names.GANG_NAME} and {names.GANG_SIZE}"
 
+INSTEAD = f"it goes by the pods' tenant, their priorityClassName and the annotations {names.PREFIX}*"
+
+
+@dataclass(frozen=True, slots=True)
+class Needs:
+    """What a group needs to start.
+
+    Attributes
+    ----------
+    least : int
+        Pods of its gang; 0 while that is not known.
+    awaited : str
+        What would tell it then.
+    beside : Sequence of Pod
+        Pods of the group that are of other gangs.
+    """
+
+    least: int
+    awaited: str = ""
+    tasks: task_minimums.Tasks | None = None
+    beside: Sequence[pods.Pod] = ()
+
 
 def read(
     identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
 ) -> tuple[outlines.GangOutline, ...]:
     """Outline the gang of the pods that exist, from their minimum on, as that of a PodGroup."""
-    where, members = f"group {identity.namespace}/{identity.owner}", namesakes.without_former(members)
+    groups = _pod_groups(members, objects)
+    only = groups[0] if len(groups) == 1 and linked_groups.JOINT not in identity.owner else None
+    where = only.where if only else f"group {identity.namespace}/{identity.owner}"
+    members = namesakes.without_former(members, only.item if only else None)
     living = [pod for pod in members if not pod.gone]
-    started = any(pod.released for pod in living)
-    beside = group_rules.beside(identity.namespace, group_rules.marked(identity.owner), members, objects)
-    least = group_marks.needed(members, beside)
-    if least is None and living and not started:
-        raise outlines.NotYet(f"a pod of {where} with the annotation {names.TASK_GROUPS}")
-    edited = len(set(map(group_marks.least, living)) - {None}) > 1
-    whole = pod_groups.grown(identity, members, where, least or 1, edited=edited)
-    if not started and living:
-        whole = _with_task_groups(whole, [*members, *beside])
-    return (replace(whole, owner=pod_groups.eldest(members)),)
+    needs = _needs(identity, members, objects)
+    if living and not any(pod.released for pod in living):
+        for group in groups:
+            pod_groups.check_links(group)
+        if not needs.least:
+            raise outlines.NotYet(needs.awaited)
+    edited = any(group.item["metadata"].get("generation") != 1 for group in groups if group.item)
+    said = {(linked_groups.name_of(pod), least) for pod in living if (least := group_marks.least(pod)) is not None}
+    edited |= len(said) > len(dict(said))
+    whole = pod_groups.grown(identity, members, where, needs.least or 1, edited=edited)
+    whole = task_minimums.applied(whole, needs.tasks or task_minimums.of_ray(members, needs.least), needs.beside)
+    if only and only.item:
+        owner = outlines.owner_of(only.item, batch_pod_groups.VERSIONS[only.kind], "PodGroup")
+        return (replace(whole, owner=owner, item=only.item, required=only.level),)
+    return (replace(whole, owner=pod_groups.eldest(members), item=described(members, objects)),)
 
 
-def _with_task_groups(whole: outlines.GangOutline, members: Sequence[pods.Pod]) -> outlines.GangOutline:
-    """Return a gang in which no task group starts below its own minimum for the sake of another that has more pods.
+def described(members: Sequence[pods.Pod], objects: outlines.Objects) -> JsonObject:
+    """Return the labels and annotations of the PodGroups of some pods, as those of one object.
 
     Raises
     ------
-    NotYet
+    BadInput
+        Linked PodGroups ask Muster for different things.
     """
-    there = [pod for pod in members if not pod.gone or outlines.has_succeeded(pod)]
-    has = Counter(pod.annotations.get(names.TASK_GROUP, "") for pod in there)
-    if len(there) >= len(whole.parts[0].slots):  # else the gang says itself what it lacks
-        for name, least in sorted({each for pod in there for each in group_marks.task_groups(pod).items()}):
-            if has[name] < least:
-                raise outlines.NotYet(f"{least - has[name]} of {least} pods of task group {name}")
-    several = len({pod.annotations.get(names.TASK_GROUP) for pod in there if pod.claims}) > 1
-    return replace(whole, min_member=0) if several else whole
+    merged: dict[str, dict[str, str]] = {"labels": {}, "annotations": {}}
+    for group in _pod_groups(members, objects):
+        for kind, entries in merged.items():
+            for key, value in ((group.item or {}).get("metadata", {}).get(kind) or {}).items():
+                if entries.setdefault(key, value) != value and key in (*annotations.READ, names.TENANT):
+                    raise bad_input.BadInput(
+                        f"is {value}, but a linked PodGroup has {entries[key]}, and they are one gang",
+                        file=group.where,
+                        field=f"metadata.{kind}[{key}]",
+                        remedy=f"write one value, or write it on the pods and give each group a {names.ROLE}",
+                    )
+    return {"metadata": merged} if any(merged.values()) else {}
 
 
-def unread(workload: observed_gangs.ObservedGang) -> Iterator[str]:
-    """Yield a sentence for each mark by which a gang may be only a part of what is to start together."""
-    identity = workload.identity
-    size = len(workload.members) + workload.missing
-    if differing := disagreement(workload, (member.pod for member in workload.members)):
+def lacking(identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
+    """Return by how many pods a group of any kind is below its minimum; 0 for other gangs, and where it can't be read."""
+    if identity.kind != marks.MARKED_GROUP:
+        return pod_groups.lacking(identity, members, objects)
+    try:
+        needs = _needs(identity, members, objects)
+    except ValueError:
+        return 0
+    members = namesakes.without_former(members)
+    in_all = needs.least and pod_groups.below(needs.least, members)
+    return max(in_all, task_minimums.lacking(needs.tasks, members, needs.beside))
+
+
+def _pod_groups(members: Sequence[pods.Pod], objects: outlines.Objects) -> list[batch_pod_groups.Group]:
+    """Return the PodGroups that some pods name, by name."""
+    one_of_each = {linked_groups.name_of(pod): pod for pod in members}
+    return [group for _, pod in sorted(one_of_each.items()) if (group := linked_groups.pod_group(pod, objects))]
+
+
+def _needs(identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> Needs:
+    linked = linked_groups.of(members[0], objects) if members else []
+    if linked:
+        return _of_linked(identity.namespace, linked, members, objects)
+    beside = group_rules.beside(identity.namespace, group_rules.marked(identity.owner), members, objects)
+    if not (groups := _pod_groups(members, objects)):
+        awaited = f"a pod of group {identity.namespace}/{identity.owner} with the annotation {names.TASK_GROUPS}"
+        least = group_marks.needed(members, beside) or 0
+        return Needs(least, awaited, _task_groups([*members, *beside], least), beside)
+    [group, *_] = groups
+    if group.item is None:
+        return Needs(0, group.where)
+    noun, minimums = "subgroup" if group.kind == marks.KAI_POD_GROUP else "task", group.tasks()
+    tasks = task_minimums.Tasks(noun, minimums, group.task_of) if minimums else None
+    return Needs(max(1, group.least() - sum(bool(pod.place) for pod in beside)), tasks=tasks, beside=beside)
+
+
+def _task_groups(members: Sequence[pods.Pod], least: int) -> task_minimums.Tasks | None:
+    """Return the task groups of YuniKorn if there are several; once a gang has started, only within its minimum."""
+    minimums: dict[str, int] = {}
+    for pod in members:
+        for name, count in group_marks.task_groups(pod).items() if not pod.finished or pod.ended else ():
+            minimums[name] = max(count, minimums.get(name, 0))
+    if len({*minimums, *map(_task_group, members)} - {""}) < 2:
+        return None
+    if sum(minimums.values()) > least and any(pod.released for pod in members if not pod.gone):
+        minimums = dict.fromkeys(minimums, 0)
+    return task_minimums.Tasks("task group", minimums, _task_group)
+
+
+def _task_group(pod: pods.Pod) -> str:
+    return pod.annotations.get(names.TASK_GROUP, "")
+
+
+def _of_linked(namespace: str, linked: Sequence[str], members: Sequence[pods.Pod], objects: outlines.Objects) -> Needs:
+    """Return the needs of linked groups, each of which is a task."""
+    minimums, awaited, beside = {}, {}, []
+    own = {pod.uid for pod in members}
+    for name in linked:
+        inside = [pod for pod in members if linked_groups.name_of(pod) == name]
+        outside = [pod for pod in _named(namespace, name, objects) if pod.uid not in own and not pod.finished]
+        beside += outside
+        [group, *_] = *_pod_groups([*inside, *outside], objects), linked_groups.sigs(namespace, name, objects)
+        least = group_marks.needed(inside or outside, ()) or (group.least() if group.item else 0)
+        if inside and not least:
+            return Needs(0, group.where)
+        minimums[name] = least or 1
+        if not least:
+            awaited[name] = f"the pods of group {name}"
+        elif any(not pod.place for pod in outside):
+            awaited[name] = (
+                f"the start of group {name}, which is another gang: it has another owner, "
+                f"or lists other groups in {marks.LINKED_GROUPS}"
+            )
+    placed = [linked_groups.name_of(pod) for pod in beside if pod.place]
+    least = sum(max(0, count - placed.count(name)) for name, count in minimums.items())
+    return Needs(max(1, least), "", task_minimums.Tasks("group", minimums, linked_groups.name_of, awaited), beside)
+
+
+def _named(namespace: str, name: str, objects: outlines.Objects) -> Sequence[pods.Pod]:
+    several: Sequence[pods.Pod] = (objects(marks.NAMED_GROUP, namespace, name) or {}).get("pods") or ()
+    return several
+
+
+def unread(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> Iterator[str]:
+    """Yield a sentence for each mark by which a gang may be only a part of what is to start together.
+
+    So it does for the fields of its PodGroup that have no effect.
+    """
+    identity, members = workload.identity, [member.pod for member in workload.members]
+    if identity.kind not in (*OWN_GANGS, marks.MARKED_GROUP, marks.SIGS_POD_GROUP):
+        return
+    if differing := disagreement(workload, objects):
         yield differing
-    for pod in (member.pod for member in workload.members if identity.kind in (*OWN_GANGS, marks.MARKED_GROUP)):
-        mark = group_marks.of(pod.labels, pod.annotations)
-        if mark is None or pod.group or marks.SIGS_GROUP in pod.labels:  # a PodGroup that is read says more
+    for each in _pod_groups(members, objects):
+        yield from _unread_fields(workload, each)
+    size = len(members) + workload.missing
+    for pod in (pod for pod in members if not pod.group):
+        mark, group = group_marks.of(pod.labels, pod.annotations), linked_groups.pod_group(pod, objects)
+        if mark is None and group is None:
             continue
-        if others := pod_groups.linked(pod.namespace, mark.name, pod.annotations):
+        name = linked_groups.name_of(pod) or (mark.name if mark else "")
+        others = linked_groups.listed(pod.namespace, name, linked_groups.notes(pod, group))
+        if identity.kind == marks.MARKED_GROUP:
+            others = [name for name in others if linked_groups.is_elsewhere(pod.namespace, name)]
+        if others and not workload.problem:
             yield f"{marks.LINKED_GROUPS} is not read, so {identity.where} does not wait for {others[0]}; {REMEDY}"
-        if not (mark.counted or _is_whole(identity, size, pod, mark)):
+        if mark is not None and group is None and not (mark.counted or _is_whole(identity, size, pod, mark)):
             so = "this pod starts alone" if identity.kind == "Pod" else f"{identity.where} waits for no other pods"
             yield f"{mark.key} makes no gang for Muster, so {so}; {REMEDY}"
 
 
-def disagreement(workload: observed_gangs.ObservedGang, among: Iterable[pods.Pod]) -> str:
-    """Say how the minimums of a group differ `among` some pods; "" once it has started: a rollout may change them."""
-    identity = workload.identity
-    if identity.kind != marks.MARKED_GROUP or any(member.pod.released for member in workload.members):
+def _unread_fields(workload: observed_gangs.ObservedGang, group: batch_pod_groups.Group) -> Iterator[str]:
+    if group.kind == marks.SIGS_POD_GROUP:
+        return
+    try:
+        fields = list(group.unread(planned=workload.identity.kind == marks.MARKED_GROUP))
+        if workload.share is not None and any(group.tasks().values()):
+            fields.append("the minimums of its parts, but only their sum")
+    except ValueError:
+        return  # the gang is refused for it
+    if fields:
+        yield f"of {group.where} Muster does not read {', '.join(fields)}; {INSTEAD}"
+
+
+def disagreement(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> str:
+    """Say how the minimums differ that the pods of a group carry; "" once it has started: a rollout may change them."""
+    identity, members = workload.identity, [member.pod for member in workload.members]
+    if identity.kind != marks.MARKED_GROUP or any(pod.released for pod in members):
         return ""
-    return group_marks.disagreement(identity.owner, [pod for pod in among if pod.namespace == identity.namespace])
+    for name in sorted(set(map(linked_groups.name_of, members))):
+        if text := group_marks.disagreement(name, _named(identity.namespace, name, objects)):
+            return text
+    return ""
 
 
 def _is_whole(identity: observed_gangs.Identity, size: int, pod: pods.Pod, mark: group_marks.Mark) -> bool:
@@ -86,10 +240,10 @@ def _is_whole(identity: observed_gangs.Identity, size: int, pod: pods.Pod, mark:
         return False
     if least is not None:
         return least <= size
-    return identity.kind != "Pod" and _is_named_after(identity, pod, mark.name)
+    return identity.kind != "Pod" and is_named_after(identity, pod, mark.name)
 
 
-def _is_named_after(identity: observed_gangs.Identity, pod: pods.Pod, group: str) -> bool:
+def is_named_after(identity: observed_gangs.Identity, pod: pods.Pod, group: str) -> bool:
     """Return whether a group is that of one owner; a LeaderWorkerSet makes one for each replica and revision."""
     if identity.kind == marks.LWS:
         return f"{group}-".startswith(f"{identity.owner}-{pod.labels.get(marks.LWS_GROUP)}-")

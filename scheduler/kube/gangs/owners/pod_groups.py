@@ -4,14 +4,21 @@ The pods of such a group may be of several kinds, and only two of the five say h
 size but a minimum. Its gang is what exists, from the minimum on, and grows with every pod that comes later.
 """
 
-import re
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from scheduler import bad_input
 from scheduler.kube.gangs import marks, observed_gangs, outlines, ranks
-from scheduler.kube.gangs.owners import composite_pod_groups, disruptions, group_marks, group_rules, namesakes
+from scheduler.kube.gangs.owners import (
+    batch_pod_groups,
+    composite_pod_groups,
+    disruptions,
+    group_rules,
+    linked_groups,
+    namesakes,
+    task_minimums,
+)
 from scheduler.kube.objects import pods
 from scheduler.model import names, reasons
 
@@ -34,6 +41,7 @@ def native(
     waits = any(not (member.node or member.gone) for member in members)
     # The API server counts no generations of this kind. New pods wait for a raised minimum anyway, by `keeps`.
     whole = grown(identity, members, where, least, keeps=waits, edited=False)
+    whole = task_minimums.applied(whole, task_minimums.of_ray(members, least))
     if disruptions.only_whole(spec):
         whole = replace(whole, min_member=max(whole.min_member, disruptions.running(members)))
     return (
@@ -60,51 +68,45 @@ def sigs(
     item = outlines.required(objects, marks.SIGS_POD_GROUP, identity.namespace, identity.owner)
     where = f"PodGroup {identity.namespace}/{identity.owner}"
     if not any(member.released for member in members if not member.gone):
-        _check_unlinked(linked(identity.namespace, identity.owner, outlines.annotations(item)), where)
+        check_links(linked_groups.sigs(identity.namespace, identity.owner, objects))
     least = outlines.amount((item.get("spec") or {}).get("minMember"), 1, where, "spec.minMember") or 1
     least = max(1, least - _placed_beside(identity, members, objects))
     owner = outlines.owner_of(item, "scheduling.x-k8s.io/v1alpha1", "PodGroup")
     edited, members = item["metadata"].get("generation") != 1, namesakes.without_former(members, item)
-    return (replace(grown(identity, members, where, least, edited=edited), owner=owner, item=item),)
+    whole = grown(identity, members, where, least, edited=edited)
+    return (replace(task_minimums.applied(whole, task_minimums.of_ray(members, least)), owner=owner, item=item),)
 
 
-def linked(namespace: str, name: str, notes: Mapping[str, str]) -> list[str]:
-    """Return the other groups with which Koordinator starts a group."""
-    listed = re.findall(r'"([^"]+)"', notes.get(marks.LINKED_GROUPS, ""))
-    return sorted(set(listed) - {name, f"{namespace}/{name}"})
+def check_links(group: batch_pod_groups.Group) -> None:
+    """Refuse a PodGroup that has to start with one of another namespace: halves of two such sets would wait for ever.
 
-
-def _check_unlinked(others: Sequence[str], where: str) -> None:
-    """Refuse a PodGroup that has to start with others: halves of two such sets would keep each other waiting for ever."""
-    if others:
+    Raises
+    ------
+    BadInput
+    """
+    others = linked_groups.listed(group.namespace, group.name, outlines.annotations(group.item or {}))
+    if far := [name for name in others if linked_groups.is_elsewhere(group.namespace, name)]:
         raise bad_input.BadInput(
-            f"has the group start together with {others[0]}, which Muster does not plan",
-            file=where,
+            f"has the group start together with {far[0]}, and Muster plans no gang across namespaces",
+            file=group.where,
             field=f"metadata.annotations[{marks.LINKED_GROUPS}]",
-            remedy=f"give the pods of all these groups one {names.GANG_NAME} and {names.GANG_SIZE}, in one namespace, "
-            "or take the annotation away",
+            remedy="put these groups into one namespace, or take the annotation away",
         )
 
 
 def lacking(identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
-    """Return by how many pods a group is below its minimum, 0 for other gangs; pods that succeeded count."""
+    """Return by how many pods a PodGroup is below its minimum, 0 for other gangs; pods that succeeded count."""
     item = objects(identity.kind, identity.namespace, identity.owner) if identity.kind in KINDS else None
-    if item is not None:
-        least = int((item.get("spec") or {}).get("minMember") or outlines.gang_rule(item).get("minCount") or 1)
-        least = max(1, least - _placed_beside(identity, members, objects))
-    elif identity.kind != marks.MARKED_GROUP or not (least := _marked_minimum(identity, members, objects)):
+    if item is None:
         return 0
-    members = _latest_run(namesakes.without_former(members, item), lambda _: least)
+    least = int((item.get("spec") or {}).get("minMember") or outlines.gang_rule(item).get("minCount") or 1)
+    return below(max(1, least - _placed_beside(identity, members, objects)), namesakes.without_former(members, item))
+
+
+def below(least: int, members: Sequence[pods.Pod]) -> int:
+    """Return by how many pods the latest run of a group is below a minimum."""
+    members = _latest_run(members, lambda _: least)
     return max(0, least - sum(not member.gone or outlines.has_succeeded(member) for member in members))
-
-
-def _marked_minimum(identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
-    """Return the minimum that the pods of a group carry; 0 where it can't be read, which the gang's status says."""
-    beside = group_rules.beside(identity.namespace, group_rules.marked(identity.owner), members, objects)
-    try:
-        return group_marks.needed(members, beside) or 0
-    except ValueError:
-        return 0
 
 
 def kueue(

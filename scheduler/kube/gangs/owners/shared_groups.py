@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from scheduler.kube.gangs import marks, observed_gangs, outlines
-from scheduler.kube.gangs.owners import group_marks, group_rules
+from scheduler.kube.gangs.owners import batch_pod_groups, group_marks, group_rules, marked_groups
 from scheduler.kube.objects import pods
 
 OWNERS = (marks.JOB, marks.JOBSET, marks.LWS)
@@ -24,6 +24,8 @@ def share(
     ------
     BadInput
         A minimum can't be read.
+    NotYet
+        A PodGroup of Volcano or KAI is not there, and may be for other gangs too.
     """
     kind = stages[0].identity.kind
     if kind not in (*OWNERS, "Annotated") or any(pod.released for pod in members):
@@ -36,13 +38,15 @@ def share(
     # Pods that have succeeded, and those of later stages, may be of any of its groups.
     absent = max(0, sum(stage.full for stage in stages) - len(living))
     for key, several in sorted(named.items()):
-        where, least = _minimum(several, objects)
+        where, least = _minimum(stages[0].identity, several, objects)
         if len(several) + absent < least:
             return observed_gangs.Share(key, where, least - len(several) - absent)
     return None
 
 
-def _minimum(members: Sequence[pods.Pod], objects: outlines.Objects) -> tuple[str, int]:
+def _minimum(
+    identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
+) -> tuple[str, int]:
     """Return the group of some pods as users call it, and its minimum; 0 where that is not known."""
     first = members[0]
     if name := first.group or first.labels.get(marks.SIGS_GROUP):
@@ -50,5 +54,10 @@ def _minimum(members: Sequence[pods.Pod], objects: outlines.Objects) -> tuple[st
         least = outlines.gang_rule(item).get("minCount") or (item.get("spec") or {}).get("minMember")
         where = f"PodGroup {first.namespace}/{name}"
         return where, outlines.amount(least, 0, where, "the minimum")
-    name = group_marks.counted(first.labels, first.annotations)
+    if (group := batch_pod_groups.of(first, objects)) is not None:
+        if group.item is None and not marked_groups.is_named_after(identity, first, group.name):
+            raise outlines.NotYet(group.where)
+        return group.where, group.least()
+    if not (name := group_marks.counted(first.labels, first.annotations)):
+        return "", 0
     return f"group {first.namespace}/{name}", group_marks.needed(members, ()) or 0

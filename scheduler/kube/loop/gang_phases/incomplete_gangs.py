@@ -61,7 +61,7 @@ class IncompleteGangs:
             why = self._lacks_quota(gang) or overdue.removeprefix("; ")
             if gang.workload.missing and not why:
                 why = group_minimums.remedy(gang).removeprefix("; ")
-                why = why or marked_groups.disagreement(gang.workload, self.core.known.store["pods"].values())
+                why = why or marked_groups.disagreement(gang.workload, self.core.view.object)
             kept = "devices are kept for it meanwhile" if gang.reserver and gang.placement is not None else ""
             self.core.executor.say_lacks(gang, "; ".join(filter(None, (why, kept))))
             return

@@ -1,0 +1,136 @@
+"""The PodGroups of Volcano and KAI, which pods name by an annotation; and those that Koordinator finds by an early label.
+
+Where the cluster does not serve such a kind, or Muster may not watch it, the annotation makes no gang.
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from scheduler import bad_input
+from scheduler.apiserver.json_objects import JsonDict, JsonObject
+from scheduler.kube.gangs import marks, outlines
+from scheduler.kube.gangs.owners import group_marks
+from scheduler.kube.objects import pods
+
+VERSIONS = {
+    marks.VOLCANO_POD_GROUP: "scheduling.volcano.sh/v1beta1",
+    marks.KAI_POD_GROUP: "scheduling.run.ai/v2alpha2",
+    marks.SIGS_POD_GROUP: "scheduling.x-k8s.io/v1alpha1",
+}
+
+WITHOUT_WISH = (("queue", "default"), ("queue", "default-queue"), ("preemptibility", "preemptible"))
+"""Fields with values that ask for nothing which Muster does not do."""
+
+BOOKKEEPING = ("parallelism", "completions", "backoffLimit", "markUnschedulable", "schedulingBackoff")
+"""Fields of KAI that say nothing about where and when pods start."""
+
+LEVEL = "requiredTopologyLevel"
+
+
+@dataclass(frozen=True, slots=True)
+class Group:
+    """A PodGroup that a pod names; `item` is None while it does not exist."""
+
+    kind: str
+    namespace: str
+    name: str
+    item: JsonObject | None
+
+    @property
+    def where(self) -> str:
+        """Return it as users call it."""
+        return f"PodGroup {self.namespace}/{self.name}"
+
+    @property
+    def spec(self) -> JsonObject:
+        """Return its spec, empty for none."""
+        return (self.item or {}).get("spec") or {}
+
+    @property
+    def level(self) -> str:
+        """Return the node label of which all its pods have to share a value, "" for none; KAI needs a topology for it."""
+        wanted = self.spec.get("topologyConstraint") or {}
+        return str(wanted.get(LEVEL) or "") if wanted.get("topology") else ""
+
+    def least(self) -> int:
+        """Return how many pods it needs; KAI reads no ``minMember`` beside subgroups.
+
+        Raises
+        ------
+        BadInput
+        """
+        return max(1, sum(self.tasks().values()) if self.spec.get("subGroups") else self._written())
+
+    def tasks(self) -> dict[str, int]:
+        """Return the minimum of each task or innermost subgroup; Volcano keeps none where they exceed ``minMember``.
+
+        Raises
+        ------
+        BadInput
+        """
+        if self.kind == marks.KAI_POD_GROUP:
+            listed = self._subgroups()
+            parents = {str(each.get("parent") or "").lower() for each in listed}
+            inner = (each for each in listed if each["name"] not in parents)
+            field = "spec.subGroups[].minMember"
+            return {each["name"]: outlines.amount(each.get("minMember"), 1, self.where, field) for each in inner}
+        tasks = {
+            name: outlines.amount(least, 0, self.where, f"spec.minTaskMember[{name}]")
+            for name, least in (self.spec.get("minTaskMember") or {}).items()
+        }
+        return tasks if sum(tasks.values()) <= self._written() else dict.fromkeys(tasks, 0)
+
+    def task_of(self, pod: pods.Pod) -> str:
+        """Return the task or subgroup of a pod, "" for none."""
+        if self.kind == marks.KAI_POD_GROUP:
+            return pod.labels.get(marks.KAI_SUBGROUP, "")
+        return pod.annotations.get(marks.VOLCANO_TASK) or pod.labels.get(marks.VOLCANO_TASK, "")
+
+    def unread(self, planned: bool) -> Iterator[str]:
+        """Yield the fields that have no effect; `planned` is whether its pods are planned as this group.
+
+        Raises
+        ------
+        BadInput
+        """
+        for key, value in sorted(self.spec.items()):
+            if not value or key == "minMember" or key in BOOKKEEPING or (key, value) in WITHOUT_WISH:
+                continue
+            if key == "topologyConstraint":
+                read = ("topology", LEVEL) if planned and self.level else ("topology",)
+                yield from (f"spec.{key}.{each}" for each in sorted(value) if value[each] and each not in read)
+            elif key == "subGroups":
+                others = {each for group in self._subgroups() for each in group if group[each]}
+                yield from (f"spec.{key}[].{each}" for each in sorted(others - {"name", "minMember", "parent"}))
+            elif key != "minTaskMember":
+                yield f"spec.{key}"
+            elif any(value.values()) and not any(self.tasks().values()):
+                yield f"spec.{key} (its sum is above minMember)"
+
+    def _written(self) -> int:
+        return outlines.amount(self.spec.get("minMember"), 1, self.where, "spec.minMember")
+
+    def _subgroups(self) -> list[JsonObject]:
+        listed = self.spec.get("subGroups") or []
+        if not all(isinstance(each, Mapping) and each.get("name") for each in listed):
+            raise bad_input.BadInput("lacks a name", file=self.where, field="spec.subGroups", remedy="name each")
+        return list(listed)
+
+
+def of(pod: pods.Pod, objects: outlines.Objects) -> Group | None:
+    """Return the PodGroup that a pod names in this way; None for none, and for one of a kind that is not watched."""
+    mark = group_marks.of(pod.labels, pod.annotations)
+    kind = marks.POD_GROUP_KEYS.get(mark.key) if mark is not None and not mark.counted else None
+    if mark is None or kind is None or pod.group or marks.SIGS_GROUP in pod.labels:
+        return None
+    item = objects(kind, pod.namespace, mark.name)
+    # The early label may be meant for a PodGroup of an API that is gone, so nothing waits for one.
+    awaited = item is None and kind != marks.SIGS_POD_GROUP and objects(marks.WATCHED, "", kind) is not None
+    return Group(kind, pod.namespace, mark.name, item) if item is not None or awaited else None
+
+
+def without_status(item: dict[str, Any]) -> JsonDict:
+    """Project a PodGroup to what users write: its own scheduler may rewrite the status every second."""
+    kept = {key: value for key, value in item["metadata"].items() if key not in ("resourceVersion", "managedFields")}
+    return {"metadata": kept, "spec": item.get("spec") or {}}

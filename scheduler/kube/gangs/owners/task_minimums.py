@@ -1,0 +1,100 @@
+"""Parts of a group that each have a minimum: tasks of Volcano, subgroups of KAI, task groups of YuniKorn, linked groups.
+
+No task starts below its own minimum for the sake of another that has more pods.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from scheduler.kube.gangs import marks, outlines, ranks, topology_requests
+from scheduler.kube.objects import pods
+from scheduler.model import names
+
+OF_ROLES = (names.ROLE, names.RANK, names.SEGMENT_SIZE, names.SPREAD_LEVEL, *topology_requests.KUEUE)
+"""Annotations that speak of a role as the user has made it. They would mean something else if tasks parted it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Tasks:
+    """What a group needs of each of its parts.
+
+    Attributes
+    ----------
+    noun : str
+        What its scheduler calls a part.
+    of : callable
+        Returns the part of a pod, "" for none.
+    awaited : Mapping
+        Words for what a part waits for, where a number of pods would not be the whole truth.
+    """
+
+    noun: str
+    minimums: Mapping[str, int]
+    of: Callable[[pods.Pod], str]
+    awaited: Mapping[str, str] = field(default_factory=dict)
+
+
+def applied(whole: outlines.GangOutline, tasks: Tasks | None, beside: Iterable[pods.Pod] = ()) -> outlines.GangOutline:
+    """Return the outline of a group with its tasks; pods `beside` it count for theirs once they have a place."""
+    if tasks is None or not tasks.minimums:
+        return whole
+    [part] = whole.parts
+    members = [seat.pod for seat in part.seated]
+    living = [pod for pod in members if not pod.gone]
+    done = [*filter(outlines.has_succeeded, members), *(pod for pod in beside if pod.place)]
+    needs = Counter(tasks.minimums) - Counter(map(tasks.of, done))
+    seated = tuple(replace(seat, task=tasks.of(seat.pod), parted=_may_part(seat.pod)) for seat in part.seated)
+    part = replace(part, seated=seated, task_minimums={name: needs[name] for name in tasks.minimums})
+    lacks = needs - Counter(map(tasks.of, living))
+    words = ", ".join(
+        tasks.awaited.get(name) or f"{lacks[name]} of {tasks.minimums[name]} pods of {tasks.noun} {name}"
+        for name in sorted(lacks)
+    )
+    if any(pod.released for pod in living):
+        return replace(whole, parts=(part,), lacks=words if _only_spare_wait(living, needs, tasks) else "")
+    count = len(living) + lacks.total()
+    if not (lacks and living) or count < len(part.slots):
+        return replace(whole, parts=(part,))
+    part = replace(part, slots=range(count), full=count, numbers=ranks.numbers_left(members, count))
+    return replace(whole, parts=(part,), lacks=words)
+
+
+def lacking(tasks: Tasks | None, members: Iterable[pods.Pod], beside: Iterable[pods.Pod]) -> int:
+    """Return by how many pods the tasks of a group are below their minimums."""
+    if tasks is None:
+        return 0
+    there = [pod for pod in members if not pod.gone or outlines.has_succeeded(pod)]
+    return (Counter(tasks.minimums) - Counter(map(tasks.of, (*there, *(pod for pod in beside if pod.place))))).total()
+
+
+def _only_spare_wait(living: Sequence[pods.Pod], needs: Counter[str], tasks: Tasks) -> bool:
+    """Return whether pods wait that no task needs, and no others: they would take the room of a lost one."""
+    unmet = needs - Counter(tasks.of(pod) for pod in living if pod.place)
+    waiting = {tasks.of(pod) for pod in living if pod.claims and not pod.place}
+    return bool(waiting) and waiting.isdisjoint(unmet)
+
+
+def of_ray(members: Sequence[pods.Pod], least: int) -> Tasks | None:
+    """Return one pod for the head and for each worker group of a RayCluster whose group has only a sum that covers these.
+
+    The pods do not carry ``minReplicas``. A worker group that has pods from the start most likely needs some.
+    """
+    living = [pod for pod in members if not pod.gone]
+    if not all(marks.RAY_GROUP in pod.labels and _may_part(pod) for pod in living):
+        return None
+    workers = {_ray_group(pod) for pod in living if pod.labels.get(marks.RAY_NODE) == "worker"}
+    if len(workers) < 2 or any(names.MIN_MEMBER in pod.annotations for pod in living):
+        return None
+    # A group that an autoscaler has added since the start is not needed.
+    started = any(pod.released for pod in living)
+    needed = {_ray_group(pod) for pod in living if not started or pod.released or pod.node}
+    return Tasks("worker group", dict.fromkeys(needed, 1), _ray_group) if len(needed) <= least else None
+
+
+def _ray_group(pod: pods.Pod) -> str:
+    return pod.labels.get(marks.RAY_GROUP, "")
+
+
+def _may_part(pod: pods.Pod) -> bool:
+    return not any(key in pod.annotations for key in OF_ROLES)

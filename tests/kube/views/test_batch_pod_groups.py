@@ -1,0 +1,292 @@
+"""PodGroups of Volcano and KAI, linked groups of Koordinator and worker groups of Ray start with a minimum for each part."""
+
+import asyncio
+import json
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.apiserver.json_objects import JsonDict
+from scheduler.kube.gangs import marks, observed_gangs
+from scheduler.kube.gangs.owners import batch_pod_groups, companions, marked_groups
+from scheduler.kube.objects import pods
+from scheduler.model import names, requests
+from tests.kube import live
+from tests.kube.days import test_later_runs, towns, truths
+from tests.kube.gangs import bodies
+from tests.kube.loop import test_kinds_live
+from tests.kube.tracking.groups import job, running
+
+VOLCANO, KAI, SIGS = marks.VOLCANO_POD_GROUP, marks.KAI_POD_GROUP, marks.SIGS_POD_GROUP
+STORAGE = {kind: f"podgroups.{version.partition('/')[0]}" for kind, version in batch_pod_groups.VERSIONS.items()}
+TASKS: dict[str, JsonDict] = {
+    VOLCANO: {"minMember": 3, "minTaskMember": {"a": 1, "b": 2}},
+    KAI: {
+        "minMember": 9,
+        "subGroups": [{"name": "all"}, {"name": "a", "parent": "all"}, {"name": "b", "minMember": 2, "parent": "All"}],
+    },
+}
+
+
+def group(kind: str, spec: JsonDict, name: str = "g", **metadata: Any) -> JsonDict:
+    metadata = {"namespace": "ml", "name": name, "uid": f"uid-{name}", **metadata}
+    return {"apiVersion": batch_pod_groups.VERSIONS[kind], "kind": "PodGroup", "metadata": metadata, "spec": spec}
+
+
+def marked(kind: str, task: str = "") -> JsonDict:
+    if kind == KAI:
+        return {"annotations": {names.KAI_GROUP: "g"}, "labels": {marks.KAI_SUBGROUP: task}}
+    return {"annotations": {names.VOLCANO_GROUPS[0]: "g", marks.VOLCANO_TASK: task}, "labels": {}}
+
+
+def of_tasks(kind: str, tasks: str) -> list[pods.Pod]:
+    return [bodies.pod(f"{task}-{index}", **marked(kind, task)) for index, task in enumerate(tasks)]
+
+
+def needed(seen: observed_gangs.ObservedGang) -> str:
+    """Return the first letters of the pods without which a gang does not start."""
+    assert seen.complete and seen.gang, seen
+    return "".join(sorted(member.pod.name[0] for member in seen.members[: seen.gang.minimum]))
+
+
+def links(*groups: str) -> dict[str, str]:
+    return {marks.LINKED_GROUPS: json.dumps([f"default/{name}" for name in groups])}
+
+
+def linked(name: str, least: int, *groups: str) -> JsonDict:
+    prefix = "gang.scheduling.koordinator.sh"
+    return {"annotations": {f"{prefix}/name": name, f"{prefix}/min-available": str(least), **links(*groups)}}
+
+
+@pytest.mark.parametrize("kind", [VOLCANO, KAI])
+def test_each_task_starts_with_its_own_minimum(kind: str) -> None:
+    cluster = bodies.Cluster(group(kind, TASKS[kind]))
+    assert cluster.gang(*of_tasks(kind, "aaab")).waiting_for.startswith("1 of 2 pods of ")
+    whole = cluster.gang(*of_tasks(kind, "aaabbb"))
+    assert needed(whole) == "abb" and whole.owner.api_version == batch_pod_groups.VERSIONS[kind]
+    assert not any(marked_groups.unread(whole, cluster.find))
+
+
+@pytest.mark.parametrize(("least", "tasks", "wanted"), [(5, "aaaabb", "aaabb"), (2, "aaa", "aa")])
+def test_the_sum_of_volcano_holds_beside_its_tasks_and_overrules_them(least: int, tasks: str, wanted: str) -> None:
+    cluster = bodies.Cluster(group(VOLCANO, TASKS[VOLCANO] | {"minMember": least}))
+    assert needed(cluster.gang(*of_tasks(VOLCANO, tasks))) == wanted
+
+
+def test_pods_without_devices_count_for_their_task() -> None:
+    cluster = bodies.Cluster(group(VOLCANO, TASKS[VOLCANO]))
+    cluster.requests["a-0"] = requests.PodRequest(cpu_milli=1000)
+    assert needed(cluster.gang(*of_tasks(VOLCANO, "aabbb"))) == "bb"
+
+
+@pytest.mark.parametrize(
+    ("kind", "spec", "words"),
+    [
+        (VOLCANO, {"queue": "a", "networkTopology": {"mode": "hard"}}, "spec.networkTopology, spec.queue;"),
+        (VOLCANO, {"queue": "default", "minTaskMember": {"a": 2}}, "read spec.minTaskMember (its sum is above"),
+        (KAI, {"topologyConstraint": {"topology": "t", "preferredTopologyLevel": "rack"}}, ".preferredTopologyLevel"),
+        (KAI, {"subGroups": [{"name": "a", "topologyConstraint": {"topology": "t"}}]}, "subGroups[].topologyCon"),
+        (KAI, {"preemptibility": "non-preemptible", "ofTomorrow": 1}, "spec.ofTomorrow, spec.preemptibility"),
+    ],
+)
+def test_fields_without_effect_are_named(kind: str, spec: JsonDict, words: str) -> None:
+    cluster = bodies.Cluster(group(kind, spec))
+    seen = cluster.gang(*of_tasks(kind, "a"))
+    assert seen.complete and words in "".join(marked_groups.unread(seen, cluster.find))
+
+
+def test_the_required_level_of_kai_holds() -> None:
+    cluster = bodies.Cluster(group(KAI, {"topologyConstraint": {"topology": "t", "requiredTopologyLevel": "rack"}}))
+    seen = cluster.gang(*of_tasks(KAI, "ab"))
+    assert seen.gang and seen.gang.constraint.required == "rack" and not any(marked_groups.unread(seen, cluster.find))
+
+
+@pytest.mark.parametrize(
+    "spec", [{"minMember": -1}, {"subGroups": [{}]}, {"subGroups": [{"name": "a", "minMember": "x"}]}]
+)
+def test_a_pod_group_that_can_not_be_read_is_refused(spec: JsonDict) -> None:
+    assert "PodGroup ml/g" in bodies.Cluster(group(KAI, spec)).gang(*of_tasks(KAI, "a")).problem
+
+
+@pytest.mark.parametrize(
+    ("spec", "gang"),
+    [
+        ({"minMember": 2}, "job-train"),
+        ({"minMember": 3}, "group-g"),
+        ({"minMember": 2, "minTaskMember": {"a": 1, "b": 1}}, "group-g"),
+    ],
+)
+def test_a_job_is_its_own_gang_unless_its_pod_group_needs_more(spec: JsonDict, gang: str) -> None:
+    notes = marked(VOLCANO, "a")["annotations"]
+    cluster = bodies.Cluster(bodies.job("train", bodies.job_spec(2, notes=notes)), group(VOLCANO, spec))
+    seen = cluster.gang(*bodies.job_pods("train", range(2), annotations=notes))
+    assert (seen.identity.name, seen.complete) == (gang, gang == "job-train")
+
+
+def test_a_replica_waits_for_the_others_of_its_pod_group() -> None:
+    members = bodies.lws_pods(1, range(2), 2, annotations=marked(VOLCANO)["annotations"])
+    seen = bodies.Cluster(bodies.lws(2), group(VOLCANO, {"minMember": 5})).gang(*members)
+    assert seen.share and seen.share.others == 3
+
+
+def test_a_launcher_waits_for_its_group_only_where_that_is_read() -> None:
+    [launcher] = of_tasks(VOLCANO, "a")
+    assert companions.waits(launcher, {}, (), bodies.Cluster(group(VOLCANO, {})).find)
+    assert not companions.waits(launcher, {}, (), bodies.Cluster().find)
+
+
+@pytest.mark.parametrize(("least", "wanted"), [(3, "abh"), (4, "aabh"), (2, "aa")])
+def test_ray_starts_with_a_pod_of_each_worker_group_if_its_sum_covers_these(least: int, wanted: str) -> None:
+    def ray(name: str) -> pods.Pod:
+        kind = "head" if name == "head" else "worker"
+        return bodies.pod(name, labels={marks.SIGS_GROUP: "g", marks.RAY_GROUP: name[0], marks.RAY_NODE: kind})
+
+    seen = bodies.Cluster(group(SIGS, {"minMember": least})).gang(*map(ray, ("a0", "a1", "a2", "b0", "head")))
+    assert needed(seen) == wanted
+
+
+def test_linked_pod_groups_are_one_gang_and_have_to_agree() -> None:
+    def cluster(level: str) -> bodies.Cluster:
+        notes = {marks.LINKED_GROUPS: '["ml/a", "ml/b"]', names.REQUIRED_LEVEL: "rack"}
+        other = notes | {names.REQUIRED_LEVEL: level}
+        return bodies.Cluster(
+            group(SIGS, {"minMember": 1}, "a", annotations=notes), group(SIGS, {"minMember": 2}, "b", annotations=other)
+        )
+
+    members = [bodies.pod(f"{own}-{index}", labels={marks.SIGS_GROUP: own}) for index, own in enumerate("aaab")]
+    assert cluster("rack").gang(*members).waiting_for == "1 of 2 pods of group b"
+    members.append(bodies.pod("b-early", labels={"pod-group.scheduling.sigs.k8s.io": "b"}))
+    whole = cluster("rack").gang(*members)
+    assert needed(whole) == "abb" and whole.gang and whole.gang.constraint.required == "rack"
+    assert not any(marked_groups.unread(whole, cluster("rack").find))
+    assert "a linked PodGroup has rack" in cluster("block").gang(*members).problem
+
+
+def make(town: towns.Town, name: str, metadata: JsonDict, gang: str = "g") -> None:
+    pod = live.pod(name)
+    pod["metadata"] |= metadata | {"labels": {"gang": gang, **metadata.get("labels", {})}}
+    town.create("pods", pod)
+
+
+def started(town: towns.Town, gang: str = "g") -> str:
+    bound = (pod for pod in town.pods(gang) if pod["spec"].get("nodeName") and truths.alive(pod))
+    return "".join(sorted(pod["metadata"]["name"][0] for pod in bound))
+
+
+def said(town: towns.Town) -> str:
+    return " ".join(event["message"] for event in town.of("events"))
+
+
+async def serve(town: towns.Town, kind: str) -> None:
+    await test_kinds_live.install(town.home, batch_pod_groups.VERSIONS[kind], "PodGroup")
+    await town.restart()
+
+
+Play = Callable[[Callable[[towns.Town], Awaitable[None]], int], None]
+
+
+@pytest.fixture
+def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Play:
+    return lambda play, nodes: test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")
+
+
+@pytest.mark.parametrize("kind", [VOLCANO, KAI])
+def test_a_pod_group_waits_starts_grows_and_shrinks_by_its_tasks(lived: Play, kind: str) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, kind)
+        await job(town, "first")
+        for index, task in enumerate("aaabb"):
+            make(town, f"{task}-{index}", marked(kind, task))
+        await town.restart()
+        await asyncio.sleep(40)
+        assert not started(town) and "PodGroup default/g" in said(town)
+        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": TASKS[kind]})
+        await asyncio.sleep(10)
+        assert started(town) == "abb"
+        town.delete("jobs.batch", "first")
+        del town.gangs["first"]
+        town.delete("pods", town.pods("first")[0]["metadata"]["name"])
+        await asyncio.sleep(60)
+        assert started(town) == "aabb"
+        await town.restart()
+        await job(town, "urgent", priority=100)
+        await asyncio.sleep(60)
+        assert started(town) == "abb" and running(town, "urgent")
+        town.delete(STORAGE[kind], "g")
+        await job(town, "next")
+        await asyncio.sleep(200)
+        assert started(town) == "abb" and not running(town, "next")
+
+    lived(play, 4)
+
+
+@pytest.mark.parametrize("tasks", ["aaaabb", "aabb"])
+def test_the_place_of_a_lost_pod_is_kept_for_its_task(lived: Play, tasks: str) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, VOLCANO)
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": TASKS[VOLCANO]})
+        for index, task in enumerate(tasks):
+            make(town, f"{task}-{index}", marked(VOLCANO, task))
+        await job(town, "next")
+        assert started(town) == "aabb"
+        town.delete("pods", f"b-{len(tasks) - 1}")
+        await asyncio.sleep(30)
+        assert started(town) == "aab" and not running(town, "next")
+        make(town, "b-new", marked(VOLCANO, "b"))
+        await asyncio.sleep(10)
+        assert started(town) == "aabb"
+
+    lived(play, 4)
+
+
+def test_pods_start_alone_until_the_kind_is_served_and_then_run_on(lived: Play) -> None:
+    async def play(town: towns.Town) -> None:
+        for name in ("a-0", "b-0"):
+            make(town, name, marked(VOLCANO, name[0]))
+        await asyncio.sleep(10)
+        assert started(town) == "ab" and "makes no gang" in said(town)
+        await serve(town, VOLCANO)
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 2}})
+        await job(town, "next")
+        await asyncio.sleep(200)
+        assert started(town) == "ab" and not running(town, "next")
+        assert {name for name, record in truths.records(town).items() if "Running" in record} == {"group-g"}
+
+    lived(play, 2)
+
+
+@pytest.mark.parametrize("on_pods", [True, False])
+def test_two_sets_of_linked_groups_do_not_keep_each_other_waiting(lived: Play, on_pods: bool) -> None:
+    async def play(town: towns.Town) -> None:
+        for name, both in (("a", "ab"), ("c", "cd"), ("b", "ab"), ("d", "cd")):
+            if not on_pods:
+                metadata = {"name": name, "annotations": links(*both)}
+                town.create(STORAGE[SIGS], {"metadata": metadata, "spec": {"minMember": 2}})
+            for index in range(2):
+                marking = linked(name, 2, *both) if on_pods else {"labels": {marks.SIGS_GROUP: name}}
+                make(town, f"{name}-{index}", marking)
+            await asyncio.sleep(40)
+            assert started(town) == ("" if name in "ac" else "aabb")
+        assert "the pods of group b" in said(town)
+        for pod in town.pods("g"):
+            if pod["metadata"]["name"][0] in "ab":
+                town.delete("pods", pod["metadata"]["name"])
+        await asyncio.sleep(60)
+        assert started(town) == "ccdd"
+
+    lived(play, 4)
+
+
+def test_a_group_that_is_linked_one_way_starts_after_the_other(lived: Play) -> None:
+    async def play(town: towns.Town) -> None:
+        make(town, "a-0", linked("a", 1, "a", "b"))
+        make(town, "b-0", linked("b", 2))
+        await asyncio.sleep(40)
+        assert not started(town) and "the start of group b, which is another gang" in said(town)
+        make(town, "b-1", linked("b", 2))
+        await asyncio.sleep(10)
+        assert started(town) == "abb"
+
+    lived(play, 3)
