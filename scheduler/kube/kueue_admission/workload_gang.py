@@ -200,7 +200,8 @@ def _without_old_pins(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kue
 
 def _with_wishes(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kueue.Workload:
     """Return a pod group's Workload with what its pods ask of their gang: Kueue copies only their specs."""
-    notes = {pod.annotations.get(POD_SET): pod.annotations for pod in members if not (pod.gone or pod.deleting)}
+    living_last = sorted(members, key=lambda pod: not (pod.gone or pod.deleting))
+    notes = {pod.annotations.get(POD_SET): pod.annotations for pod in living_last}
 
     def wishing(podset: kueue.PodSet) -> kueue.PodSet:
         said = {key: value for key, value in notes.get(podset.name, {}).items() if key in WISHES}

@@ -178,7 +178,8 @@ async def test_the_check_waits_for_the_ending_pod_of_a_set_that_is_on_hold(home:
     assert serving.ENDING in said["message"]
 
 
-async def test_what_the_pods_of_a_plain_group_require_holds_at_the_check(home: live.Cluster) -> None:
+@pytest.mark.parametrize("failed", [False, True])
+async def test_what_the_pods_of_a_plain_group_require_holds_at_the_check(home: live.Cluster, failed: bool) -> None:
     """Kueue copies no annotations into their Workload, which would be admitted without room and keep its quota."""
     await test_kueue_whole.job(home, "group", 2)
     for name in "ab":
@@ -188,6 +189,8 @@ async def test_what_the_pods_of_a_plain_group_require_holds_at_the_check(home: l
         pod["metadata"]["annotations"] = notes | {names.REQUIRED_LEVEL: test_kueue_whole.HOST}
         pod["spec"]["schedulingGates"].append({"name": "kueue.x-k8s.io/admission"})
         await home.create(pod)
+        if failed:  # the next pods will most likely ask for the same
+            await home.api.patch(paths.of("v1", "pods", "default", name, "status"), {"status": {"phase": "Failed"}})
     owners = [{"apiVersion": "v1", "kind": "Pod", "name": name, "uid": name} for name in "ab"]
     await home.api.patch(test_kueue_whole.workload_path("group"), {"metadata": {"ownerReferences": owners}})
     await home.start()
