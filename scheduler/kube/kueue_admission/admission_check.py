@@ -54,6 +54,7 @@ cluster-autoscaler keeps such nodes for as long.
 """
 
 SCALED = "the job was scaled after its admission; its GangPlacement says where it runs"
+GOES_ON = "a part of the job has completed; its GangPlacements say where the other pods run"
 NO_QUOTA = "the Workload has lost its quota, and no devices are kept for it"
 
 
@@ -202,8 +203,9 @@ class CheckedWorkloads:
         if (_is_kept(case) and changed) or (_is_awaited(case) and _assignments(before) != _assignments(workload)):
             # No Cancel: other gangs could take all the devices between it and the new question.
             return self._open(workload, now)
-        if scaled and isinstance(case.answer, reservation_answer.Start) and (case.answer.gang or case.runs):
-            case.answer, case.reworded = replace(case.answer, message=SCALED), True
+        outdated = SCALED if scaled else GOES_ON if _goes_on(before, workload) else ""
+        if outdated and isinstance(case.answer, reservation_answer.Start) and (case.answer.gang or case.runs):
+            case.answer, case.reworded = replace(case.answer, message=outdated), True
         if case.again_at is not None:
             return self._ask_again(case, now) if scaled else self._other_checks_changed(case, now)
         if case.answer is None:
@@ -413,6 +415,11 @@ def _activation(check: kueue.AdmissionCheck) -> Iterator[Activate]:
         message = f"spec.parameters names {check.parameters}, but this check takes none: take spec.parameters away"
     if (check.active, check.message) != (active, message):
         yield Activate(check, active, reason, message)
+
+
+def _goes_on(before: kueue.Workload, after: kueue.Workload) -> bool:
+    """Return whether a pod set has just completed, and another has not: the check may name the places of that stage."""
+    return after.admitted and before.completed < after.completed and len(after.completed) < len(after.podsets)
 
 
 def _counts(workload: kueue.Workload) -> list[int]:

@@ -133,6 +133,8 @@ class Workload:
         UID of the Workload for which Kueue has taken its quota; "" once it has quota again.
     eviction : Mapping
         The condition Evicted while it is True.
+    completed : frozenset of str
+        Pod sets whose pods have all succeeded.
     """
 
     namespace: str
@@ -152,6 +154,7 @@ class Workload:
     annotations: Mapping[str, str] = field(default_factory=dict)
     preemptor: str = ""
     eviction: JsonObject = field(default_factory=dict)
+    completed: frozenset[str] = frozenset()
 
     @property
     def key(self) -> str:
@@ -224,6 +227,7 @@ def read_workload(item: JsonObject) -> Workload:
     }
     where = f"Workload {metadata['namespace']}/{metadata['name']}"
     true = {each["type"]: each for each in status.get("conditions") or () if each["status"] == "True"}
+    done = {each["name"]: each["count"] for each in status.get("reclaimablePods") or ()}
     return Workload(
         namespace=metadata["namespace"],
         name=metadata["name"],
@@ -244,6 +248,7 @@ def read_workload(item: JsonObject) -> Workload:
         annotations=metadata.get("annotations") or {},
         preemptor=_preemptor(true.get("Preempted", {})),
         eviction=true.get("Evicted", {}),
+        completed=frozenset(each["name"] for each in spec["podSets"] if 0 < each["count"] <= done.get(each["name"], 0)),
     )
 
 

@@ -528,3 +528,19 @@ def test_a_repeated_retry_says_that_the_quota_is_kept_from_others(desk: admissio
     [entry] = entries(desk.answered("u", reservation_answer.Wait("lacks 2" + "." * 2000), 1))
     assert entry["message"].startswith("lacks 2") and entry["message"].endswith("to let them pass")
     assert len(entry["message"]) == reservation_answer.MESSAGE_LENGTH
+
+
+@pytest.mark.parametrize(("succeeded", "reworded"), [(3, False), (4, True)])
+def test_the_places_of_a_stage_are_not_named_when_it_has_completed(
+    desk: admission_check.CheckedWorkloads, succeeded: int, reworded: bool
+) -> None:
+    item = copy.deepcopy(WORKLOAD)
+    item["spec"]["podSets"].append(item["spec"]["podSets"][0] | {"name": "train"})
+    desk.changed(kueue.read_workload(item), 0)
+    desk.answered("u", START, 1)
+    item["status"]["conditions"][1]["status"] = "True"
+    item["status"]["admissionChecks"][0] |= {"state": READY, "message": START.message}
+    item["status"]["reclaimablePods"] = [{"name": "main", "count": succeeded}]
+    effects = desk.changed(kueue.read_workload(item), 2)
+    said = [(entry["state"], entry["message"]) for entry in entries(effects)] if effects else []
+    assert said == [(READY, admission_check.GOES_ON)] * reworded
