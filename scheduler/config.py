@@ -79,7 +79,7 @@ class Config(pydantic.BaseModel):
     )
     bind_s: Annotated[float, pydantic.Field(gt=0, le=86_400)] = pydantic.Field(
         300.0,
-        description="Seconds in which kube-scheduler has to bind pods that were released; then they are made anew.",
+        description="Seconds that released pods wait to be bound, or for a driver that has gone; then they are made anew.",
     )
     extended_resources: Annotated[
         str, pydantic.Field(pattern=r"^(\s*[^=,\s]+/[^=,\s]+=[a-z0-9][a-z0-9.-]*\s*(,|$))*$")

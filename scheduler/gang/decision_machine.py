@@ -6,6 +6,7 @@ same object; races, lost acknowledgements and restarts are orders of events.
 """
 
 import bisect
+import itertools
 import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
@@ -109,6 +110,23 @@ class Machine(machine_state.MachineState):
         shrink = self.config.shrink
         offers = (room_search.find_offer(search, gang, holders, way, opens, shrink) for way in self.config.offers)
         return next((offer for offer in offers if offer is not None), None)
+
+    def fits_without(self, gang: gangs.Gang, stays: tuple[int, ...], gone: Collection[str]) -> bool:
+        """Return whether a gang has room for all its pods once some gangs have left; changes nothing.
+
+        Parameters
+        ----------
+        stays : tuple of int
+            As in `events.GangChanged`.
+        gone : collection of str
+            Its followers, or the gang itself, which then starts anew.
+        """
+        own = self.held[gang.name].placement.grants if gang.name in self.held else ()
+        kept = short_gangs.ShortGang(gang, stays).running(own) if own and gang.name not in gone else {}
+        if kept:
+            return isinstance(self._fill(gang, kept, replacements.NO_CHOICES), placements.Placement)
+        others = (self.held[name].placement.grants for name in gone if name != gang.name and name in self.held)
+        return self._fits_elsewhere(gang, dict(enumerate(itertools.chain(own, *others))))
 
     # What happened. Each handler returns whether room may have appeared.
 

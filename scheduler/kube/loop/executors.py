@@ -328,6 +328,15 @@ class Executor(gang_reports.GangReports):
         reason = effects.Eviction.NODE_REMOVED.value
         self._later(f"replace pods of {gang.key}", self.evictor.evict(lost, reason, evictors.ALONE))
 
+    def replace_driverless(self, gang: tracked_gangs.TrackedGang, stuck: list[pods.Pod]) -> None:
+        """Have bound pods of a gang deleted whose driver has gone before they started; the others run on."""
+        nodes = ", ".join(sorted({pod.node for pod in stuck}))
+        count = f"{len(stuck)} of {len(gang.workload.members)} pods are deleted, to be made anew"
+        text = f"{count}: {messages.NO_DRIVER} {nodes}, so they can't start there"
+        self._record(gang, kubernetes_events.Reason.PODS_REPLACED, text)
+        reason = effects.Eviction.DEVICE_FAILED.value
+        self._later(f"replace pods of {gang.key}", self.evictor.evict(stuck, reason, evictors.DRIVERLESS))
+
     def shrink(self, gang: tracked_gangs.TrackedGang, spare: Sequence[pods.Pod], reason: effects.Eviction) -> None:
         """Have pods deleted that a gang gives up for another one; the others run on."""
         some = ", ".join(pod.name for pod in spare[:NAMED]) + (", ..." if len(spare) > NAMED else "")

@@ -20,6 +20,8 @@ from scheduler.kube.loop import (
     usage_updates,
 )
 from scheduler.kube.loop.gang_phases import (
+    drawn_pods,
+    driverless_pods,
     fellow_gangs,
     gang_ends,
     gated_members,
@@ -236,6 +238,11 @@ class GangUpdates:
             gang = self.core.registry.gangs.get(workload.identity.key)
             if gang is not None and not workload.evicted:
                 node_shortages.NodeShortages(self.core).check(gang, now)
+                driverless_pods.replace(self.core, gang, self.patience.bind_s, now)
+        for workload in seen:  # once all stages are up to date
+            gang = self.core.registry.gangs.get(workload.identity.key)
+            if gang is not None and workload.complete and not workload.evicted:
+                drawn_pods.untie(self.core, gang, now)
         if any(workload.gang is None and workload.members for workload in seen):
             return
         for gang in self.core.registry.ended_stages(identity, (workload.identity.key for workload in seen)):
@@ -279,6 +286,7 @@ class GangUpdates:
         if before is not None:
             self.refused.learn_rejected(before, now)
         workload = self.refused.apply(self.priorities.apply(workload), now)
+        workload = drawn_pods.with_room_for_fellows(self.core, workload)
         self._take_over(workload, now)
         gang = self.track(workload)
         self.core.places.meet(workload, now)

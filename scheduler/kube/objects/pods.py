@@ -13,7 +13,7 @@ from scheduler.model import gangs, names, node_admission
 
 FINISHED = ("Succeeded", "Failed")
 
-PROGRESS = ("phase", "started", "ready")
+PROGRESS = ("phase", "started", "ready", "prepared")
 """Fields of a `Pod` that change while its containers start."""
 
 RULES = ("nodeSelector", "tolerations", "affinity", "topologySpreadConstraints")
@@ -113,6 +113,8 @@ class Pod:
         Its topology spreads whose selectors do not match the pod itself.
     disrupted : str
         The reason of its condition ``DisruptionTarget``, whoever wrote it; "" without one.
+    prepared : bool
+        Whether its kubelet has made its sandbox, which it does after the drivers have prepared the devices.
     """
 
     namespace: str
@@ -157,6 +159,7 @@ class Pod:
     disks: tuple[tuple[str, str], ...] = ()
     spreads_of_others: tuple[tuple[gangs.Balance, pod_spreading.AffinityTerm], ...] = ()
     disrupted: str = ""
+    prepared: bool = False
 
     @property
     def key(self) -> str:
@@ -172,6 +175,16 @@ class Pod:
     def drawn(self) -> bool:
         """Return whether it has a required affinity to other pods."""
         return any(not term.apart for term in self.affinity)
+
+    @property
+    def unprepared(self) -> bool:
+        """Return whether it is bound and still needs the drivers of its devices to start."""
+        return bool(self.node and self.claims) and self.phase == "Pending" and not (self.prepared or self.deleting)
+
+    @property
+    def replaceable(self) -> bool:
+        """Return whether it was planned, and a controller makes another pod in its place that may go to another node."""
+        return self.released and bool(self.owner.uid) and self.owner.kind != "DaemonSet"
 
     @property
     def finished(self) -> bool:
@@ -246,6 +259,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         ended=_ended(status) if status.get("phase") == "Succeeded" else "",
         evicted=_evicted(status),
         disrupted=_true(status, names.DISRUPTED).get("reason") or "",
+        prepared=bool(spec.get("resourceClaims") and _true(status, "PodReadyToStartContainers")),
         ready=not spec.get("resourceClaims") or _is_ready(status),
         unbound="" if spec.get("nodeName") else _unbound(status),
         rejected=status.get("phase") == "Failed" and bool(status.get("reason")) and not status.get("containerStatuses"),

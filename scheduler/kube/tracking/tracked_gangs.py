@@ -112,6 +112,8 @@ class TrackedGang:
         UIDs of the pods whose devices another gang has got, while the others run on.
     owners : Owners
         Those for whose pods it has its devices; kept when they are gone.
+    driverless_since : float
+        Since when bound pods of it wait for the driver of their node; infinite while none does.
     reason, offer
         What the status of its record has beside the last message.
     """
@@ -153,6 +155,7 @@ class TrackedGang:
     offer: JsonDict | None = None
     promised: str = ""
     unexplained_since: float = -math.inf
+    driverless_since: float = math.inf
 
     @property
     def key(self) -> str:
@@ -284,6 +287,11 @@ class TrackedGang:
         if self.unserved_since is None:
             self.unserved_since = now
         return self.unserved_since
+
+    def lacks_driver(self, lacks: bool, now: float) -> float:
+        """Take note of whether bound pods wait for their driver; return since when they do."""
+        self.driverless_since = min(self.driverless_since, now) if lacks else math.inf
+        return self.driverless_since
 
     def vanishes(self, now: float) -> float:
         """No pod is left; return since when."""

@@ -28,6 +28,9 @@ WHOLE = f"{names.EVICTED_BY}the gang of this pod has to leave its devices"
 ALONE = "the node of this pod left the cluster; Muster keeps its gang going"
 """Takes the pod alone."""
 
+DRIVERLESS = "the driver of this pod's node has gone, so the pod can't start; the next one gets other devices"
+"""Takes the pod alone too."""
+
 SPARE = "another gang needs the devices of this pod; its own gang runs on with fewer pods"
 """Takes the pod alone too."""
 

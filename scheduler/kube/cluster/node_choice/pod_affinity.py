@@ -9,9 +9,12 @@ from dataclasses import replace
 
 from scheduler.kube.cluster import mirror, world
 from scheduler.kube.objects import pod_spreading, pods
-from scheduler.model import levels, node_admission
+from scheduler.model import gangs, levels, node_admission, requests
 
 Requirement = node_admission.Requirement
+
+DRAWN = "its podAffinity"
+"""Begins the reason of a requirement to run beside other pods."""
 
 
 def requirements(pod: pods.Pod, known: world.World) -> tuple[Requirement, ...]:
@@ -28,6 +31,17 @@ def beside(pod: pods.Pod, other: pods.Pod, known: world.World) -> bool:
 def is_drawn(pod: pods.Pod, known: world.World) -> bool:
     """Return whether pods of other gangs run beside which a pod may run."""
     return any(beside(pod, other, known) for other in _placed(known.store["pods"], pod, known))
+
+
+def undrawn(gang: gangs.Gang) -> gangs.Gang:
+    """Return a gang as it would be if none of the pods ran beside which its own have to run."""
+
+    def free(pod: requests.PodRequest) -> requests.PodRequest:
+        selector = tuple(each for each in pod.nodes.selector if not each.passing.startswith(DRAWN))
+        alternatives = tuple(map(free, pod.alternatives))
+        return replace(pod, nodes=replace(pod.nodes, selector=selector), alternatives=alternatives)
+
+    return replace(gang, roles=tuple(replace(role, request=free(role.request)) for role in gang.roles))
 
 
 def _own(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
@@ -60,7 +74,7 @@ def _near(
     wanted = " and ".join(dict.fromkeys(map(_labels, terms)))
     absent = "" if meant else f", of which none runs in {' and in '.join(dict.fromkeys(map(_namespaces, terms)))}"
     for term, values in zip(terms, there, strict=True):
-        yield _requirement(term.topology, "In", tuple(values), f"its podAffinity to pods with {wanted}{absent}")
+        yield _requirement(term.topology, "In", tuple(values), f"{DRAWN} to pods with {wanted}{absent}")
 
 
 def _labels(term: pod_spreading.AffinityTerm) -> str:

@@ -1,0 +1,144 @@
+"""Pods that would wait for good beside idle nodes, or be waited for in vain."""
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.kube.gangs import marks
+from scheduler.kube.gangs.owners import jobsets
+from scheduler.model import levels
+from tests.demo import jobset
+from tests.kube import live
+from tests.kube.days import test_later_runs, towns, truths
+from tests.kube.days.towns import Gang
+from tests.kube.loop import test_owners_that_go
+from tests.kube.tracking import test_restarted_gangs
+
+
+def _drawn(pod: dict[str, Any], gang: str) -> dict[str, Any]:
+    """Return a pod that has to run on the node of those with its label."""
+    term = {"labelSelector": {"matchLabels": {"gang": gang}}, "topologyKey": levels.HOSTNAME}
+    pod["metadata"].setdefault("labels", {})["gang"] = gang
+    pod["spec"]["affinity"] = {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    return pod
+
+
+def _nodes(town: towns.Town, gang: str) -> list[str]:
+    return [pod["spec"].get("nodeName", "") for pod in town.pods(gang) if truths.alive(pod)]
+
+
+@pytest.mark.parametrize("case", ["replaced", "restart", "driver returns", "prepared", "no controller"])
+def test_a_pod_whose_driver_has_gone_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, case: str) -> None:
+    kubelet = towns.Town._kubelet
+
+    def hold(town: towns.Town, pod: dict[str, Any]) -> None:
+        if pod["metadata"]["name"] != "train-1" or pod["metadata"].get("deletionTimestamp"):
+            kubelet(town, pod)
+
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("train", "bare" if case == "no controller" else "job", 2, 8))
+        await asyncio.sleep(15)
+        town.withdraw(truths.seen(town)["train-1"].node)
+        await asyncio.sleep(50)
+        assert "train-1" in truths.seen(town)
+        if case == "restart":
+            await town.restart()
+        elif case == "driver returns":
+            town.publish()
+        elif case == "prepared":
+            conditions = [{"type": "PodReadyToStartContainers", "status": "True"}]
+            town.patch("pods", "train-1", {"status": {"conditions": conditions}}, "status")
+        await asyncio.sleep(100)
+        bound = {name for name, pod in truths.seen(town).items() if pod.node}
+        assert bound == {"train-0", "train-2" if case in ("replaced", "restart") else "train-1"}
+
+    monkeypatch.setattr(towns.Town, "_kubelet", hold)
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", bind_s=60)
+
+
+def _member(owner: dict[str, Any], job: int, index: int) -> dict[str, Any]:
+    """Return a pod of an exclusive Job; only the leader has the affinity."""
+    pod, gang = test_owners_that_go.member("a", index), "stays" if job else "train"
+    pod["metadata"] |= {"name": f"train-a-{job}-{index}", "ownerReferences": [owner]}
+    pod["metadata"]["labels"] |= {"gang": gang, marks.JOBSET_JOB: str(job)}
+    pod["spec"] = live.pod("", claim="gpus-4")["spec"]
+    return pod if index else _drawn(pod, gang)
+
+
+@pytest.mark.parametrize(("jobs", "pause_s"), [(1, 3), (1, 60), (2, 3)])
+@pytest.mark.parametrize("room", ["now", "later"])
+def test_an_exclusive_job_moves_whole_from_a_domain_that_is_closed_to_its_next_leader(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, room: str, jobs: int, pause_s: float
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await jobset.define(town.home.api)
+        await town.restart()
+        role = test_owners_that_go.replicated("a", 2) | {"replicas": jobs}
+        role["template"]["spec"]["template"]["spec"] = live.pod("", claim="gpus-4")["spec"]
+        kind = {"apiVersion": jobsets.API, "kind": "JobSet"}
+        metadata = {"name": "train", "annotations": {marks.JOBSET_EXCLUSIVE: levels.HOSTNAME}}
+        made = town.create(
+            test_restarted_gangs.JOBSETS, kind | {"metadata": metadata, "spec": {"replicatedJobs": [role]}}
+        )
+        owner = kind | {"name": "train", "uid": made["metadata"]["uid"], "controller": True}
+        members = [_member(owner, job, index) for index in range(2) for job in range(jobs)]
+        for pod in members:
+            await test_restarted_gangs.make(town, pod)
+        leader, follower, staying = members[0], members[jobs], town.pods("stays")
+        assert len(staying) == 2 * (jobs - 1) and all(_nodes(town, "stays"))
+        [home] = set(_nodes(town, "train"))
+        if room == "later":
+            town.submit(Gang("other", "bare", 1, 4))
+        town.taint(home, towns.CORDONED, True)
+        town.delete("pods", leader["metadata"]["name"])
+        await asyncio.sleep(pause_s)
+        await test_restarted_gangs.make(town, leader, 10)
+        if room == "later":  # the leader alone would fit
+            assert sorted(_nodes(town, "train")) == ["", home]
+            town.end("other")
+            await asyncio.sleep(45)
+        [there] = _nodes(town, "train")
+        assert there not in ("", home)
+        await test_restarted_gangs.make(town, follower)
+        assert _nodes(town, "train") == [there, there] and town.pods("stays") == staying
+
+    test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={jobs + 1}")
+
+
+def test_a_gang_that_keeps_together_by_affinity_moves_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    create = towns.Town.create
+
+    def drawn(town: towns.Town, storage: str, item: dict[str, Any]) -> dict[str, Any]:
+        return create(town, storage, _drawn(item, "train") if storage == "pods" else item)
+
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("train", "job", 2, 4))
+        await asyncio.sleep(10)
+        [home] = set(_nodes(town, "train"))
+        town.taint(home, towns.CORDONED, True)
+        town.delete("pods", "train-0")
+        await asyncio.sleep(60)
+        first, second = _nodes(town, "train")
+        assert first == second not in ("", home)
+
+    monkeypatch.setattr(towns.Town, "create", drawn)
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize(("count", "running"), [(3, 3), (5, 4)])
+def test_the_first_lone_pod_goes_where_its_fellows_fit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, count: int, running: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("busy", "job", 3, 2, level="node"))
+        await asyncio.sleep(10)
+        await town.home.stop()
+        for number in range(count):
+            town.create("pods", _drawn(live.pod(f"near-{number}", claim="gpus-2"), "near"))
+        await town.home.start(**town.settings)
+        await asyncio.sleep(20)
+        assert sum(map(bool, _nodes(town, "near"))) == running
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
