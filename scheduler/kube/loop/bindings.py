@@ -36,7 +36,7 @@ class Bindings:
         if gang.plan is None or not gang.settled:
             return
         if gang.released_at is None:
-            if not gang.said or gang.said.startswith((messages.RUNS_WITHOUT, messages.LOST_NODE, messages.NO_DRIVER)):
+            if not gang.said or gang.follows_bound:
                 self._say_bound(gang)
             return
         released = {pod.uid: pod.node for pod in gang.plan.pods}
@@ -75,6 +75,7 @@ class Bindings:
             self.core.executor.say_not_bound_yet(gang, messages.runs_without(refused))
         else:
             self.core.executor.say_bound(gang)
+        gang.has_said_of_bound()
 
     def _is_displaced(self, gang: tracked_gangs.TrackedGang, pod: pods.Pod, now: float) -> bool:
         """Return whether kube-scheduler has freed the claim of a lone pod that can go to another node."""

@@ -30,7 +30,7 @@ from scheduler.kube.loop.gang_phases import (
     unplaced_members,
 )
 from scheduler.kube.objects import pods
-from scheduler.kube.tracking import messages, tracked_gangs
+from scheduler.kube.tracking import tracked_gangs
 from scheduler.kube.views import (
     other_devices,
     refused_nodes,
@@ -143,7 +143,7 @@ class GangUpdates:
         for key, started in starting.items():
             for gang in self.core.registry.stages(key) if key not in changed else ():
                 gang.workload = gang.workload.with_progress(started)
-                if gang.said.startswith(messages.NO_DRIVER):  # a pod whose devices were prepared starts without it
+                if gang.follows_bound:  # a pod whose devices were prepared starts without their driver
                     self.core.registry.look_again(gang)
                 self.budgets.update_gang(gang, now)
 

@@ -66,6 +66,8 @@ class TrackedGang:
         The last message about it in Events and status.
     said_of : frozenset of str
         UIDs of the pods that it had then: they have the Events, and may own the record.
+    follows_bound : bool
+        Whether that message is about what keeps pods of its bound plan from running: it is renewed when these change.
     lone : bool
         Whether it is a single pod without a group, see `ObservedGang.lone`; kept when the pod is gone.
     renamed : bool
@@ -129,6 +131,7 @@ class TrackedGang:
     failures: int = 0
     said: str = ""
     said_of: frozenset[str] = frozenset()
+    follows_bound: bool = field(default=False, kw_only=True)
     lone: bool = False
     renamed: bool = False
     invalid: bool = False
@@ -224,6 +227,7 @@ class TrackedGang:
         differs = not workload.complete or (workload.gang is not None and workload.gang != asked)
         if self.plan is None and workload.members and self.said_of and self.said_of.isdisjoint(self.uids):
             self.said_of, self.said, self.lacks, differs = frozenset(), "", True, True
+            self.follows_bound = False
         if not workload.problem if self.invalid else self.state is State.REJECTED and differs:
             self.reopen()
         if workload.complete:
@@ -497,8 +501,12 @@ class TrackedGang:
         """Take the last message, "" if none holds any more; return whether it is another one than before."""
         changed = self.said != text
         if changed:
-            self.said, self.said_of = text, frozenset(self.uids)
+            self.said, self.said_of, self.follows_bound = text, frozenset(self.uids), False
         return changed
+
+    def has_said_of_bound(self) -> None:
+        """The last message, if there is one, is about what keeps pods of its bound plan from running."""
+        self.follows_bound = bool(self.said)
 
     def gives_reason(self, reason: str, offer: JsonDict | None = None) -> None:
         """Take what the status has beside the last message."""
