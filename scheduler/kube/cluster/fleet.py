@@ -21,7 +21,7 @@ from scheduler.model.nodes import NodeTopology
 from scheduler.model.resource_slices import extended_resources, node_slices, nvidia_reader
 from scheduler.placement import engine, scoring_policies, scorings
 from scheduler.placement.pricing import targets
-from scheduler.snapshot import topologies
+from scheduler.snapshot import topologies, trees
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,6 +121,14 @@ class Compiled:
     def closes(self, node: str, pod: node_admission.Admission) -> bool:
         """Return whether nothing new can start on a node, not even a pod with these tolerations."""
         return node in self.closed and not pod.enters(self.entrances.get(node, ()))
+
+    def closes_within(self, domain: str, pod: node_admission.Admission) -> bool:
+        """Return whether a domain, which may be one node, has a node with GPUs that is closed to such a pod."""
+        topology, tree = self.topology, self.topology.tree
+        vertex = trees.vertices(tree).get(domain)
+        rows = range(0) if vertex is None else range(tree.first_node[vertex], tree.last_node[vertex])
+        inside = (node for node in self.closed if topology.row.get(node, -1) in rows)
+        return any(topology.gpus[topology.row[node]] and self.closes(node, pod) for node in inside)
 
     @property
     def topology(self) -> topologies.Topology:

@@ -274,9 +274,10 @@ class Decisions:
         silent = silent_nodes.text(self.known.live, self.compiled.topology, asked, refusal) if asked else ""
         astray = assigned_domains.advice(gang.workload, self.compiled.topology, self.compiled.spellings)
         roles = asked.roles if asked else ()
-        closed = all(self.compiled.closes(refusal.nearest, role.request.nodes) for role in roles)
+        uncounted = kueue_domains.advice(gang.workload, refusal)
         # The devices of a closed node may well be free: advice on how Kueue counts them would mislead.
-        return rules + silent + astray + ("" if closed else kueue_domains.advice(gang.workload, refusal))
+        closed = uncounted and all(self.compiled.closes_within(refusal.nearest, role.request.nodes) for role in roles)
+        return rules + silent + astray + ("" if closed else uncounted)
 
     def _apply(self, gang: tracked_gangs.TrackedGang, effect: effects.Effect, now: float) -> None:
         match effect:

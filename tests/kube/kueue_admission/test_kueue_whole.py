@@ -469,12 +469,22 @@ async def test_what_kueue_assigned_is_a_constraint_at_the_check_and_for_the_pods
     assert not ranked or shell(home).machine.decisions == decisions, "the reservation was theirs as it was"
 
 
-async def test_a_closed_host_that_kueue_assigned_is_not_blamed_on_uncounted_devices(home: live.Cluster) -> None:
-    closed = (await nodes(home))[0]
-    await change(home, closed, spec={"taints": [{"key": "broken", "effect": "NoSchedule"}]})
-    await home.start()
+@pytest.mark.parametrize("level", [HOST, "muster.dev/rack"])
+async def test_a_closed_host_that_kueue_assigned_is_not_blamed_on_uncounted_devices(
+    home: live.Cluster, level: str
+) -> None:
+    hosts = await nodes(home)
+    for host in hosts:
+        rack = {"labels": {"muster.dev/rack": "a" if host in hosts[:2] else "b"}}
+        await home.api.patch(paths.of("v1", "nodes", "", host), {"metadata": rack}, client.MERGE)
+    await change(home, hosts[0], spec={"taints": [{"key": "broken", "effect": "NoSchedule"}]})
     await job(home, "ring", 2)
-    await admit(home, "ring", 2, dict.fromkeys((await nodes(home))[:2], 1))
+    await admit(home, "ring", 2, dict.fromkeys(hosts[:2], 1))
+    if level != HOST:
+        in_rack = {"levels": [level], "domains": [{"values": ["a"], "count": 2}]}
+        admission = {"podSetAssignments": [{"name": "main", "count": 2, "topologyAssignment": in_rack}]}
+        await home.api.patch(workload_path("ring", "status"), {"status": {"admission": admission}}, client.MERGE)
+    await home.start()
     message = (await state(home, "ring", "Retry"))["message"]
     assert "has taint broken" in message and "in proportion" not in message
 
