@@ -319,8 +319,8 @@ def _request(item: JsonObject) -> TopologyRequest:
 
 def _preemptor(preempted: JsonObject) -> str:
     """Return for whom a Workload is preempted, which Kueue says only in a message."""
-    found = _PREEMPTOR.search(preempted.get("message") or "")
-    return found[1] if found else ""
+    named = _PREEMPTOR.search(preempted.get("message") or "")
+    return named[1] if named else ""
 
 
 def _check(item: JsonObject) -> Check:
