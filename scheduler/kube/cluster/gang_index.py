@@ -94,6 +94,8 @@ class GangIndex:
                 self._mark(self._named.get(change.key, ()))
             case kind if kind == "podgroups.x-k8s.io" or kind in BATCH_GROUPS.values():
                 self._pod_group(change)
+            case "statefulsets" if change.before is not None and change.before != change.after:
+                self._mark(self._ending_in(change.key[0]))
             case "revisions":
                 self._revision(change)
             case kind if kind in OWNERS:
@@ -174,6 +176,11 @@ class GangIndex:
         if before != after:
             self._regroup(self._naming(*change.key))
         self._mark(sorted({*self._named.get(change.key, ()), *self._linking.get(change.key, ())}))
+
+    def _ending_in(self, namespace: str) -> list[str]:
+        """Return the gangs of a namespace of which a pod is being deleted."""
+        there = (key for key, identity in self._known.items() if identity.namespace == namespace)
+        return [key for key in there if any(pod.deleting for pod in self._members.get(key, {}).values())]
 
     def _mark(self, gangs: Iterator[str] | list[str] | tuple[str, ...] | set[str]) -> None:
         for gang in gangs:

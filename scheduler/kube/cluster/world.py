@@ -38,6 +38,14 @@ def read_template(item: dict[str, Any]) -> claims.Spec:
     return claims.read_spec((item.get("spec") or {}).get("spec") or {})
 
 
+def read_ordinals(item: dict[str, Any]) -> range:
+    """Project a StatefulSet to the numbers of the pods that it wants."""
+    spec = item.get("spec") or {}
+    first, replicas = (spec.get("ordinals") or {}).get("start") or 0, spec.get("replicas")
+    wanted = 0 if "deletionTimestamp" in item["metadata"] else 1 if replicas is None else replicas
+    return range(first, first + wanted)
+
+
 def read_labels(item: dict[str, Any]) -> Mapping[str, str]:
     """Project a namespace to its labels."""
     labels: Mapping[str, str] = item["metadata"].get("labels") or {}
@@ -88,6 +96,7 @@ KINDS = (
     mirror.Kind("jobsets", _each("jobset.x-k8s.io", "jobsets", "v1alpha2"), mirror.raw),
     mirror.Kind("jobs", _each("batch", "jobs", "v1"), mirror.raw, required=True),
     mirror.Kind("leaderworkersets", _each("leaderworkerset.x-k8s.io", "leaderworkersets", "v1"), mirror.raw),
+    mirror.Kind("statefulsets", _each("apps", "statefulsets", "v1"), read_ordinals, spare=True),
     mirror.Kind("revisions", _each("apps", "controllerrevisions", "v1"), mirror.raw, spare=True, label=marks.LWS_NAME),
     mirror.Kind(
         "podgroups", _each("scheduling.k8s.io", "podgroups", "v1", "v1beta1", "v1alpha3", "v1alpha2"), mirror.raw

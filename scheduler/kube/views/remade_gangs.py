@@ -7,6 +7,7 @@ from enum import Enum, auto
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs
 from scheduler.kube.gangs.owners import jobs, jobsets, pod_groups
+from scheduler.kube.objects import pods
 from scheduler.kube.views import gang_views
 from scheduler.model import annotations
 
@@ -66,9 +67,21 @@ def successors_of_ending(view: gang_views.GangView, workload: observed_gangs.Obs
     left = [member.pod for member in workload.members if not member.pod.gone]
     if workload.evicted or not any(pod.node for pod in left) or not all(pod.deleting for pod in left):
         return None
+    if workload.identity.kind not in model_gangs.REMADE and all(_is_scaled_away(view, pod) for pod in left):
+        return Successors.NONE
     owners = [member.pod.owner for member in workload.members]
     named = {(owner.kind, owner.name) for owner in owners if owner.uid}
     return successors(view, workload.identity, named, all(owner.uid for owner in owners), workload.renamed)
+
+
+def _is_scaled_away(view: gang_views.GangView, pod: pods.Pod) -> bool:
+    """Return whether the StatefulSet of a pod is gone or wants no pod of its number; False where sets can't be watched."""
+    number = pod.name.removeprefix(f"{pod.owner.name}-")
+    if (pod.owner.api_version, pod.owner.kind) != ("apps/v1", "StatefulSet") or not number.isdecimal():
+        return False
+    store = view.known.store
+    wanted = store["statefulsets"].get((pod.namespace, pod.owner.name), ())
+    return "statefulsets" in store.served and int(number) not in wanted
 
 
 def _has_group(view: gang_views.GangView, identity: observed_gangs.Identity) -> bool:

@@ -142,3 +142,26 @@ def test_the_first_lone_pod_goes_where_its_fellows_fit(
         assert sum(map(bool, _nodes(town, "near"))) == running
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize("replicas", [0, 1])
+def test_the_pod_of_a_statefulset_counts_as_ending_if_no_other_follows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, replicas: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        made = town.create("statefulsets.apps", {"metadata": {"name": "web"}, "spec": {"replicas": 1}})
+        owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "uid": made["metadata"]["uid"]}
+        pod = live.pod("web-0", claim="gpus-8")
+        pod["metadata"] |= {"labels": {"gang": "web"}, "ownerReferences": [owner | {"controller": True}]}
+        town.create("pods", pod)
+        await asyncio.sleep(10)
+        town.delete("pods", "web-0")
+        await asyncio.sleep(1)
+        town.patch("statefulsets.apps", "web", {"spec": {"replicas": replicas}})
+        await asyncio.sleep(1)
+        town.submit(Gang("next", "job", 1, 8))
+        await asyncio.sleep(10)
+        assert ("pods that are being deleted" in truths.records(town)["job-next"][2]) is (replicas == 0)
+
+    monkeypatch.setattr(towns, "END_S", 28.0)
+    test_later_runs.live(tmp_path, monkeypatch, play)

@@ -71,6 +71,7 @@ BUILT_IN = (
     Kind("resource.k8s.io", "v1", "resourceclaimtemplates", "ResourceClaimTemplate", returns_deleted=True),
     Kind("batch", "v1", "jobs", "Job", subresources=STATUS, generation=True),
     Kind("apps", "v1", "deployments", "Deployment", subresources=STATUS, generation=True, short=("deploy",)),
+    Kind("apps", "v1", "statefulsets", "StatefulSet", subresources=STATUS, generation=True, short=("sts",)),
     Kind("apps", "v1", "controllerrevisions", "ControllerRevision"),
     Kind("", "v1", "persistentvolumes", "PersistentVolume", False, STATUS, short=("pv",)),
     Kind("", "v1", "persistentvolumeclaims", "PersistentVolumeClaim", subresources=STATUS, short=("pvc",)),

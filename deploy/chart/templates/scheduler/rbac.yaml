@@ -46,6 +46,10 @@ rules:
   - apiGroups: [leaderworkerset.x-k8s.io]
     resources: [leaderworkersets]
     verbs: [list, watch]
+  # Whether a pod that ends gets a successor.
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    verbs: [list, watch]
   # The templates of a LeaderWorkerSet's replicas that are not updated yet. Only revisions with its label are asked for.
   - apiGroups: [apps]
     resources: [controllerrevisions]
