@@ -11,9 +11,8 @@ from scheduler.gang import events
 from scheduler.kube.cluster import foreign_usage
 from scheduler.kube.gangs import observed_gangs, plans
 from scheduler.kube.loop import decisions
-from scheduler.kube.tracking import tracked_gangs
+from scheduler.kube.tracking import overdue_pods, tracked_gangs
 from scheduler.kube.views import running_parts
-from scheduler.kube.writer import devices_free
 from scheduler.model import names
 
 log = structlog.get_logger()
@@ -110,7 +109,7 @@ def _kept_pods(running: observed_gangs.ObservedGang) -> int:
     if not staying or running.gang is None:
         return len(running.members)
     # A gang that lacks pods does not show its minimum, but only pods above that are evicted alone to make room.
-    spare = all(member.pod.disrupted in devices_free.FOR_ROOM for member in running.members[staying[-1] :])
+    spare = all(member.pod.disrupted in overdue_pods.FOR_ROOM for member in running.members[staying[-1] :])
     return staying[-1] if spare or staying[-1] >= running.gang.minimum else len(running.members)
 
 

@@ -63,14 +63,14 @@ class Bindings:
         members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
         refused = [pod for pod in members if messages.is_refused(pod) and not (pod.claims or pod.gone or pod.deleting)]
         bound = [member.pod for member in gang.workload.members if member.pod.node and not member.pod.gone]
-        starting = (pod for pod in bound if pod.claims and pod.phase == "Pending" and not pod.deleting)
+        starting = (pod for pod in bound if pod.unprepared)
         nodes = {pod.node: self.core.known.live.node(pod.node) for pod in bound}
         if absent := sorted(name for name, node in nodes.items() if node is not None and node.absent):
             self.core.executor.say_short(gang, messages.absent(absent, self.core.known.store.missing_s))
         elif left := sorted(name for name, node in nodes.items() if node is None):
             self.core.executor.say_short(gang, messages.departed(left))
         elif stuck := [pod for pod in starting if self.core.compiled.closed.get(pod.node) == fleet.WITHDRAWN]:
-            self.core.executor.say_short(gang, messages.driverless(stuck))
+            self.core.executor.say_short(gang, messages.driverless(stuck, self.patience.bind_s))
         elif refused:
             self.core.executor.say_not_bound_yet(gang, messages.runs_without(refused))
         else:

@@ -5,7 +5,6 @@ import time
 from collections.abc import Container, Iterable
 from dataclasses import dataclass, field, replace
 
-from scheduler.apiserver import timestamps
 from scheduler.gang import events
 from scheduler.kube.gangs import identities, observed_gangs
 from scheduler.kube.loop import (
@@ -30,7 +29,7 @@ from scheduler.kube.loop.gang_phases import (
     unplaced_members,
 )
 from scheduler.kube.objects import pods
-from scheduler.kube.tracking import tracked_gangs
+from scheduler.kube.tracking import queue_places, tracked_gangs
 from scheduler.kube.views import (
     other_devices,
     refused_nodes,
@@ -396,5 +395,5 @@ def _turn(members: list[pods.Pod], queued_s: float) -> tuple[bool, int, float]:
     """
     runs = any(pod.node and pod.claims and not (pod.gone or pod.deleting) for pod in members)
     if queued_s == math.inf and (created := pods.newest_created(members)):
-        queued_s = timestamps.seconds(created)
+        queued_s = queue_places.by_age_s(created)
     return not runs, -min((pod.priority for pod in members if pod.claims), default=0), queued_s

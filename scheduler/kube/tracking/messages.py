@@ -346,13 +346,14 @@ def departed(nodes: list[str]) -> str:
     return f"{LOST_NODE} {_some(nodes)}, which left the cluster; its pods there count as lost"
 
 
-def driverless(waiting: list[pods.Pod]) -> str:
+def driverless(waiting: list[pods.Pod], patience_s: float) -> str:
     """Say which bound pods have not started on nodes whose driver is away: the kubelet needs it for their devices."""
     nodes, which = _some(sorted({pod.node for pod in waiting})), _some([pod.name for pod in waiting])
     stuck = f"{reasons.counted(len(waiting), 'pod is bound and has', 'pods are bound and have')} not started, {which}"
-    return (
-        f"{NO_DRIVER} {nodes}, where {stuck}: start the driver there, or delete such pods so that new ones go elsewhere"
-    )
+    remedy = "or delete such pods so that new ones go elsewhere"
+    if all(pod.replaceable for pod in waiting):
+        remedy = f"or such pods are replaced after {patience_s:.0f} s"
+    return f"{NO_DRIVER} {nodes}, where {stuck}: start the driver there, {remedy}"
 
 
 def vanished(kept_s: float) -> str:

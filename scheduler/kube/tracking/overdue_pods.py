@@ -9,17 +9,26 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from scheduler.apiserver import timestamps
+from scheduler.gang import effects
 from scheduler.kube.cluster import mirror, world
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import pods
-from scheduler.kube.writer import devices_free
 from scheduler.model import gangs, reasons
 from scheduler.snapshot import admissions, topologies
 
 LATE_S = 60.0
 """A pod ends within its grace period; its kubelet needs some time to say so."""
 
-ALIKE_S = 2 * devices_free.VICTIM_S
+VICTIM_S = 600.0
+"""A pod that was evicted to make room is waited for so long after its time, as long as its node answers.
+
+kube-scheduler evicts nobody else for a pod while a victim of it ends on a node that is still open, however long that takes
+(``PodEligibleToPreemptOthers``). Here it has an end, since a process that hangs in a GPU's driver stays until a reboot.
+"""
+
+FOR_ROOM = frozenset(reason.value for reason in effects.CHOSEN)
+
+ALIKE_S = 2 * VICTIM_S
 """Pods of one gang or owner that hang on two nodes which answer have the cause in common, such as a file server that is down.
 
 The others would hang too, so they are not evicted for so long after the last of these should have ended. One pod that hangs
@@ -74,7 +83,7 @@ class OverduePods:
             if left_s > 0:
                 self.next_due = min(self.next_due, now + left_s)
             else:
-                awaited_s = devices_free.awaited_s(self.known, pod) if devices_free.is_victim(self.known, pod) else 0.0
+                awaited_s = left_s - LATE_S + VICTIM_S if is_victim(self.known, pod) else 0.0
                 self._late[key] = self._said(pod) + (_spares(pod) if awaited_s > 0 else "")
                 self.next_due = min(self.next_due, now + awaited_s if awaited_s > 0 else math.inf)
         self._note_hanging(now)
@@ -132,6 +141,12 @@ class OverduePods:
         )
 
 
+def is_victim(known: world.World, pod: pods.Pod) -> bool:
+    """Return whether a pod was evicted to make room, on a node that answers."""
+    node = known.live.node(pod.node)
+    return (pod.evicted or pod.disrupted) in FOR_ROOM and node is not None and node.ready
+
+
 def _spares(victim: pods.Pod) -> str:
-    until = timestamps.timestamp(timestamps.seconds(victim.ends) + devices_free.VICTIM_S)
+    until = timestamps.timestamp(timestamps.seconds(victim.ends) + VICTIM_S)
     return f" (it was evicted to make room, and no other pod has to leave in its place before {until})"

@@ -11,9 +11,15 @@ from dataclasses import dataclass, field, replace
 from scheduler.apiserver import timestamps
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import pods
-from scheduler.kube.writer import gang_placement
 
 MICROS = 1_000_000
+
+UNRECORDED_US = MICROS // 4
+LONE_US = MICROS // 2
+"""Of a lone pod the next leader knows only the second in which it was made, and puts it `UNRECORDED_US` into that.
+
+So the gangs of that second which came before it have places at its start, and those which came after it from `LONE_US` on.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,8 +55,8 @@ class QueuePlaces:
     _last_us: int = 0
     _unrecorded: int = 0
 
-    def restore(self, recorded: Mapping[str, gang_placement.Queued], until: float) -> None:
-        """Keep the places that an earlier leader has recorded, for gangs that come until some time."""
+    def restore(self, recorded: Mapping[str, tuple[float, frozenset[str]]], until: float) -> None:
+        """Keep the places on the records of an earlier leader, each with their owners, for gangs that come until some time."""
         for key, (at_s, owners) in recorded.items():
             self._kept[key] = _Kept(round(at_s * MICROS), until, owners)
             self._last_us = max(self._last_us, self._kept[key].queued_us)  # its clock may have been ahead
@@ -73,9 +79,10 @@ class QueuePlaces:
             self._taken[key] = self._kept.pop(key).queued_us
         elif created and created < self.began:
             self._unrecorded += 1
-            self._taken[key] = round(timestamps.seconds(created) * MICROS) + self._unrecorded
+            self._taken[key] = round(by_age_s(created) * MICROS) + self._unrecorded
         else:
-            self._taken[key] = self._last_us = max(self._last_us + 1, round(time.time() * MICROS))
+            first_us = int(time.time()) * MICROS + (LONE_US if workload.members and workload.lone else 0)
+            self._taken[key] = self._last_us = max(self._last_us + 1, first_us)
         return self._taken[key]
 
     def keep(self, key: str, now: float, until: float) -> None:
@@ -97,3 +104,8 @@ class QueuePlaces:
     def waited_s(self, key: str) -> float:
         """Return how long ago a gang was queued."""
         return max(0.0, time.time() - self.since_s(key))
+
+
+def by_age_s(created: str) -> float:
+    """Return the place of a gang without a record by when its newest pod was made, in seconds since 1970."""
+    return timestamps.seconds(created) + UNRECORDED_US / MICROS

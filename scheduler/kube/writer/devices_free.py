@@ -11,24 +11,15 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import NamedTuple
 
 from scheduler.apiserver import timestamps
-from scheduler.gang import effects
 from scheduler.kube.cluster import mirror, world
 from scheduler.kube.gangs import plans
 from scheduler.kube.objects import pods
 from scheduler.kube.objects.claims import Claim
+from scheduler.kube.tracking import overdue_pods
 from scheduler.model import claims, devices, nodes
 
 WAIT_S = 90.0
 """Pods that are deleted are waited for so long, and so long after the time that they have to end is over."""
-
-VICTIM_S = 600.0
-"""A pod that was evicted to make room is waited for so long after its time, as long as its node answers.
-
-kube-scheduler evicts nobody else for a pod while a victim of it ends on a node that is still open, however long that takes
-(``PodEligibleToPreemptOthers``). Here it has an end, since a process that hangs in a GPU's driver stays until a reboot.
-"""
-
-FOR_ROOM = frozenset(reason.value for reason in effects.CHOSEN)
 
 LONG_S = 35.0
 """Most pods are given 30 seconds to end. For the devices of one that may take longer than this, others are looked for at once."""
@@ -148,13 +139,7 @@ def left_s(pod: pods.Pod) -> float:
 
 def awaited_s(known: world.World, pod: pods.Pod) -> float:
     """Return for how long the devices of a pod still count as about to be free, so that nobody else leaves."""
-    return left_s(pod) + (VICTIM_S - WAIT_S if is_victim(known, pod) else 0.0)
-
-
-def is_victim(known: world.World, pod: pods.Pod) -> bool:
-    """Return whether a pod was evicted to make room, on a node that answers."""
-    node = known.live.node(pod.node)
-    return (pod.evicted or pod.disrupted) in FOR_ROOM and node is not None and node.ready
+    return left_s(pod) + (overdue_pods.VICTIM_S - WAIT_S if overdue_pods.is_victim(known, pod) else 0.0)
 
 
 def _holders_of(known: world.World, holder: Holder) -> list[str]:

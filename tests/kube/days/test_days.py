@@ -10,6 +10,7 @@ from tests.kube.days.towns import Gang
 
 N0, N1, N2 = (f"sim-b00-r00-n0{number}" for number in range(3))
 FULL = ("submit", Gang("full", "bare", 2, 8)), ("pause", 30)
+PARTS = ("small", 2), ("large", 3)
 
 KNOWN = {
     "a-node-lost-while-all-successors-wait-for-their-devices": days.Day(
@@ -144,6 +145,18 @@ KNOWN = {
         )
         for what, loss in (("pod", ("lose", "first", 0, 0)), ("claim", ("unclaim", "first", 0)))
     },
+    "a-lone-pod-between-two-gangs-of-the-same-second": days.Day(
+        "hgx-h100=1",
+        [("submit", Gang("runs", "bare", 1, 4)), ("pause", 30), ("submit", Gang("first", "bare", 2, 4)), ("pause", 0.1)]
+        + [("submit", Gang("lone", "bare", 1, 1)), ("pause", 0.1), ("submit", Gang("last", "bare", 2, 1)), ("settle",)],
+        {"queue": "fifo"},
+    ),
+    "a-gang-of-a-group-that-its-quota-never-holds": days.Day(
+        "hgx-h100=5",
+        [("submit", Gang(name, "bare", size, 8, tenant="a", group="both", together=5)) for name, size in PARTS]
+        + [("settle",)],
+        {"groups": True, "quotas": True},
+    ),
 }
 """Days on which something was wrong once."""
 

@@ -14,6 +14,7 @@ from scheduler.apiserver import client, errors, paths
 from scheduler.kube.gangs import plans
 from scheduler.kube.loop import patience, usage_updates
 from scheduler.kube.loop.gang_phases import unplaced_members
+from scheduler.kube.tracking import overdue_pods
 from scheduler.kube.views import refused_nodes
 from scheduler.kube.writer import devices_free, pod_writer
 from scheduler.model import names
@@ -723,7 +724,7 @@ async def test_another_gang_leaves_where_the_pods_of_the_first_do_not_end(
 ) -> None:
     """A process that hangs in the GPU's driver can't be killed, and its node is well."""
     monkeypatch.setattr(devices_free, "WAIT_S", 1.0)
-    monkeypatch.setattr(devices_free, "VICTIM_S", 1.0)
+    monkeypatch.setattr(overdue_pods, "VICTIM_S", 1.0)
     await home.start(preempt="execute")
     low = [await owned(home, f"low-{i}") for i in range(4)]
     for pod in low:

@@ -12,6 +12,7 @@ import pytest
 from scheduler.apiserver import client, errors, paths
 from scheduler.kube.gangs import plans
 from scheduler.kube.loop import control_loop, patience
+from scheduler.kube.tracking import overdue_pods
 from scheduler.kube.writer import devices_free, pod_writer
 from tests.kube import live
 from tests.kube.days import clocks
@@ -265,7 +266,7 @@ async def test_a_preemptor_waits_as_long_as_its_victim_is_given_to_end(
 ) -> None:
     monkeypatch.setattr(patience, "SAY_S", patient(0.5))  # the victim is seen to be deleted by then
     monkeypatch.setattr(devices_free, "WAIT_S", 0.2)
-    monkeypatch.setattr(devices_free, "VICTIM_S", 0.2)
+    monkeypatch.setattr(overdue_pods, "VICTIM_S", 0.2)
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         await home.start(preempt="execute", bind_s=0.5)
         weak, important = await bindable(home, "weak"), await bindable(home, "important")

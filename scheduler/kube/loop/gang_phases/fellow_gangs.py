@@ -55,7 +55,7 @@ class FellowGangs:
         beside = group_rules.beside(workload.identity.namespace, share.group, own, self.core.view.object)
         others = [pod for pod in beside if not pod.deleting]
         lacks = share.others - sum(map(self._has_room, others))
-        if lacks <= 0:
+        if lacks <= 0 or self._is_hopeless(workload.gang):
             return workload
         self.core.registry.look_at(gang, now + patience.BEHIND_S)  # nothing tells it when another gang gets devices
         if (absent := share.others - sum(map(self._may_start, others))) > 0:
@@ -74,6 +74,11 @@ class FellowGangs:
             return replace(workload, gang=replace(workload.gang, preempts=False)) if in_vain else workload
         self._keeping[gang.key] = _turn(workload, others)
         return replace(workload, waiting_for=f"{why}; its own devices are kept")
+
+    def _is_hopeless(self, gang: gangs.Gang) -> bool:
+        """Return whether a gang is rejected whatever the others do: its status then says so, whichever is seen first."""
+        refusal = self.core.machine.ledger.refusal(gang)
+        return (refusal is not None and refusal.permanent) or self.core.machine.never(gang) is not None
 
     def _too_small(self, own: gangs.Gang, others: list[pods.Pod], needed: int) -> str:
         """Say what has to become larger for a gang and so many pods of other gangs, "" for nothing that is known.
