@@ -18,7 +18,11 @@ Entry = TypeVar("Entry")
 OWNERS = ("jobsets", "jobs", "leaderworkersets", "podgroups.x-k8s.io", "workloads.raw")
 """Kinds that describe gangs; a change of one concerns the gangs that name it."""
 
-BATCH_GROUPS = {marks.VOLCANO_POD_GROUP: "podgroups.volcano.sh", marks.KAI_POD_GROUP: "podgroups.run.ai"}
+BATCH_GROUPS = {
+    marks.VOLCANO_POD_GROUP: "podgroups.volcano.sh",
+    marks.KAI_POD_GROUP: "podgroups.run.ai",
+    marks.KOORDINATOR_POD_GROUP: "podgroups.sigs.k8s.io",
+}
 
 GROUPS = {
     marks.POD_GROUP: "podgroups",

@@ -38,6 +38,7 @@ WORKLOADS = {
     ("scheduling.x-k8s.io", "PodGroup"): marks.SIGS_POD_GROUP,
     ("scheduling.volcano.sh", "PodGroup"): marks.VOLCANO_POD_GROUP,
     ("scheduling.run.ai", "PodGroup"): marks.KAI_POD_GROUP,
+    ("scheduling.sigs.k8s.io", "PodGroup"): marks.KOORDINATOR_POD_GROUP,
     ("", "Pod"): "Pod",
     ("", "ResourceClaim"): "ResourceClaim",
     ("resource.k8s.io", "ResourceClaim"): "ResourceClaim",

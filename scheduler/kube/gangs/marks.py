@@ -11,6 +11,8 @@ COMPOSITE_POD_GROUP = "CompositePodGroup"
 SIGS_POD_GROUP = "SigsPodGroup"
 VOLCANO_POD_GROUP = "VolcanoPodGroup"
 KAI_POD_GROUP = "KaiPodGroup"
+KOORDINATOR_POD_GROUP = "KoordinatorPodGroup"
+"""The coscheduling PodGroup under its early name, which Koordinator has kept."""
 MARKED_GROUP = "Group"
 """Only a kind of gangs: pods that name their group in the way of another scheduler, and linked groups."""
 WORKLOAD = "Workload"
@@ -101,7 +103,7 @@ UNREAD_GROUPS = (*names.VOLCANO_GROUPS, names.KAI_GROUP)
 POD_GROUP_KEYS = {
     **dict.fromkeys(names.VOLCANO_GROUPS, VOLCANO_POD_GROUP),
     names.KAI_GROUP: KAI_POD_GROUP,
-    "pod-group.scheduling.sigs.k8s.io": SIGS_POD_GROUP,
+    "pod-group.scheduling.sigs.k8s.io": KOORDINATOR_POD_GROUP,
 }
 """The kind of object that a mark names if the pod carries no minimum."""
 VOLCANO_TASK = "volcano.sh/task-spec"

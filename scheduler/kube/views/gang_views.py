@@ -50,6 +50,7 @@ PLURALS = {
     marks.SIGS_POD_GROUP: "podgroups.x-k8s.io",
     marks.VOLCANO_POD_GROUP: "podgroups.volcano.sh",
     marks.KAI_POD_GROUP: "podgroups.run.ai",
+    marks.KOORDINATOR_POD_GROUP: "podgroups.sigs.k8s.io",
     marks.WORKLOAD: "workloads.raw",
 }
 """Store by kind of the objects that describe gangs."""

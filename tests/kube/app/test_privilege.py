@@ -31,6 +31,7 @@ FOREIGN = (
     ("JobSet", "jobsets", "jobset.x-k8s.io", "v1alpha2"),
     ("LeaderWorkerSet", "leaderworkersets", "leaderworkerset.x-k8s.io", "v1"),
     ("PodGroup", "podgroups", "scheduling.x-k8s.io", "v1alpha1"),
+    ("PodGroup", "podgroups", "scheduling.sigs.k8s.io", "v1alpha1"),
     ("PodGroup", "podgroups", "scheduling.volcano.sh", "v1beta1"),
     ("PodGroup", "podgroups", "scheduling.run.ai", "v2alpha2"),
     ("InferencePool", "inferencepools", "inference.networking.k8s.io", "v1"),

@@ -20,6 +20,8 @@ from tests.kube.loop import test_kinds_live
 from tests.kube.tracking.groups import job, running
 
 VOLCANO, KAI, SIGS = marks.VOLCANO_POD_GROUP, marks.KAI_POD_GROUP, marks.SIGS_POD_GROUP
+KOORDINATOR = marks.KOORDINATOR_POD_GROUP
+LABELS = {SIGS: marks.SIGS_GROUP, KOORDINATOR: "pod-group.scheduling.sigs.k8s.io"}
 STORAGE = {kind: f"podgroups.{version.partition('/')[0]}" for kind, version in batch_pod_groups.VERSIONS.items()}
 TASKS: dict[str, JsonDict] = {
     VOLCANO: {"minMember": 3, "minTaskMember": {"a": 1, "b": 2}},
@@ -147,17 +149,18 @@ def test_ray_starts_with_a_pod_of_each_worker_group_if_its_sum_covers_these(leas
     assert needed(seen) == wanted
 
 
-def test_linked_pod_groups_are_one_gang_and_have_to_agree() -> None:
+@pytest.mark.parametrize("kind", LABELS)
+def test_linked_pod_groups_are_one_gang_and_have_to_agree(kind: str) -> None:
     def cluster(level: str) -> bodies.Cluster:
         notes = {marks.LINKED_GROUPS: '["ml/a", "ml/b"]', names.REQUIRED_LEVEL: "rack"}
         other = notes | {names.REQUIRED_LEVEL: level}
         return bodies.Cluster(
-            group(SIGS, {"minMember": 1}, "a", annotations=notes), group(SIGS, {"minMember": 2}, "b", annotations=other)
+            group(kind, {"minMember": 1}, "a", annotations=notes), group(kind, {"minMember": 2}, "b", annotations=other)
         )
 
-    members = [bodies.pod(f"{own}-{index}", labels={marks.SIGS_GROUP: own}) for index, own in enumerate("aaab")]
+    members = [bodies.pod(f"{own}-{index}", labels={LABELS[kind]: own}) for index, own in enumerate("aaab")]
     assert cluster("rack").gang(*members).waiting_for == "1 of 2 pods of group b"
-    members.append(bodies.pod("b-early", labels={"pod-group.scheduling.sigs.k8s.io": "b"}))
+    members.append(bodies.pod("b-4", labels={LABELS[kind]: "b"}))
     whole = cluster("rack").gang(*members)
     assert needed(whole) == "abb" and whole.gang and whole.gang.constraint.required == "rack"
     assert not any(marked_groups.unread(whole, cluster("rack").find))
@@ -257,15 +260,17 @@ def test_pods_start_alone_until_the_kind_is_served_and_then_run_on(lived: Play) 
     lived(play, 2)
 
 
-@pytest.mark.parametrize("on_pods", [True, False])
-def test_two_sets_of_linked_groups_do_not_keep_each_other_waiting(lived: Play, on_pods: bool) -> None:
+@pytest.mark.parametrize("kind", ["", *LABELS])
+def test_two_sets_of_linked_groups_do_not_keep_each_other_waiting(lived: Play, kind: str) -> None:
     async def play(town: towns.Town) -> None:
+        if kind == KOORDINATOR:
+            await serve(town, kind)
         for name, both in (("a", "ab"), ("c", "cd"), ("b", "ab"), ("d", "cd")):
-            if not on_pods:
+            if kind:
                 metadata = {"name": name, "annotations": links(*both)}
-                town.create(STORAGE[SIGS], {"metadata": metadata, "spec": {"minMember": 2}})
+                town.create(STORAGE[kind], {"metadata": metadata, "spec": {"minMember": 2}})
             for index in range(2):
-                marking = linked(name, 2, *both) if on_pods else {"labels": {marks.SIGS_GROUP: name}}
+                marking = {"labels": {LABELS[kind]: name}} if kind else linked(name, 2, *both)
                 make(town, f"{name}-{index}", marking)
             await asyncio.sleep(40)
             assert started(town) == ("" if name in "ac" else "aabb")

@@ -57,7 +57,7 @@ rules:
   - apiGroups: [scheduling.k8s.io]
     resources: [podgroups, compositepodgroups]
     verbs: [list, watch]
-  - apiGroups: [scheduling.x-k8s.io, scheduling.volcano.sh, scheduling.run.ai]
+  - apiGroups: [scheduling.x-k8s.io, scheduling.sigs.k8s.io, scheduling.volcano.sh, scheduling.run.ai]
     resources: [podgroups]
     verbs: [list, watch]
   - apiGroups: [inference.networking.k8s.io]

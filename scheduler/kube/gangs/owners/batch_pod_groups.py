@@ -1,6 +1,6 @@
-"""The PodGroups of Volcano and KAI, which pods name by an annotation; and those that Koordinator finds by an early label.
+"""The PodGroups of Volcano and KAI, which pods name by an annotation, and those of Koordinator, which they name by a label.
 
-Where the cluster does not serve such a kind, or Muster may not watch it, the annotation makes no gang.
+Where the cluster does not serve such a kind, or Muster may not watch it, the mark makes no gang.
 """
 
 from collections.abc import Iterator, Mapping
@@ -16,6 +16,7 @@ from scheduler.kube.objects import pods
 VERSIONS = {
     marks.VOLCANO_POD_GROUP: "scheduling.volcano.sh/v1beta1",
     marks.KAI_POD_GROUP: "scheduling.run.ai/v2alpha2",
+    marks.KOORDINATOR_POD_GROUP: "scheduling.sigs.k8s.io/v1alpha1",
     marks.SIGS_POD_GROUP: "scheduling.x-k8s.io/v1alpha1",
 }
 
@@ -125,8 +126,7 @@ def of(pod: pods.Pod, objects: outlines.Objects) -> Group | None:
     if mark is None or kind is None or pod.group or marks.SIGS_GROUP in pod.labels:
         return None
     item = objects(kind, pod.namespace, mark.name)
-    # The early label may be meant for a PodGroup of an API that is gone, so nothing waits for one.
-    awaited = item is None and kind != marks.SIGS_POD_GROUP and objects(marks.WATCHED, "", kind) is not None
+    awaited = item is None and objects(marks.WATCHED, "", kind) is not None
     return Group(kind, pod.namespace, mark.name, item) if item is not None or awaited else None
 
 
