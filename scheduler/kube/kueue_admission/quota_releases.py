@@ -29,21 +29,27 @@ class QuotaReleases:
     """Which Workloads give up their quota, and when they may have it again."""
 
     def __init__(self) -> None:
-        self._preemptors: set[str] = set()
+        self._keepers: set[str] = set()
+        self._victims: dict[str, str] = {}
         self._delays: dict[str, float] = {}
         self._due: dict[str, float] = {}
 
     def changed(self, workload: kueue.Workload) -> None:
         """Take over a Workload as it is now."""
         uid = workload.uid
+        known = self._victims.pop(uid, "")
         if workload.preemptor:
-            self._preemptors.add(workload.preemptor)
+            self._victims[uid] = workload.preemptor
+            if workload.preemptor != known:  # a victim names it for as long as it waits, also after that one has run
+                self._keepers.add(workload.preemptor)
         if workload.admitted:
-            self._preemptors.discard(uid)
+            self._keepers.discard(uid)
         if workload.eviction.get("message") == RELEASED and workload.true.isdisjoint(("QuotaReserved", "Finished")):
             delay_s = self._delays.get(uid, USUAL_S)
             ends = (check.since_s + delay_s for check in workload.checks if check.state == "Retry")
             self._due[uid] = max(ends, default=0.0)
+            if not workload.checks:
+                self._keepers.add(uid)
         else:
             self._due.pop(uid, None)
 
@@ -51,10 +57,12 @@ class QuotaReleases:
         """Return whether a Workload gives up its quota with a Retry; `ours` are the names of Muster's checks.
 
         One for which Kueue has preempted would come back and preempt again after every delay. Checks of other
-        controllers have to begin anew with the next quota, which only Kueue's own eviction brings about.
+        controllers have to begin anew with the next quota, which only Kueue's own eviction brings about. A check that is
+        only for some flavours is removed together with the quota, so its Retry holds nothing back: Kueue would ask
+        again at once, without end. That shows at the first Retry.
         """
         alone = all(check.name in ours for check in workload.checks)
-        return alone and not workload.admitted and workload.uid not in self._preemptors
+        return alone and not workload.admitted and workload.uid not in self._keepers
 
     def begin(self, workload: kueue.Workload, retry: Mapping[str, Any]) -> tuple[Items, Items]:
         """Return the checks and conditions by which a Retry, as an entry without its name, frees the quota."""
@@ -67,7 +75,8 @@ class QuotaReleases:
 
     def take_due(self, now: float, present: Mapping[str, kueue.Workload]) -> list[kueue.Workload]:
         """Return the Workloads whose Retry is over, once for each change; forget those that are not `present`."""
-        self._preemptors = {uid for uid in self._preemptors if uid in present}
+        self._keepers = {uid for uid in self._keepers if uid in present}
+        self._victims = {uid: preemptor for uid, preemptor in self._victims.items() if uid in present}
         self._delays = {uid: delay_s for uid, delay_s in self._delays.items() if uid in present}
         due = [present[uid] for uid, at in self._due.items() if at <= now and uid in present]
         self._due = {uid: at for uid, at in self._due.items() if at > now}

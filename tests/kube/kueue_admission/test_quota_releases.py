@@ -95,6 +95,20 @@ def test_a_workload_that_has_preempted_keeps_its_quota_until_it_is_admitted(desk
     assert refused(desk).eviction
 
 
+def test_a_victim_that_still_waits_does_not_count_for_the_next_admission(desk: Desk) -> None:
+    desk.changed(preempted(), 0)
+    desk.changed(workload("Ready", true=QUOTA | {"Admitted"}), 10)
+    desk.changed(workload(true=frozenset()), 20)
+    desk.changed(preempted(), 30)
+    assert refused(desk).eviction
+
+
+def test_a_check_for_only_some_flavours_keeps_the_quota_from_its_second_retry_on(desk: Desk) -> None:
+    desk.changed(dataclasses.replace(refused(desk), checks=()), 100)
+    kept = refused(desk)
+    assert not kept.eviction and kept.checks[0].delay_s == 30
+
+
 def test_beside_another_check_kueue_evicts(desk: Desk) -> None:
     kept = refused(desk, checks=(kueue.Check("place", "Pending"), kueue.Check("budget", "Ready")))
     assert not kept.eviction and kept.checks[0].delay_s == 30
