@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator
 from dataclasses import dataclass
 from typing import Any
@@ -27,6 +28,8 @@ SOON_S = 5.0  # a watch that ends sooner than this without an event is a failure
 TRIES = 5  # failures in a row after which the list is asked anew
 PAUSES = Backoff(0.1, 10.0, jitter=0.5)
 LINE_LIMIT = 16 << 20  # bytes; an object in etcd is at most 1.5 MiB
+BUSY = 50  # events in a second from which on a watch is busy
+BACKLOG = 64 << 10  # bytes; where so many came at once, more may wait behind aiohttp's buffer
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,8 +74,15 @@ class Stalled(Exception):
     """Nothing came through an open watch for too long."""
 
 
-async def follow(api: client.Client, path: str, stall_s: float = STALL_S, **params: str) -> AsyncIterator[Event]:
+async def follow(
+    api: client.Client, path: str, stall_s: float = STALL_S, gather_s: float = 0.0, **params: str
+) -> AsyncIterator[Event]:
     """Yield a list, then its changes, for as long as the kind is served; a list of one that is not raises `ApiError` 404.
+
+    Parameters
+    ----------
+    gather_s : float
+        While the watch is `BUSY`, its events gather for so long: taken together they cost less than one by one.
 
     Notes
     -----
@@ -97,7 +107,7 @@ async def follow(api: client.Client, path: str, stall_s: float = STALL_S, **para
             if not version:
                 items, version = await api.list(path, **params)
                 yield Listed(items, version)
-            async with contextlib.aclosing(_changes(api, path, version, stall_s, params)) as changes:
+            async with contextlib.aclosing(_changes(api, path, version, stall_s, gather_s, params)) as changes:
                 async for reached, event in changes:
                     if api.restores != restores:
                         break
@@ -152,7 +162,7 @@ async def _note_restore(api: client.Client, path: str, version: str, params: dic
 
 
 async def _changes(
-    api: client.Client, path: str, version: str, stall_s: float, params: dict[str, str]
+    api: client.Client, path: str, version: str, stall_s: float, gather_s: float, params: dict[str, str]
 ) -> AsyncGenerator[tuple[str, Event | None], None]:
     """Watch once from a version on: the version of each event, and the event (None for a bookmark), `Resumed` first."""
     asked = params | {
@@ -163,7 +173,7 @@ async def _changes(
     }
     async with await api.open("GET", path, params=asked) as response:
         yield version, Resumed()
-        async for line in _lines(response, stall_s):
+        async for line in _lines(response, stall_s, gather_s):
             yield _read(line)
 
 
@@ -182,9 +192,9 @@ def _read(line: bytes) -> tuple[str, Event | None]:
     return version, Deleted(item) if kind == "DELETED" else Changed(item)
 
 
-async def _lines(response: aiohttp.ClientResponse, stall_s: float) -> AsyncIterator[bytes]:
+async def _lines(response: aiohttp.ClientResponse, stall_s: float, gather_s: float) -> AsyncIterator[bytes]:
     """Yield whole lines; a line cut by the end of the stream is dropped, since the next watch sends it again."""
-    held = bytearray()
+    held, came = bytearray(), deque[float](maxlen=BUSY)
     while True:
         try:
             async with asyncio.timeout(stall_s):
@@ -201,3 +211,7 @@ async def _lines(response: aiohttp.ClientResponse, stall_s: float) -> AsyncItera
         for line in whole:
             if line:
                 yield bytes(line)
+        now = time.monotonic()
+        came.extend(now for _ in whole)
+        if gather_s and len(came) == BUSY and now - came[0] < 1.0 and len(chunk) < BACKLOG:
+            await asyncio.sleep(gather_s)

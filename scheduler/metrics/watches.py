@@ -1,5 +1,6 @@
 """The mirror's watches: lists, interruptions, and how old what is known may be."""
 
+import functools
 import time
 from collections.abc import Callable, Iterator
 
@@ -36,6 +37,7 @@ class Watches(registry.Collector):
         self._changes = prometheus_client.Counter(
             "muster_mirror_changes", "Changes received by watches.", ["kind"], registry=own
         )
+        self._changes_of = functools.cache(self._changes.labels)  # finding a label costs more than counting
         self._broken: dict[str, float] = {}
         for kind in world.KINDS:  # so that a rate is there before the first
             for counter in (self._lists, self._interruptions, self._changes):
@@ -52,7 +54,7 @@ class Watches(registry.Collector):
             case watch.Listed():
                 self._lists.labels(kind).inc()
             case watch.Changed() | watch.Deleted():
-                self._changes.labels(kind).inc()
+                self._changes_of(kind).inc()
         self._broken.pop(kind, None)
 
     def began(self) -> None:

@@ -228,6 +228,8 @@ class GangIndex:
         for ref in after.claims:
             if ref.claim:
                 self._users[key[0], ref.claim].add(key)
+        if old == new and new.kind == "Pod" and _is_bystander(before) and _is_bystander(after):
+            return
         runs = bool(after.node) and not (after.finished or after.deleting)
         if old != new or not _alike(before, after, "version", *(pods.PROGRESS if runs else ())):
             self.dirty[new.key] = new
@@ -314,6 +316,13 @@ class GangIndex:
             identity = self._identity.get(user)
             if identity is not None:
                 self.dirty[identity.key] = identity
+
+
+def _is_bystander(pod: pods.Pod | None) -> bool:
+    """Return whether a pod asks nothing of Muster, whatever becomes of it; most pods of a cluster are such."""
+    if pod is None or pod.claims or pod.extended or pod.gates:
+        return False
+    return not any(key.startswith(names.PREFIX) for key in pod.annotations)
 
 
 def _links(gang: observed_gangs.Identity) -> list[mirror.Key]:

@@ -16,6 +16,9 @@ ABSENT_S = 30.0
 MISSING_S = 40.0
 """An object that may come back is dropped after this: Kubernetes deletes the pods of a Node that is gone no earlier."""
 
+GATHER_S = 0.05
+"""The changes of a busy kind are taken together after so long. Five times as long saved no more processor time."""
+
 Key = tuple[str, str]
 """Namespace and name."""
 
@@ -170,7 +173,7 @@ class Mirror:
         only: dict[str, Any] = {"labelSelector": kind.label} if kind.label else {}
         for path in kind.paths:
             try:
-                async for event in watch.follow(self.api, path, **only):
+                async for event in watch.follow(self.api, path, gather_s=GATHER_S, **only):
                     if kind.spare and isinstance(event, watch.Interrupted) and kind.name not in self.served:
                         self._refused(kind, event.cause)
                         return False

@@ -169,6 +169,8 @@ class Pod:
     @property
     def mounts(self) -> tuple[str, ...]:
         """Return the names of its PersistentVolumeClaims and of its `disks`."""
+        if not (self.volumes or self.disks):
+            return ()
         return (*(volume.claim for volume in self.volumes), *(name for name, _ in self.disks))
 
     @property

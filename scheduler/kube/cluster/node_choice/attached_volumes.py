@@ -17,6 +17,8 @@ from scheduler.model import fabrics, gangs, node_admission, requests
 
 def counted(pod: pods.Pod, known: world.World) -> pods.Pod:
     """Return a pod whose resources have the volumes that its node attaches for it."""
+    if not pod.mounts:
+        return pod
     own = (driver for claim, driver in _limited(pod, known) if _counts(pod, claim, known))
     counts = Counter(map(requests.volumes, own))
     return replace(pod, resources=tuple(sorted((*pod.resources, *counts.items())))) if counts else pod
