@@ -15,6 +15,7 @@ would allow are not bound.
 import asyncio
 import functools
 import statistics
+import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
@@ -225,6 +226,7 @@ async def _unclaimed(made: clusters.Cluster, api: client.Client, name: str, take
     spent = await cost.begin(api, made.parts, FOREIGN_PODS)
     bound = await burst.run(api, name, burst.Shape(FOREIGN_PODS, gpus=0), settled=spent.stop)
     taken.costs.setdefault(who, []).append(spent)
+    print(f"{name}: {bound.rate:.1f} pods/s, {spent.per_pod_ms():.1f} ms of processor time each", file=sys.stderr)
     return bound
 
 
