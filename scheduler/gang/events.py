@@ -102,7 +102,9 @@ class Adopted:
 
 @dataclass(frozen=True, slots=True)
 class GangHidden:
-    """A gang runs on devices that are not published now: until it is adopted or ends, it counts for its tenant's quota alone.
+    """A gang runs and can't be adopted yet: until it is or ends, it counts for its tenant's quota alone.
+
+    Its devices are not published now, or are still those of a gang with which it shares a claim.
 
     Attributes
     ----------

@@ -71,7 +71,7 @@ class GangUpdates:
     def __post_init__(self) -> None:
         self._missing = missing_pods.MissingPods(self.core, self.patience)
         self._fellows = fellow_gangs.FellowGangs(self.core)
-        self._ends = gang_ends.GangEnds(self.core, self.usage, self._missing)
+        self._ends = gang_ends.GangEnds(self.core, self.usage, self._missing, self.track)
         self._running = running_gangs.RunningGangs(self.core, self._missing, self.refused, self.priorities)
         self._incomplete = incomplete_gangs.IncompleteGangs(
             self.core, self._missing, self.priorities, self._running, self._ends

@@ -1,5 +1,8 @@
 """Pods that name a claim leave it together for a more important gang, or that gang hears who has its GPUs."""
 
+import functools
+import itertools
+import json
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -25,7 +28,7 @@ async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
 
 async def run(home: live.Cluster, *pods: dict[str, Any]) -> None:
     """Start pods one by one. The embedded server binds only pods that name their node."""
-    [node] = await nodes(home)
+    node = min(await nodes(home))
     terms = [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]
     for pod in pods:
         required = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}
@@ -132,3 +135,27 @@ async def test_the_event_of_a_plan_counts_the_pods_that_share_its_devices(home: 
 
     [note] = await home.until(planned)
     assert note.endswith("; 2 more pods share the devices")
+
+
+@pytest.mark.parametrize("sharers", ["ab", "abc"])
+async def test_a_claim_counts_in_the_quota_until_its_last_pod_is_gone(tmp_path: Path, sharers: str) -> None:
+    spec = {"tenants": [{"name": "default", "nominal": 8}]}
+    (tmp_path / "quotas.yaml").write_text(json.dumps({"apiVersion": names.API_VERSION, "kind": "Quotas", "spec": spec}))
+    async with live.cluster(tmp_path, "hgx-h100=2") as home:
+        await share(home)
+        await home.start(quotas=str(tmp_path / "quotas.yaml"))
+        await run(home, *map(sharing, sharers))
+        await home.create(live.pod("next"))
+        assert "TenantQuotaExceeded" in " ".join(await home.until(lambda: notes(home, "next")))
+        assert home.scheduler and home.scheduler.loop
+        machine = home.scheduler.loop.machine
+
+        async def holds(name: str) -> bool:
+            return f"default/pod-{name}" in machine.held
+
+        for name, heir in itertools.pairwise(sharers):
+            await delete(home, name)
+            await home.until(functools.partial(holds, heir))
+            assert not await holds("next") and not machine.hidden
+        await delete(home, sharers[-1])
+        await home.bound("next")
