@@ -175,6 +175,18 @@ def test_wishes_decide_where_there_is_a_choice_and_only_there() -> None:
         assert max(domains_of(machine, "node").values()) == (1 if number < 6 else 2)
 
 
+@pytest.mark.parametrize("most", [0, 1], ids=["spread", "anti-affinity"])
+def test_a_wish_that_can_not_be_met_is_broken_as_little_as_possible(most: int) -> None:
+    """The emptiest node is full of other work."""
+    rules = tuple(gangs.Balance(level, "web", most, 1 - most, soft=True) for level in ("node", "rack"))
+    machine = core()
+    machine.handle(events.GangSubmitted(gang("other", 1)), 0)
+    for number in range(11):
+        machine.handle(events.GangSubmitted(gang(f"web-{number}", 1, 1, balances=rules)), 0)
+    assert sorted(domains_of(machine, "rack").values()) == [5, 6]
+    assert sorted(domains_of(machine, "node").values()) == [0, 2, 2, 2, 2, 3]
+
+
 def test_preferred_nodes_come_first_and_avoided_ones_last() -> None:
     spot = node_admission.Requirement("capacity", "In", ("spot",))
     paths = {name: ("b0", name[:2]) for name in NAMES}

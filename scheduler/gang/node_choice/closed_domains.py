@@ -72,15 +72,22 @@ def overfull(
     soft : bool
         Ask for wishes instead of rules.
     """
+    return (fleet.tree.names[vertex] for vertex, _ in excess(gang, held, fleet, soft))
+
+
+def excess(
+    gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology, soft: bool
+) -> Iterator[tuple[int, int]]:
+    """Yield, balance by balance, each overfull domain and by how many pods one more would break the balance there."""
     for rule in (rule for rule in gang.balances if rule.soft is soft):
         if fleet.tree.level_index(rule.level) is None:
             continue
         counts = pods_by_domain(gang, rule, held, fleet)
         least, most = _level_after(counts.values(), gang.size - 1), most_in_one(rule, len(counts))
         for vertex, pods in counts.items():
-            full = (most and pods >= most) or (rule.skew and pods + 1 - least > rule.skew)
-            if full and vertex >= 0:
-                yield fleet.tree.names[vertex]
+            above = max(most and pods + 1 - most, rule.skew and pods + 1 - least - rule.skew)
+            if above > 0 and vertex >= 0:
+                yield vertex, above
 
 
 def pods_by_domain(

@@ -3,6 +3,7 @@
 kube-scheduler would score nodes by these wishes. It has no choice any more when a plan has pinned the pods.
 """
 
+import itertools
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 
@@ -15,6 +16,9 @@ from scheduler.snapshot import admissions, topologies
 
 MOST_GRADES = 3
 """Sums of weights by which nodes are told apart."""
+
+MOST_EXCESSES = 8
+"""Numbers of pods too many by which nodes are told apart; each costs a search where the better nodes are full."""
 
 Names = frozenset[str]
 
@@ -29,12 +33,12 @@ def kept_off(
     wishing : Gang
         Whose wishes count, role by role.
     edition : int
-        Up to 3, the wishes of the first role count for all.
+        Up to 3, the wishes of the first role count for all. Up to 11, a wish for a balance counts only where it is met.
     """
     if edition < 4:
         yield from (gangs.closed_to(gang, names) for names in disliked(wishing, held, fleet))
         return
-    for names in _by_role(wishing, wishing.roles, held, fleet):
+    for names in _by_role(wishing, wishing.roles, held, fleet, nearly=edition > 11):
         closed = gang
         for role, its_names in names.items():
             closed = gangs.closed_to(closed, its_names, role)
@@ -48,24 +52,55 @@ def disliked(gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologi
 
 
 def _by_role(
-    gang: gangs.Gang, roles: Sequence[gangs.Role], held: Iterable[holdings.Holding], fleet: topologies.Topology
+    gang: gangs.Gang,
+    roles: Sequence[gangs.Role],
+    held: Iterable[holdings.Holding],
+    fleet: topologies.Topology,
+    nearly: bool = False,
 ) -> Iterator[Mapping[str, Names]]:
-    """Yield for each of some roles the domains that its pods had better keep off, the most demanding first."""
+    """Yield for each of some roles the domains that its pods had better keep off, the most demanding first.
+
+    Parameters
+    ----------
+    nearly : bool
+        Balances that can't be kept are broken as little as possible.
+    """
     avoided = {role.name: _avoided(fleet, role.request.nodes.tolerations) for role in roles}
     wishes = {role.name: list(_worse(fleet, role.request)) for role in roles}
     if not (gang.balances or any(avoided.values()) or any(wishes.values())):
         return
-    crowded = frozenset(closed_domains.overfull(gang, held, fleet, soft=True))
+    excess = list(closed_domains.excess(gang, held, fleet, soft=True))
+    crowded = frozenset(fleet.tree.names[vertex] for vertex, _ in excess)
     steps = range(max(1, *map(len, wishes.values())))
     graded = [{name: avoided[name] | _step(worse, step) for name, worse in wishes.items()} for step in steps]
-    sets = [{name: names | crowded for name, names in each.items()} for each in graded] + graded
+    sets = [{name: names | crowded for name, names in each.items()} for each in graded]
+    less = list(graded)
     if sum(map(bool, wishes.values())) > 1:  # one role may have its wish where another can't
-        sets += [avoided | {name: avoided[name] | worse[0]} for name, worse in wishes.items() if worse]
+        less += [avoided | {name: avoided[name] | worse[0]} for name, worse in wishes.items() if worse]
+    eased = (
+        {name: names | fuller for name, names in each.items()}
+        for each in (*less, avoided)
+        for fuller in (*_fuller(fleet, excess if nearly else ()), frozenset())
+    )
     said: list[Mapping[str, Names]] = []
-    for each in (*sets, avoided):
+    for each in itertools.chain(sets, eased):
         if each not in said and any(each.values()):
             said.append(each)
             yield each
+
+
+def _fuller(fleet: topologies.Topology, excess: Sequence[tuple[int, int]]) -> Iterator[Names]:
+    """Yield the nodes on which a pod breaks balances by more than the least number of pods, then by more than the next."""
+    if not excess:
+        return
+    pods = np.zeros(len(fleet.nodes), dtype=np.int64)
+    for vertex, above in excess:
+        pods[fleet.tree.first_node[vertex] : fleet.tree.last_node[vertex]] += above
+    steps = np.unique(pods[pods > 0])[:-1]
+    if len(steps) > MOST_EXCESSES:
+        steps = steps[np.geomspace(1, len(steps), MOST_EXCESSES).round().astype(np.int64) - 1]
+    for most in steps:
+        yield _names(fleet, pods > most)
 
 
 def _step(worse: list[Names], step: int) -> Names:
