@@ -24,19 +24,25 @@ def problem(members: Iterable[pods.Pod], known: world.World) -> str:
     """Say which claim of some pods others use too and can't follow the first, and what to do; "" where there is none."""
     for claim, users in _shared([pod for pod in members if not _served(pod, known)], known):
         first = _first(users, known)
-        if not all(user is first or holder(user, known) is not None for user in users):
-            why = "one of them has other claims of its own, so that no node may suit it"
+        apart = [user for user in users if user is not first and holder(user, known) is None]
+        remedy = "name a ResourceClaimTemplate in spec.resourceClaims, or use one pod"
+        if first is not None and len(apart) == 1 and _claims(first, known) < _claims(apart[0], known):
+            why = f"Muster plans all claims of a pod at once, and {first.name} got this one before {apart[0].name} came"
+            remedy = f"{apart[0].name} can start when the others have ended, and new ones can then share its claim; or {remedy}"
+        elif apart:
+            why = "one of them has other claims of its own, and Muster plans all claims of a pod at once"
         elif _keep_apart(users, known):
             why = "it ties them to one node, and their podAntiAffinity keeps them off each other"
         else:
             continue
         several = ", ".join(user.name for user in users[:NAMED])
         rest = f" and {len(users) - NAMED} more" if len(users) > NAMED else ""
-        return (
-            f"ResourceClaim {claim.namespace}/{claim.name} is used by pods {several}{rest}: {why}; "
-            "name a ResourceClaimTemplate in spec.resourceClaims, or use one pod"
-        )
+        return f"ResourceClaim {claim.namespace}/{claim.name} is used by pods {several}{rest}: {why}; {remedy}"
     return ""
+
+
+def _claims(pod: pods.Pod, known: world.World) -> set[str]:
+    return {ref.claim or ref.name for ref in ownership.planned_claims(pod, known)}
 
 
 def _keep_apart(users: Sequence[pods.Pod], known: world.World) -> bool:
