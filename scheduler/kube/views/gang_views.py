@@ -268,6 +268,8 @@ class GangView:
             return requests.PodRequest(cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib)
         wanted, levels = self.wanted(pod, compiled), kueue_domains.levels_of(pod, self.object)
         if self.fixed(pod):
+            if pod.node:
+                volume_nodes.check_without_scheduler(pod, self.known)
             return replace(wanted, nodes=node_selection.only(pod.place))
         return replace(wanted, nodes=wanted.nodes.without(levels)) if levels else wanted
 

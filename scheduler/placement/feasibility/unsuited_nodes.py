@@ -28,7 +28,9 @@ def refused(fleet: topologies.Topology, pod: demands.Demand, level: str, need: i
         detail = f"all {int(chosen.sum())} {what} have taints that it does not tolerate: {_taints(fleet, pod, chosen)}"
         return blocks.Block(reasons.Reason.TAINTS, level, missing=need, detail=detail)
     able = chosen & admitted.tolerated
-    detail = f"all {int(able.sum())} {what} that suit are closed to it: {_closed(fleet, pod, able)}"
+    which = f"have {pod.request.nodes}" if int(chosen.sum()) < int(suits.sum()) else "suit"
+    which += " and whose taints it tolerates" if int(able.sum()) < int(chosen.sum()) else ""
+    detail = f"all {int(able.sum())} {what} that {which} are closed to it: {_closed(fleet, pod, able)}"
     return blocks.Block(reasons.Reason.CLOSED, level, missing=need, detail=detail)
 
 

@@ -232,6 +232,40 @@ async def test_a_claim_that_was_promised_to_a_node_which_is_gone_is_waited_for(h
     await home.bound("w")
 
 
+async def test_a_pod_that_names_its_node_gets_no_devices_before_its_volume(home: live.Cluster) -> None:
+    """Only kube-scheduler tells a storage driver the node, and it does not look at such a pod."""
+    making = {"provisioner": "ebs.csi.aws.com", "volumeBindingMode": "WaitForFirstConsumer"}
+    await home.api.create(paths.of("storage.k8s.io/v1", "storageclasses"), storage("StorageClass", "disks", **making))
+    pod, node = await with_disk(home, live.pod("w", claim="one", gated=False)), (await nodes(home))[2]
+    pod["spec"]["nodeName"] = node
+    await home.start()
+    await home.create(pod)
+
+    async def allocated() -> bool:
+        claims, _ = await home.api.list(paths.of(paths.RESOURCE, "resourceclaims", "default"))
+        return any(claim.get("status", {}).get("allocation") for claim in claims)
+
+    said = " ".join(await home.until(lambda: notes(home, "w")))
+    assert "w-data" in said and f"nodeSelector {HOSTNAME}" in said and not await allocated()
+    await promise(home, paths.of("v1", "persistentvolumeclaims", "default", "w-data"), node)
+    await home.until(allocated)
+
+
+async def test_a_pod_whose_few_nodes_are_closed_hears_why_it_has_no_others(home: live.Cluster) -> None:
+    await disks(home, 1)
+    pair = [live.pod("a", claim="one"), await with_disk(home, live.pod("b", claim="one"))]
+    pair[0]["metadata"]["labels"] = {"app": "web"}
+    pair[0]["spec"]["nodeSelector"] = {HOSTNAME: (await nodes(home))[1]}
+    term = {"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": "web"}}}
+    pair[1]["spec"]["affinity"] = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    await home.start()
+    await home.create(pair[0])
+    await home.bound("a")
+    await home.create(pair[1])
+    said = " ".join(await home.until(lambda: notes(home, "b")))
+    assert "podAntiAffinity" in said and "the nodes of its volume" in said
+
+
 async def promise(home: live.Cluster, claim: str, node: str | None) -> None:
     note = {"metadata": {"annotations": {"volume.kubernetes.io/selected-node": node}}}
     await home.api.patch(claim, note, client.MERGE)

@@ -18,7 +18,7 @@ from scheduler.kube.cluster.node_choice import (
 )
 from scheduler.kube.gangs import outlines
 from scheduler.kube.objects import pod_resources, pods, volumes
-from scheduler.model import node_admission
+from scheduler.model import levels, node_admission
 
 
 def admission(pod: pods.Pod, known: world.World) -> node_admission.Admission:
@@ -38,6 +38,33 @@ def admission(pod: pods.Pod, known: world.World) -> node_admission.Admission:
     rules = free_storage, missing_drivers, attached_volumes, local_disks
     more = (requirement for rule in rules for requirement in rule.requirements(pod, known))
     return replace(nodes, selector=tuple(sorted({*nodes.selector, *more})))
+
+
+def check_without_scheduler(pod: pods.Pod, known: world.World) -> None:
+    """Keep devices from a pod that was made with its node, until it can get its volumes.
+
+    Raises
+    ------
+    NotYet
+        A claim of the pod is not there, or is not bound and nobody is about to bind it for that node.
+    """
+    gang = known.gangs.gang_of((pod.namespace, pod.name))
+    if gang is not None and pod.volumes:
+        known.gangs.sensitive.add(gang.key)
+    for volume in pod.volumes:
+        claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, volume.claim))
+        key = f"{pod.namespace}/{volume.claim}"
+        if claim is None:
+            raise outlines.NotYet(f"PersistentVolumeClaim {key}, which does not exist")
+        if claim.volume or claim.selected:
+            continue
+        name, storage = volumes.storage_class(claim.storage_class, known.store["storageclasses"])
+        if storage is None or not storage.waits or known.meant.get(key):
+            raise outlines.NotYet(f"PersistentVolumeClaim {key} to be bound to a volume")
+        raise outlines.NotYet(
+            f"a volume for PersistentVolumeClaim {key}: class {name} gives one only when kube-scheduler places a pod, and it "
+            f"places none with spec.nodeName; make the pod anew with the nodeSelector {levels.HOSTNAME}: {pod.node} instead"
+        )
 
 
 def _named(pod: pods.Pod, terms: volumes.Terms) -> volumes.Terms:
