@@ -182,6 +182,8 @@ class World:
         PersistentVolumeClaims that are kept for a gang, which others have left them for, and until when.
     thought_away : frozenset of str
         Pods by UID that do not count as users of volumes while it is asked what others could do without them.
+    with_quota : frozenset of str
+        The tenants that the quotas name.
     """
 
     api: client.Client
@@ -216,6 +218,7 @@ class World:
     standalone: dict[mirror.Key, claims.Claim] = field(default_factory=dict)
     zone_labels: Counter[frozenset[str]] = field(default_factory=Counter)
     unreleased: set[tuple[str, str]] = field(default_factory=set)
+    with_quota: frozenset[str] = frozenset()
 
     def __post_init__(self) -> None:
         self.live = fleet.Fleet(self.options, self.gangs.mark_waiting, allocated=self._devices_in_use)

@@ -28,6 +28,8 @@ NAMED_GROUP = "NamedGroup"
 """By the name of a group of another scheduler: all ``pods`` that name it, of whichever gang they are."""
 WATCHED = "Watched"
 """By a kind of objects: something if the cluster serves that kind, and Muster may watch it."""
+TENANT = "Tenant"
+"""By the name of a tenant: something if the quotas name it."""
 
 # JobSet; labels of its Jobs and their pods.
 JOBSET_NAME = names.JOBSET_NAME

@@ -146,6 +146,7 @@ class ControlLoop:
             How long gangs ran under earlier leaders.
         """
         self._assemble()
+        self.known.with_quota = frozenset(self.machine.ledger.quotas)
         now = self._aged_at = self.clock()
         if runs:
             self.core.decide(events.RunTimesRestored(runs), now)
@@ -291,6 +292,9 @@ class ControlLoop:
         if self._quotas is not None:
             quotas, self._quotas = self._quotas, None
             self.core.decide(events.QuotasChanged(quotas), now)
+            if (tenants := frozenset(self.machine.ledger.quotas)) != self.known.with_quota:
+                self.known.with_quota = tenants
+                self.known.gangs.mark_all()  # the queue of a PodGroup may be a tenant now, or no more
             self.core.registry.fleet_changed()  # what no quota could hold is looked at again
             self.rooms.forget()
             self.core.room_appeared = True

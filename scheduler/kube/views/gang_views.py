@@ -522,6 +522,8 @@ class GangView:
             return {"pods": self.known.gangs.naming(namespace, name)}
         if kind == marks.WATCHED:
             return self.known.gangs.objects(kind, namespace, name)
+        if kind == marks.TENANT:
+            return {"metadata": {"name": name}} if name in self.known.with_quota else None
         if kind == marks.REVISIONS:
             return {
                 "items": [self.known.store["revisions"][key] for key in self.known.gangs.revisions(namespace, name)]

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from scheduler.apiserver.json_objects import JsonDict
+from scheduler.gang import queue_config
 from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.gangs.owners import batch_pod_groups, companions, marked_groups
 from scheduler.kube.objects import pods
@@ -223,6 +224,45 @@ def test_a_pod_group_waits_starts_grows_and_shrinks_by_its_tasks(lived: Play, ki
         assert started(town) == "abb" and not running(town, "next")
 
     lived(play, 4)
+
+
+@pytest.mark.parametrize("kind", [VOLCANO, KAI])
+def test_a_queue_is_the_tenant_once_the_quotas_name_it(lived: Play, kind: str) -> None:
+    async def play(town: towns.Town) -> None:
+        async def allow(**gpus: int) -> None:
+            assert town.home.scheduler and town.home.scheduler.loop
+            town.home.scheduler.loop.set_quotas(tuple(queue_config.Quota(*each) for each in gpus.items()))
+            await asyncio.sleep(10)
+
+        await serve(town, kind)
+        await allow(default=4)
+        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2, "queue": "production"}})
+        for name in ("a-0", "a-1"):
+            make(town, name, marked(kind))
+        await asyncio.sleep(10)
+        assert not started(town) and marked_groups.QUEUE_REMEDY in said(town)
+        await allow(default=4, production=16)
+        assert started(town) == "aa"
+
+    lived(play, 2)
+
+
+@pytest.mark.parametrize(
+    ("on_pods", "on_group", "on_namespace", "tenant"),
+    [
+        ({}, {}, {}, "q"),
+        ({names.TENANT: "a"}, {}, {}, "a"),
+        ({}, {names.TENANT: "b"}, {}, "b"),
+        ({}, {}, {names.ONLY_TENANT: "c"}, "c"),
+    ],
+)
+def test_labels_come_before_a_queue(on_pods: JsonDict, on_group: JsonDict, on_namespace: JsonDict, tenant: str) -> None:
+    cluster = bodies.Cluster(group(VOLCANO, {"queue": "q"}, labels=on_group))
+    cluster.items[marks.TENANT, "", "q"] = {}
+    cluster.items[marks.NAMESPACE, "", "ml"] = {"metadata": {"labels": on_namespace}}
+    seen = cluster.gang(bodies.pod("a-0", **marked(VOLCANO) | {"labels": on_pods}))
+    assert seen.gang and seen.gang.tenant == tenant
+    assert any(marked_groups.unread(seen, cluster.find)) == (tenant != "q")
 
 
 @pytest.mark.parametrize("tasks", ["aaaabb", "aabb"])

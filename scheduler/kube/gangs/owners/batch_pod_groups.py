@@ -4,7 +4,7 @@ Where the cluster does not serve such a kind, or Muster may not watch it, the ma
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from scheduler import bad_input
@@ -12,6 +12,7 @@ from scheduler.apiserver.json_objects import JsonDict, JsonObject
 from scheduler.kube.gangs import marks, outlines
 from scheduler.kube.gangs.owners import group_marks
 from scheduler.kube.objects import pods
+from scheduler.model import names
 
 VERSIONS = {
     marks.VOLCANO_POD_GROUP: "scheduling.volcano.sh/v1beta1",
@@ -53,6 +54,19 @@ class Group:
         """Return the node label of which all its pods have to share a value, "" for none; KAI needs a topology for it."""
         wanted = self.spec.get("topologyConstraint") or {}
         return str(wanted.get(LEVEL) or "") if wanted.get("topology") else ""
+
+    @property
+    def queue(self) -> str:
+        """Return the queue that it names; "" for none, and for the one that operators write where users name none."""
+        queue = str(self.spec.get("queue") or "")
+        return "" if ("queue", queue) in WITHOUT_WISH else queue
+
+    def with_tenant(self, objects: outlines.Objects) -> "Group":
+        """Return it with its queue as the label of its tenant, unless it has that label or the quotas name no such tenant."""
+        if self.item is None or not self.queue or objects(marks.TENANT, "", self.queue) is None:
+            return self
+        metadata = {**self.item["metadata"], "labels": {names.TENANT: self.queue, **outlines.labels(self.item)}}
+        return replace(self, item={**self.item, "metadata": metadata})
 
     def least(self) -> int:
         """Return how many pods it needs; KAI reads no ``minMember`` beside subgroups.

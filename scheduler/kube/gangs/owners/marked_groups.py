@@ -28,6 +28,10 @@ REMEDY = f"for one gang, annotate all its pods with {names.GANG_NAME} and {names
 
 INSTEAD = f"it goes by the pods' tenant, their priorityClassName and the annotations {names.PREFIX}*"
 
+QUEUE = "spec.queue"
+
+QUEUE_REMEDY = f"for a queue's quota, name it as a tenant in --quotas and in the pods' label {names.TENANT}"
+
 
 @dataclass(frozen=True, slots=True)
 class Needs:
@@ -54,7 +58,7 @@ def read(
 ) -> tuple[outlines.GangOutline, ...]:
     """Outline the gang of the pods that exist, from their minimum on, as that of a PodGroup."""
     groups = _pod_groups(members, objects)
-    only = groups[0] if len(groups) == 1 and linked_groups.JOINT not in identity.owner else None
+    only = groups[0].with_tenant(objects) if len(groups) == 1 and linked_groups.JOINT not in identity.owner else None
     where = only.where if only else f"group {identity.namespace}/{identity.owner}"
     members = namesakes.without_former(members, only.item if only else None)
     living = [pod for pod in members if not pod.gone]
@@ -84,7 +88,8 @@ def described(members: Sequence[pods.Pod], objects: outlines.Objects) -> JsonObj
         Linked PodGroups ask Muster for different things.
     """
     merged: dict[str, dict[str, str]] = {"labels": {}, "annotations": {}}
-    for group in _pod_groups(members, objects):
+    groups = _pod_groups(members, objects)
+    for group in [groups[0].with_tenant(objects)] if len(groups) == 1 else groups:
         for kind, entries in merged.items():
             for key, value in ((group.item or {}).get("metadata", {}).get(kind) or {}).items():
                 if entries.setdefault(key, value) != value and key in (*annotations.READ, names.TENANT):
@@ -217,8 +222,11 @@ def _unread_fields(workload: observed_gangs.ObservedGang, group: batch_pod_group
             fields.append("the minimums of its parts, but only their sum")
     except ValueError:
         return  # the gang is refused for it
+    if workload.gang is not None and workload.gang.tenant == group.queue:
+        fields = [field for field in fields if field != QUEUE]
     if fields:
-        yield f"of {group.where} Muster does not read {', '.join(fields)}; {INSTEAD}"
+        remedy = f"; {QUEUE_REMEDY}" if QUEUE in fields else ""
+        yield f"of {group.where} Muster does not read {', '.join(fields)}; {INSTEAD}{remedy}"
 
 
 def disagreement(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> str:
