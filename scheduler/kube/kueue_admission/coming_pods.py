@@ -1,7 +1,8 @@
 """The pods that come when a Workload is admitted again after some have finished: fewer than Kueue has admitted.
 
 Kueue counts the pods of a JobSet that have succeeded until their whole Job has, and assigns places to them too. Of a Job it
-counts only the pods that are left, but assigns places only to whole slices: the others wait until a place is free.
+counts the indices that have failed for good as left, and it assigns places only to whole slices: the others wait until a
+place is free.
 """
 
 from collections import Counter
@@ -24,12 +25,18 @@ def of(asked: kueue.Workload, identity: observed_gangs.Identity, objects: outlin
     podsets = asked.podsets
     if identity.kind == marks.JOBSET:
         stages = jobsets.read(identity, (), objects)
-        podsets = tuple(_unfinished(podset, stages) for podset in podsets)
+        podsets = tuple(_of_replicated_job(podset, stages) for podset in podsets)
     elif identity.kind == marks.JOB:
         [job] = jobs.read(identity, (), objects)
-        if any(len(part.slots) < part.full for part in job.parts):
-            podsets = tuple(map(_with_places, podsets))
+        [part] = job.parts
+        if len(part.slots) < part.full:
+            podsets = tuple(_of_job(podset, part) for podset in podsets)
     return replace(asked, podsets=tuple(podset for podset in podsets if podset.count) or asked.podsets)
+
+
+def _of_job(podset: kueue.PodSet, part: outlines.RoleOutline) -> kueue.PodSet:
+    """Return the pod set of a Job without its finished pods, and without those that have no place."""
+    return _unfinished(_with_places(podset), sorted(part.slots), part.numbered)
 
 
 def _with_places(podset: kueue.PodSet) -> kueue.PodSet:
@@ -38,19 +45,27 @@ def _with_places(podset: kueue.PodSet) -> kueue.PodSet:
     return replace(podset, count=places) if 0 < places < podset.count else podset
 
 
-def _unfinished(podset: kueue.PodSet, stages: Sequence[outlines.GangOutline]) -> kueue.PodSet:
-    """Return the pod set of a replicated job without its finished pods, and with the places that the others will get.
+def _of_replicated_job(podset: kueue.PodSet, stages: Sequence[outlines.GangOutline]) -> kueue.PodSet:
+    """Return the pod set of a replicated job without its finished pods."""
+    parts = [part for stage in stages for part in stage.parts if part.role == podset.name]
+    if not parts:
+        return podset
+    left = sorted(slot for part in parts for slot in part.slots)
+    return _unfinished(podset, left, parts[0].span == podset.count and _is_indexed(podset, stages[0]))
+
+
+def _unfinished(podset: kueue.PodSet, left: Sequence[int], by_index: bool) -> kueue.PodSet:
+    """Return a pod set with the pods that are left, and with the places that they will get.
 
     Kueue gives each pod the place of its index where all indices have one. Otherwise it fills the domains in their order.
     """
-    parts = [part for stage in stages for part in stage.parts if part.role == podset.name]
-    left, assignment = sorted(slot for part in parts for slot in part.slots), podset.assignment
-    if not parts or len(left) >= podset.count or (assignment and assignment.count < podset.count):
+    assignment = podset.assignment
+    if len(left) >= podset.count or (assignment and assignment.count < podset.count):
         return podset
     if assignment is not None:
         domains = sorted(assignment.domains, key=lambda domain: domain.values)
         places = [domain.values for domain in domains for _ in range(domain.count)]
-        ranks = left if parts[0].span == podset.count and _is_indexed(podset, stages[0]) else range(len(left))
+        ranks = left if by_index and all(index < len(places) for index in left) else range(len(left))
         taken = Counter(places[rank] for rank in ranks)
         assignment = replace(assignment, domains=tuple(kueue.Domain(*each) for each in taken.items()))
     unsliced = replace(podset.request, slice_level="", slice_size=0, layers=())  # they need not divide what is left

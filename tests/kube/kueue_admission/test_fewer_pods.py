@@ -198,3 +198,17 @@ async def test_a_group_with_fast_admission_does_not_wait_for_its_stateful_set(ho
     await state(home, "group", "Ready")
     await home.create(*group.values())
     await home.bound("head", "web-0")
+
+
+@pytest.mark.parametrize("domains", [0, 4])
+async def test_a_job_needs_no_room_for_indices_that_have_failed_for_good(home: live.Cluster, domains: int) -> None:
+    """Kueue counts only the pods that have succeeded as done."""
+    hosts = sorted(await nodes(home))[:domains]
+    await job(home, "ring", 4)
+    await home.api.patch(f"{JOB}/status", {"status": {"failedIndexes": "0,1"}}, client.MERGE)
+    await home.start()
+    await admit(home, "ring", 4, dict.fromkeys(hosts, 1))
+    await state(home, "ring", "Ready")
+    [holding] = shell(home).machine.held
+    assert holding.gang.size == 2
+    assert [place.domain for place in holding.gang.roles[0].places] == hosts[2:]
