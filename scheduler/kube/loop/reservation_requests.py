@@ -1,12 +1,12 @@
 """Keeps devices for gangs whose pods do not exist yet, as Kueue's admission check asks."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from scheduler.gang import events, replacements
 from scheduler.kube.cluster import mirror
 from scheduler.kube.gangs import identities, observed_gangs
-from scheduler.kube.loop import decisions, gang_updates, patience
+from scheduler.kube.loop import decisions, gang_updates, patience, room_search
 from scheduler.kube.objects import kueue, pods
 from scheduler.kube.reports import reservation_answer, true_reasons
 from scheduler.kube.tracking import messages, tracked_gangs
@@ -39,6 +39,7 @@ class ReservationRequests:
     _unasked: dict[str, float] = field(default_factory=dict)
     _ended: set[str] = field(default_factory=set)
     _obstacles: dict[str, str] = field(default_factory=dict)
+    _rooms: room_search.ImmediateSearch = field(default_factory=room_search.ImmediateSearch)
 
     def changed(self, change: mirror.Change) -> None:
         """Take note of Workloads that will not ask again, or whose pods wait for something else now."""
@@ -70,7 +71,7 @@ class ReservationRequests:
         for key, answer in answers.items():
             gang = self.core.registry.gangs.get(key)
             if gang is not None and gang.reserver and key not in self.core.machine.held:
-                self.core.executor.answer(gang.reserver, answer)
+                self.core.executor.answer(gang.reserver, self._with_offer(gang, answer, now))
                 if isinstance(answer, reservation_answer.Wait):
                     self.core.declined[key] = gang.reserver, gang
                     self._unasked[key] = now + ASKS_AGAIN_S
@@ -80,6 +81,20 @@ class ReservationRequests:
         self._say_unasked(now)
         if self.core.answers:  # what was given back started some, and was too little for others
             self.core.known.wake.set()
+
+    def _with_offer(
+        self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer, now: float
+    ) -> reservation_answer.Answer:
+        """Return a refusal with what would let the gang start, and say that in its status: Kueue preempts only for quota."""
+        if not isinstance(answer, reservation_answer.Wait) or answer.soon:
+            return answer
+        offer = self._rooms.offer(self.core.machine, gang.key, now)
+        refusal = true_reasons.why(self.core.machine, gang.key) if offer is not None else None
+        if offer is None or refusal is None:
+            return answer
+        beside = self.core.beside(gang, refusal)
+        self.core.executor.say_offered(gang, refusal, offer, beside)
+        return replace(answer, message=f"{messages.refusal_text(refusal)}; {messages.offered(offer)}{beside}")
 
     def _forget_ended(self) -> None:
         """Delete the records that say why Workloads wait which do not any more: their owners may stay for long."""

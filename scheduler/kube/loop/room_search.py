@@ -97,6 +97,26 @@ class RoomSearch:
                 yield entry.gang.name, at + AGAIN_S
 
 
+@dataclass(slots=True, eq=False)
+class ImmediateSearch:
+    """Looks for gangs that are in the queue only until Kueue has its answer, and so can't wait for their turn.
+
+    Such questions come in bursts. So searches may use their `SHARE` of the next `AGAIN_S` in advance.
+    """
+
+    clock: Callable[[], float] = time.perf_counter
+    _free_at: float = -math.inf
+
+    def offer(self, core: decision_machine.Machine, name: str, now: float) -> room_search.Offer | None:
+        """Return what would let a gang start; None also where there is no time to look."""
+        if not core.config.offers or self._free_at > now + AGAIN_S:
+            return None
+        began = self.clock()
+        offer = core.offer(name, now)
+        self._free_at = max(self._free_at, now) + SHARE * (self.clock() - began)
+        return offer
+
+
 def _first(core: decision_machine.Machine) -> str:
     """Return the gang that others are said to be behind; "" where they may overtake."""
     head = core.queue.head() if core.config.mode in ("fifo", "easy") else None

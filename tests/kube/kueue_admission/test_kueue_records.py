@@ -145,3 +145,16 @@ async def test_a_refusal_is_not_told_as_news_while_kueue_does_not_ask(
     await state(home, "ring", "Retry")
     await home.api.delete(workload_path("ring"))
     await no_record(home)
+
+
+async def test_an_important_workload_without_room_is_told_who_would_have_to_leave(home: live.Cluster) -> None:
+    """Kueue preempts only for quota, and the gang is in the queue for no longer than the question."""
+    await home.start(preempt="offer")
+    await home.create(live.pod("other"))
+    await home.bound("other")
+    await job(home, "ring", 4, priority=1000)
+    await admit(home, "ring", 4)
+    message = (await state(home, "ring", "Retry"))["message"]
+    assert "default/pod-other (priority 0)" in message
+    assert "--preempt execute does that" in message
+    await home.until(status(home, "job-ring", "--preempt execute does that"))
