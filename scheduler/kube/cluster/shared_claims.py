@@ -195,10 +195,9 @@ def all_served(members: Iterable[pods.Pod], known: world.World) -> bool:
 
 
 def _inherits(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether a lone pod that runs is the first of its claim by now: as a gang it can be evicted with the others."""
-    gang = known.gangs.gang_of((pod.namespace, pod.name))
-    alone = gang is not None and gang.kind == "Pod" and len(ownership.planned_claims(pod, known)) == 1
-    return alone and bool(pod.node) and not pod.deleting and holder(pod, known) is None
+    """Return whether a pod that runs is the first of its claim by now: its gang counts in the quota, and can be evicted."""
+    single = len(ownership.planned_claims(pod, known)) == 1
+    return single and bool(pod.node) and not pod.deleting and holder(pod, known) is None
 
 
 def _served(pod: pods.Pod, known: world.World) -> bool:

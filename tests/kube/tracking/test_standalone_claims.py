@@ -12,7 +12,7 @@ import pytest
 from scheduler.apiserver import client, paths
 from scheduler.model import names
 from tests.kube import live
-from tests.kube.cluster.test_not_ours import share, sharing
+from tests.kube.cluster.test_not_ours import all_bound, share, sharing
 from tests.kube.cluster.test_pods_beside_others import nodes, notes
 
 CLAIM = paths.of(paths.RESOURCE, "resourceclaims", "default", "common")
@@ -137,25 +137,40 @@ async def test_the_event_of_a_plan_counts_the_pods_that_share_its_devices(home: 
     assert note.endswith("; 2 more pods share the devices")
 
 
-@pytest.mark.parametrize("sharers", ["ab", "abc"])
-async def test_a_claim_counts_in_the_quota_until_its_last_pod_is_gone(tmp_path: Path, sharers: str) -> None:
+@pytest.fixture
+async def limited(tmp_path: Path) -> AsyncIterator[live.Cluster]:
+    """Return two nodes, and a quota for one."""
     spec = {"tenants": [{"name": "default", "nominal": 8}]}
     (tmp_path / "quotas.yaml").write_text(json.dumps({"apiVersion": names.API_VERSION, "kind": "Quotas", "spec": spec}))
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
         await share(home)
         await home.start(quotas=str(tmp_path / "quotas.yaml"))
-        await run(home, *map(sharing, sharers))
-        await home.create(live.pod("next"))
-        assert "TenantQuotaExceeded" in " ".join(await home.until(lambda: notes(home, "next")))
-        assert home.scheduler and home.scheduler.loop
-        machine = home.scheduler.loop.machine
+        yield home
 
-        async def holds(name: str) -> bool:
-            return f"default/pod-{name}" in machine.held
 
-        for name, heir in itertools.pairwise(sharers):
-            await delete(home, name)
-            await home.until(functools.partial(holds, heir))
-            assert not await holds("next") and not machine.hidden
-        await delete(home, sharers[-1])
-        await home.bound("next")
+@pytest.mark.parametrize("sharers", ["ab", "abc"])
+async def test_a_claim_counts_in_the_quota_until_its_last_pod_is_gone(limited: live.Cluster, sharers: str) -> None:
+    await run(limited, *map(sharing, sharers))
+    await limited.create(live.pod("next"))
+    assert "TenantQuotaExceeded" in " ".join(await limited.until(lambda: notes(limited, "next")))
+    assert limited.scheduler and limited.scheduler.loop
+    machine = limited.scheduler.loop.machine
+
+    async def holds(name: str) -> bool:
+        return f"default/pod-{name}" in machine.held
+
+    for name, heir in itertools.pairwise(sharers):
+        await delete(limited, name)
+        await limited.until(functools.partial(holds, heir))
+        assert not await holds("next") and not machine.hidden
+    await delete(limited, sharers[-1])
+    await limited.bound("next")
+
+
+async def test_a_gang_counts_in_the_quota_when_the_pod_that_was_planned_has_ended(limited: live.Cluster) -> None:
+    await limited.create(*(sharing(name, gang="g", size=3) for name in "abc"))
+    await all_bound(limited)
+    [first] = [name for name, pod in (await limited.pods()).items() if "affinity" in pod["spec"]]
+    await limited.api.patch(paths.of("v1", "pods", "default", first, "status"), {"status": {"phase": "Succeeded"}})
+    await limited.create(live.pod("next"))
+    assert "TenantQuotaExceeded" in " ".join(await limited.until(lambda: notes(limited, "next")))
