@@ -235,6 +235,7 @@ async def test_a_gang_that_lacks_pods_says_that_devices_are_kept(home: live.Clus
     await home.api.patch(paths.of("v1", "pods", "default", "ring-0"), {"metadata": {"labels": {"seen": "again"}}})
     said = await home.until(status(home, "job-ring", "waiting for 1 of 2 pods"))
     assert "devices are kept" in said["message"]
+    assert "Events FailedCreate" in said["message"]
 
 
 async def test_an_assignment_that_waits_for_the_check_is_followed_when_it_comes(home: live.Cluster) -> None:
