@@ -91,7 +91,7 @@ class ControlPlane:
         argv += [f"--service-account-key-file={accounts.cert}", f"--service-account-signing-key-file={accounts.key}"]
         argv += ["--service-cluster-ip-range=10.96.0.0/16", "--max-requests-inflight=3000"]
         argv += ["--max-mutating-requests-inflight=1000", f"--cert-dir={self.folder / 'apiserver'}"]
-        argv += ["--delete-collection-workers=16"]  # with one, it takes 40 s to clear a burst of 1,500 pods away
+        argv += ["--delete-collection-workers=16"]  # with one, a burst of 1,500 pods takes twice as long to clear
         argv += self._gates()
         if self.audit is not None:
             argv += self.audit.flags()
