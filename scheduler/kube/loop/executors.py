@@ -18,7 +18,7 @@ from scheduler.kube.objects import claims, pods
 from scheduler.kube.reports import gang_reports, job_advice, reservation_answer, share_advice
 from scheduler.kube.tracking import messages, observers, tracked_gangs
 from scheduler.kube.writer import devices_free, evictors, fenced_client, kubernetes_events, plan_writer
-from scheduler.model import names
+from scheduler.model import names, reasons
 
 NAMED = 3
 """Pods that an Event names."""
@@ -320,7 +320,7 @@ class Executor(gang_reports.GangReports):
     def replace(self, gang: tracked_gangs.TrackedGang, lost: Sequence[pods.Pod]) -> None:
         """Have some pods of a gang deleted whose nodes are gone, or can start nothing new; the others run on."""
         nodes = ", ".join(sorted({pod.place or "a node that is gone" for pod in lost}))
-        count = f"{len(lost)} of {len(gang.workload.members)} pods are deleted"
+        count = messages.deleted(gang, lost)
         left = all(self.known.live.node(pod.place) is None for pod in lost)
         follows = messages.where(gang) if any(pod.owner.uid for pod in lost) else messages.NOT_REMADE
         text = f"{count}: {nodes} {'left the cluster' if left else 'can start nothing new'}; {follows}"
@@ -331,15 +331,15 @@ class Executor(gang_reports.GangReports):
     def replace_driverless(self, gang: tracked_gangs.TrackedGang, stuck: list[pods.Pod]) -> None:
         """Have bound pods of a gang deleted whose driver has gone before they started; the others run on."""
         nodes = ", ".join(sorted({pod.node for pod in stuck}))
-        count = f"{len(stuck)} of {len(gang.workload.members)} pods are deleted, to be made anew"
-        text = f"{count}: {messages.NO_DRIVER} {nodes}, so they can't start there"
+        why = f"{messages.NO_DRIVER} {nodes}, so no pod with claims can start there"
+        text = f"{messages.deleted(gang, stuck)}, to be made anew: {why}"
         self._record(gang, kubernetes_events.Reason.PODS_REPLACED, text)
         reason = effects.Eviction.DEVICE_FAILED.value
         self._later(f"replace pods of {gang.key}", self.evictor.evict(stuck, reason, evictors.DRIVERLESS))
 
     def shrink(self, gang: tracked_gangs.TrackedGang, spare: Sequence[pods.Pod], reason: effects.Eviction) -> None:
         """Have pods deleted that a gang gives up for another one; the others run on."""
-        some = ", ".join(pod.name for pod in spare[:NAMED]) + (", ..." if len(spare) > NAMED else "")
+        some = reasons.first([pod.name for pod in spare], NAMED)
         text = f"pods above the minimum are deleted ({some}): {messages.shrunk(reason, len(gang.ranked))}"
         self._record(gang, kubernetes_events.Reason.GANG_SHRUNK, text)
         self._later(f"shrink {gang.key}", self.evictor.evict(spare, reason.value, evictors.SPARE))

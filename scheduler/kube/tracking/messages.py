@@ -1,7 +1,7 @@
 """What users read about a gang, in plain sentences."""
 
 from collections import Counter
-from collections.abc import Container
+from collections.abc import Container, Sequence
 
 from scheduler.gang import effects, room_search
 from scheduler.kube.cluster import fleet
@@ -367,6 +367,12 @@ def evicted(gang: tracked_gangs.TrackedGang, reason: effects.Eviction, lost_gpu_
     if _is_one_pod(gang):
         return f"the pod is deleted: {why}; {ONE_NOT_REMADE if gang.bare else 'its controller has to make another'}"
     return f"the pods are deleted: {why}; {NOT_REMADE if gang.bare else 'the gang waits for its pods to be made anew'}"
+
+
+def deleted(gang: tracked_gangs.TrackedGang, some: Sequence[pods.Pod]) -> str:
+    """Say how many pods of a gang are deleted."""
+    members = reasons.counted(len(gang.workload.members), "pod")
+    return f"{len(some)} of {members} {'is' if len(some) == 1 else 'are'} deleted"
 
 
 def _is_one_pod(gang: tracked_gangs.TrackedGang) -> bool:
