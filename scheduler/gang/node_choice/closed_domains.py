@@ -39,9 +39,7 @@ class Drain:
     until: float = -math.inf
 
     def __str__(self) -> str:
-        names = sorted(self.nodes)
-        more = f" and {len(names) - NAMED} more" if len(names) > NAMED else ""
-        return f"{', '.join(names[:NAMED])}{more}"
+        return reasons.some(sorted(self.nodes), NAMED)
 
 
 def of_others(gang: gangs.Gang, held: Iterable[holdings.Holding], tree: trees.CompiledTree) -> Iterator[str]:

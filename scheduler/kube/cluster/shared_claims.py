@@ -14,7 +14,7 @@ from scheduler.kube.cluster import ownership, world
 from scheduler.kube.cluster.node_choice import pod_affinity
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import claims, pods, volumes
-from scheduler.model import names, node_admission
+from scheduler.model import names, node_admission, reasons
 
 NAMED = 3
 """Pods that a message names."""
@@ -35,9 +35,8 @@ def problem(members: Iterable[pods.Pod], known: world.World) -> str:
             why = "it ties them to one node, and their podAntiAffinity keeps them off each other"
         else:
             continue
-        several = ", ".join(user.name for user in users[:NAMED])
-        rest = f" and {len(users) - NAMED} more" if len(users) > NAMED else ""
-        return f"ResourceClaim {claim.namespace}/{claim.name} is used by pods {several}{rest}: {why}; {remedy}"
+        several = reasons.some([user.name for user in users], NAMED)
+        return f"ResourceClaim {claim.namespace}/{claim.name} is used by pods {several}: {why}; {remedy}"
     return ""
 
 

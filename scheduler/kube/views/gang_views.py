@@ -6,7 +6,7 @@ from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from scheduler.kube.cluster import fleet, foreign_usage, ownership, served_pools, shared_claims, world
+from scheduler.kube.cluster import fleet, foreign_usage, gang_index, ownership, served_pools, shared_claims, world
 from scheduler.kube.cluster.node_choice import (
     allocated_claims,
     attached_volumes,
@@ -42,15 +42,9 @@ from scheduler.placement import engine
 from scheduler.snapshot import admissions, snapshots
 
 PLURALS = {
+    **gang_index.GROUPS,
     marks.JOBSET: "jobsets",
-    marks.JOB: "jobs",
     marks.LWS: "leaderworkersets",
-    marks.POD_GROUP: "podgroups",
-    marks.COMPOSITE_POD_GROUP: "compositepodgroups",
-    marks.SIGS_POD_GROUP: "podgroups.x-k8s.io",
-    marks.VOLCANO_POD_GROUP: "podgroups.volcano.sh",
-    marks.KAI_POD_GROUP: "podgroups.run.ai",
-    marks.KOORDINATOR_POD_GROUP: "podgroups.sigs.k8s.io",
     marks.WORKLOAD: "workloads.raw",
 }
 """Store by kind of the objects that describe gangs."""
