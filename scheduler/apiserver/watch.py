@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 import time
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -214,4 +215,22 @@ async def _lines(response: aiohttp.ClientResponse, stall_s: float, gather_s: flo
         now = time.monotonic()
         came.extend(now for _ in whole)
         if gather_s and len(came) == BUSY and now - came[0] < 1.0 and len(chunk) < BACKLOG:
-            await asyncio.sleep(gather_s)
+            await gather(response, gather_s)
+
+
+async def gather(response: aiohttp.ClientResponse, seconds: float) -> None:
+    """Wait while events gather in the kernel: each would else wake this process to be decrypted alone."""
+    transport = response.connection.transport if response.connection else None
+    own: socket.socket | None = transport.get_extra_info("socket") if transport else None
+    _wake_at(own, BACKLOG)
+    try:
+        await asyncio.sleep(seconds)
+    finally:
+        _wake_at(own, 1)
+
+
+def _wake_at(own: socket.socket | None, size: int) -> None:
+    """Have a socket count as readable once it holds so many bytes."""
+    if own is not None:
+        with contextlib.suppress(OSError):  # it was closed meanwhile
+            own.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)
