@@ -52,6 +52,8 @@ class Taken:
     ----------
     plain, foreign : list of Burst
         Pods without claims, by stock and beside Muster.
+    least : list of Burst
+        The same beside a Muster that takes no time itself.
     gangs : dict of pods to bursts
     decided_s : dict of pods to seconds
         In which Muster says that it decided about each gang.
@@ -66,6 +68,7 @@ class Taken:
     plain: list[burst.Burst] = field(default_factory=list)
     lone: list[burst.Burst] = field(default_factory=list)
     foreign: list[burst.Burst] = field(default_factory=list)
+    least: list[burst.Burst] = field(default_factory=list)
     gangs: dict[int, list[burst.Burst]] = field(default_factory=dict)
     decided_s: dict[int, list[float]] = field(default_factory=dict)
     sync_s: list[float] = field(default_factory=list)
@@ -76,6 +79,7 @@ class Taken:
 
     def bursts(self) -> Iterator[tuple[str, list[burst.Burst]]]:
         yield from (("stock", self.stock), ("plain", self.plain), ("lone", self.lone), ("foreign", self.foreign))
+        yield "least", self.least
         yield from ((f"gangs of {pods}", gang) for pods, gang in self.gangs.items())
 
 
@@ -122,6 +126,11 @@ class Bench(stock.Bench):
         """Return how many times as fast pods without claims are bound beside Muster, the median of the rounds."""
         taken = self._taken(fleet)
         return _median([ours.rate / theirs.rate for theirs, ours in zip(taken.plain, taken.foreign, strict=True)])
+
+    def foreign_limit(self, fleet: presets.Fleet) -> tuple[float, str]:
+        """Return what `foreign_ratio` would be if Muster's own process took no time."""
+        taken = self._taken(fleet)
+        return _median([ours.rate / theirs.rate for theirs, ours in zip(taken.plain, taken.least, strict=True)])
 
     def foreign_cost(self, fleet: presets.Fleet) -> tuple[float, str]:
         """Return the processor time of all programs for a pod without claims, as a multiple of that without Muster."""
@@ -193,6 +202,7 @@ async def _take_unclaimed(made: clusters.Cluster, rounds: int) -> Taken:
         for number in range(rounds):
             await burst.run(api, f"plain-warm-{number}", warm)
             taken.plain.append(await _unclaimed(made, api, f"plain-{number}", taken, "stock, no claims"))
+            await _limit(made, api, number, taken, ours)
             taken.sync_s.append(await ours.on())
             await burst.run(api, f"foreign-warm-{number}", warm)
             taken.foreign.append(await _unclaimed(made, api, f"foreign-{number}", taken, "Muster, no claims"))
@@ -207,6 +217,7 @@ async def _take(made: clusters.Cluster, nodes: int, rounds: int) -> Taken:
         ours = await product.Product.install(made, api)
         for number in range(rounds):
             await _stock(made, api, number, nodes, taken)
+            await _limit(made, api, number, taken, ours)
             taken.sync_s.append(await ours.on())
             await _muster(made, api, number, nodes, taken, ours)
             await ours.off()
@@ -219,6 +230,12 @@ async def _stock(made: clusters.Cluster, api: client.Client, number: int, nodes:
     taken.stock.append(await burst.run(api, f"stock-{number}", burst.Shape(PODS[nodes]), settled=spent.stop))
     taken.costs.setdefault("stock", []).append(spent)
     taken.plain.append(await _unclaimed(made, api, f"plain-{number}", taken, "stock, no claims"))
+
+
+async def _limit(made: clusters.Cluster, api: client.Client, number: int, taken: Taken, ours: product.Product) -> None:
+    async with ours.idle():
+        await burst.run(api, f"least-warm-{number}", burst.Shape(WARM_PODS, gpus=0))
+        taken.least.append(await _unclaimed(made, api, f"least-{number}", taken, "limit, no claims"))
 
 
 async def _unclaimed(made: clusters.Cluster, api: client.Client, name: str, taken: Taken, who: str) -> burst.Burst:
@@ -307,3 +324,4 @@ def _unclaimed_figures(made: Bench, fleet: presets.Fleet) -> Iterator[tuple[str,
     yield f"pods without claims bound {where}", functools.partial(made.foreign_rate, fleet)
     yield f"pods without claims, times stock {where}", functools.partial(made.foreign_ratio, fleet)
     yield f"pods without claims, times the CPU of stock {where}", functools.partial(made.foreign_cost, fleet)
+    yield f"pods without claims, limit times stock {where}", functools.partial(made.foreign_limit, fleet)

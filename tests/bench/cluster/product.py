@@ -4,15 +4,20 @@ Off is stock: no process of ours, no taint rule, kube-scheduler with its default
 webhook does not look at.
 """
 
+import asyncio
+import contextlib
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+import aiohttp
 import psutil
 from prometheus_client import parser
 
-from scheduler.apiserver import client
+from scheduler.apiserver import client, watch
+from scheduler.kube.cluster import mirror
+from tests.bench import figure
 from tests.kube import live
 from tests.live import sites
 from tests.testbed import clusters
@@ -68,6 +73,20 @@ class Product:
             await self.api.delete(f"/apis/{rule['apiVersion']}/devicetaintrules/{rule['metadata']['name']}")
         self._schedule({})
 
+    @contextlib.asynccontextmanager
+    async def idle(self) -> AsyncIterator[None]:
+        """Cost the control plane what Muster does, without Muster: its extenders are named, and all pods are watched."""
+        self._schedule({"extenders": self.site.extenders()})
+        async with await self.api.open("GET", "/api/v1/pods", params={"watch": "1"}) as response:
+            dropping = asyncio.create_task(_drop(response))
+            try:
+                yield
+                if dropping.done():
+                    raise figure.Missing("the watch of all pods ended early")
+            finally:
+                dropping.cancel()
+                await asyncio.gather(dropping, return_exceptions=True)
+
     @property
     def part(self) -> process.Process:
         """Return the program, while it is on."""
@@ -98,6 +117,13 @@ class Product:
         """Start kube-scheduler anew with a changed configuration."""
         self.site.home.parts.stop("kube-scheduler")
         self.site.home.control.start_scheduler(changes)
+
+
+async def _drop(response: aiohttp.ClientResponse) -> None:
+    """Take the bytes of a watch without reading them."""
+    while chunk := await response.content.readany():
+        if len(chunk) < watch.BACKLOG:
+            await watch.gather(response, mirror.GATHER_S)
 
 
 def grown(before: Metrics, after: Metrics, name: str, **labels: str) -> float:
