@@ -53,6 +53,8 @@ class ForeignUsage:
         claim itself while it is being deleted.
     attached : dict of node to set of str
         Under which names its volumes were reported.
+    coming : dict of str to float
+        Holders that stand in for pods which DaemonSets are about to make, and until when.
     """
 
     reported: dict[str, events.Occupied] = field(default_factory=dict)
@@ -61,6 +63,7 @@ class ForeignUsage:
     users: dict[str, frozenset[str]] = field(default_factory=dict)
     stuck: set[str] = field(default_factory=set)
     attached: dict[str, set[str]] = field(default_factory=dict)
+    coming: dict[str, float] = field(default_factory=dict)
 
     def pod(self, pod: pods.Pod, ours: bool, live: fleet.Fleet | None = None) -> Iterator[events.Event]:
         """Yield what changed about a pod; `ours` for a pod of a gang that the machine holds, and for one that is gone.
@@ -73,14 +76,26 @@ class ForeignUsage:
         if ours or not node or pod.finished:
             yield from self._gone(name)
             return
-        counted = tuple(sorted((name, count) for name, count in (*pod.resources, *pod.extended) if count))
-        use = snapshots.Grant(0, cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib, resources=counted)
+        use = _use(pod)
         machine = live.machine(pod.node) if live is not None and pod.node and is_plugged(pod, live) else None
         if machine is not None and machine.driver and machine.topology.gpus:
             log.warning("GPUs are given out by a device plugin beside the driver", node=pod.node, pod=pod.key)
             use = replace(use, mask=(1 << len(machine.topology.gpus)) - 1, milli=WHOLE_GPU_MILLI)
         yields = pod.priority if pod.node and not use.mask and not pod.claims else None
         yield from self._there(name, node, use, waits=None if pod.node else pod.priority, yields=yields)
+        if self.coming and self.coming.pop(stand_in := _stand_in(node, pod), None) is not None:
+            yield from self._gone(stand_in)
+
+    def expect(self, node: str, like: pods.Pod, until: float) -> Iterator[events.Event]:
+        """Yield that room is left on a node for a pod that a DaemonSet is about to make."""
+        self.coming[_stand_in(node, like)] = until
+        yield from self._there(_stand_in(node, like), node, _use(like), waits=like.priority)
+
+    def not_coming(self, now: float) -> Iterator[events.Event]:
+        """Yield the end of the room that was left for pods which have not come in time."""
+        for holder in [holder for holder, until in self.coming.items() if until <= now]:
+            del self.coming[holder]
+            yield from self._gone(holder)
 
     def claim(self, claim: claims.Claim, ours: bool, live: fleet.Fleet) -> Iterator[events.Event]:
         """Yield what changed about a claim, pool by pool."""
@@ -241,6 +256,15 @@ class ForeignUsage:
             self.stuck.discard(holder)
             self.ending.pop(holder, None)
             yield events.Vacated(called)
+
+
+def _use(pod: pods.Pod) -> snapshots.Grant:
+    counted = tuple(sorted((name, count) for name, count in (*pod.resources, *pod.extended) if count))
+    return snapshots.Grant(0, cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib, resources=counted)
+
+
+def _stand_in(node: str, pod: pods.Pod) -> str:
+    return f"daemon/{node}/{pod.owner.uid}"
 
 
 def _awaiting(pod: pods.Pod) -> str:

@@ -2,12 +2,12 @@
 
 import math
 from collections import Counter
-from collections.abc import Container, Iterable
+from collections.abc import Collection, Container, Iterable
 from dataclasses import dataclass, field
 
 from scheduler.gang import events
 from scheduler.kube.cluster import foreign_devices, foreign_usage, shared_claims, world
-from scheduler.kube.cluster.node_choice import attached_volumes
+from scheduler.kube.cluster.node_choice import attached_volumes, coming_daemons
 from scheduler.kube.loop import decisions, verifiers
 from scheduler.kube.objects import pods
 from scheduler.kube.writer import devices_free
@@ -61,6 +61,7 @@ class UsageUpdates:
         if compiled.scoring is not before.scoring:
             for event in self.foreign.uncounted(self._returned_in_use(before.topology, compiled.topology)):
                 self.core.decide(event, now)
+            self._expect_daemons(_opened(before.topology, compiled.topology), now)
             self.core.decide(events.TopologyChanged(compiled.scoring), now)
             self.core.registry.fleet_changed()
             self._recount(_changed(before.topology, compiled.topology))
@@ -80,9 +81,16 @@ class UsageUpdates:
         if now < self.next_due:
             return
         self.next_due = math.inf
+        self._expect_daemons(self._returned, now)
         for node in self._returned:
             del self._closed[node]
             self.core.decide(events.NodeUncordoned(node), now)
+
+    def _expect_daemons(self, opened: Collection[str], now: float) -> None:
+        """Leave room on some nodes for the pods of DaemonSets, before gangs that wait get there."""
+        for node, like in coming_daemons.expected(opened, self.known):
+            for event in self.foreign.expect(node, like, now + coming_daemons.WAIT_S):
+                self.core.decide(event, now)
 
     def _opens_at(self, now: float) -> float:
         """Return when the returned nodes are opened: at once unless others are out, which may be about to return too."""
@@ -123,8 +131,9 @@ class UsageUpdates:
                 self.core.decide(event, now)
         users = (user for uid in claims for user in self.foreign.users.get(uid, ()))
         self._update_ending((*moved, *users), now)
-        for event in self.foreign.uncounted(()):
+        for event in (*self.foreign.uncounted(()), *self.foreign.not_coming(now)):
             self.core.decide(event, now)
+        self.next_due = min((self.next_due, *self.foreign.coming.values()))
         self._update_overdue(now)
 
     def _update_volumes(self, changed: Iterable[str], now: float) -> None:
@@ -220,6 +229,12 @@ class UsageUpdates:
             if any(row.pool in nodes for row in claim.rows or ()):
                 self.known.moved_claims.setdefault(claim.uid, claim)
         self.known.recount(key for key, pod in self.known.store["pods"].items() if pod.extended and pod.node in nodes)
+
+
+def _opened(before: topologies.Topology, after: topologies.Topology) -> set[str]:
+    """Return the nodes that came, or have other labels or taints."""
+    had = {node.name: (node.labels, node.taints) for node in before.nodes}
+    return {node.name for node in after.nodes if had.get(node.name) != (node.labels, node.taints)}
 
 
 def _changed(before: topologies.Topology, after: topologies.Topology) -> set[str]:

@@ -1,5 +1,6 @@
 """A new node is Ready before all that belongs on it is there; pods that have waited for it leave room for that."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -11,6 +12,7 @@ from scheduler.kube.loop import control_loop
 from tests.kube import live
 from tests.kube.cluster.node_choice import growth
 from tests.kube.cluster.test_pods_beside_others import disks, nodes, notes, storage
+from tests.kube.days import clocks
 from tests.kube.loop import test_members_and_bindings
 
 EBS = "ebs.csi.aws.com"
@@ -54,6 +56,38 @@ async def test_room_is_left_for_the_pod_of_a_daemon_set_while_it_can_still_get_i
     else:
         await home.refuse("daemon", f"0/2 nodes are available: {end}")
     assert await home.bound("b") == {"b": first}
+
+
+@pytest.mark.parametrize("comes", [True, False])
+@pytest.mark.parametrize("how", ["added", "uncordoned", "untainted"])
+@clocks.virtual
+async def test_room_is_left_for_a_pod_that_a_daemon_set_is_about_to_make(
+    how: str, comes: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        [first] = await nodes(home)
+        running = await daemon(home, first)
+        running["spec"]["nodeName"] = first
+        await home.create(running)
+        if how != "added":
+            new, taints = await growth.grow(home), [{"key": "starting", "effect": "NoSchedule"}]
+            closed = {"unschedulable": True} if how == "uncordoned" else {"taints": taints}
+            await home.api.patch(paths.of("v1", "nodes", "", new), {"spec": closed}, client.MERGE)
+        await home.start()
+        await home.create(with_cpus(live.pod("a"), 224))
+        await home.until(lambda: notes(home, "a"))
+        if how == "added":
+            new = await growth.grow(home)
+        else:
+            await home.api.patch(paths.of("v1", "nodes", "", new), {"spec": dict.fromkeys(closed)}, client.MERGE)
+        await asyncio.sleep(1)
+        assert not await home.claims()
+        if comes:
+            running["metadata"]["name"], running["spec"]["nodeName"] = "next", new
+            del running["spec"]["affinity"]
+            await home.create(running)
+        await asyncio.sleep(10)
+        assert bool(await home.claims()) is not comes
 
 
 async def test_a_pod_of_a_daemon_set_is_not_in_its_own_way(home: live.Cluster) -> None:

@@ -1,0 +1,34 @@
+"""Pods that DaemonSets are about to make for a node that has just come, or opened.
+
+Their controller sees the node when Muster does, so pods that have waited for it would be released before these exist.
+Muster reads no DaemonSets: what one will ask for is taken from its pod on another node with GPUs.
+"""
+
+from collections.abc import Collection, Iterator
+
+from scheduler.kube.cluster import world
+from scheduler.kube.objects import nodes, pods
+
+WAIT_S = 3.0
+"""A DaemonSet that has made no pod for a node after so long is taken not to run there."""
+
+
+def expected(names: Collection[str], known: world.World) -> Iterator[tuple[str, pods.Pod]]:
+    """Yield for some nodes a pod of each DaemonSet that may run there and has none for it yet."""
+    samples: dict[str, pods.Pod] = {}
+    served: set[tuple[str, str]] = set()
+    for pod in known.store["pods"].values() if names else ():
+        if pod.owner.kind == "DaemonSet" and not (pod.claims or pod.gone):
+            served.add((pod.node or pod.pinned, pod.owner.uid))
+            if pod.owner.uid not in samples and (machine := known.live.machine(pod.node)) and machine.topology.gpus:
+                samples[pod.owner.uid] = pod
+    for node in filter(None, map(known.live.node, sorted(names))):
+        lacking = (pod for uid, pod in sorted(samples.items()) if (node.name, uid) not in served)
+        yield from ((node.name, pod) for pod in lacking if _may_run(pod, node))
+
+
+def _may_run(pod: pods.Pod, node: nodes.Node) -> bool:
+    """Return whether the selector and tolerations of a pod let its like on a node; its affinity names only its own node."""
+    labels = dict(node.labels)
+    selected = all(each.holds(labels.get(each.key)) for each in pod.nodes.selector)
+    return selected and pod.nodes.tolerates(taint.plain for taint in node.taints)
