@@ -66,6 +66,10 @@ rules:
   - apiGroups: [scheduling.x-k8s.io, scheduling.sigs.k8s.io, scheduling.volcano.sh, scheduling.run.ai]
     resources: [podgroups]
     verbs: [list, watch]
+  # The priority that a PodGroup of Volcano or KAI names.
+  - apiGroups: [scheduling.k8s.io]
+    resources: [priorityclasses]
+    verbs: [list, watch]
   - apiGroups: [inference.networking.k8s.io]
     resources: [inferencepools]
     verbs: [list, watch]

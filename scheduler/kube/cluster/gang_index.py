@@ -15,7 +15,7 @@ from scheduler.model import names
 
 Entry = TypeVar("Entry")
 
-OWNERS = ("jobsets", "jobs", "leaderworkersets", "podgroups.x-k8s.io", "workloads.raw")
+OWNERS = ("jobsets", "jobs", "leaderworkersets", "workloads.raw")
 """Kinds that describe gangs; a change of one concerns the gangs that name it."""
 
 BATCH_GROUPS = {
@@ -98,6 +98,8 @@ class GangIndex:
                 self._mark(self._named.get(change.key, ()))
             case kind if kind == "podgroups.x-k8s.io" or kind in BATCH_GROUPS.values():
                 self._pod_group(change)
+            case "priorityclasses":  # a PodGroup may name it
+                self._mark(sorted({self._identity[key].key for keys in self._grouped.values() for key in keys}))
             case "statefulsets" if change.before is not None and change.before != change.after:
                 self._mark(self._ending_in(change.key[0]))
             case "revisions":

@@ -114,6 +114,9 @@ KINDS = (
         )
         for kind, name in gang_index.BATCH_GROUPS.items()
     ),
+    mirror.Kind(
+        "priorityclasses", _each("scheduling.k8s.io", "priorityclasses", "v1"), batch_pod_groups.read_class, spare=True
+    ),
     mirror.Kind("budgets", _each("policy", "poddisruptionbudgets", "v1"), mirror.raw),
     mirror.Kind("inferencepools", _each("inference.networking.k8s.io", "inferencepools", "v1"), mirror.raw),
     mirror.Kind("workloads.raw", _each("kueue.x-k8s.io", "workloads", *kueue.VERSIONS), mirror.raw),

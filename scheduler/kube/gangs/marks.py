@@ -30,6 +30,7 @@ WATCHED = "Watched"
 """By a kind of objects: something if the cluster serves that kind, and Muster may watch it."""
 TENANT = "Tenant"
 """By the name of a tenant: something if the quotas name it."""
+PRIORITY_CLASS = "PriorityClass"
 
 # JobSet; labels of its Jobs and their pods.
 JOBSET_NAME = names.JOBSET_NAME

@@ -6,7 +6,7 @@ from dataclasses import replace
 from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import marks, outlines, roles, templates, topology_requests
-from scheduler.kube.gangs.owners import group_rules
+from scheduler.kube.gangs.owners import batch_pod_groups, group_rules
 from scheduler.kube.objects import pods
 from scheduler.model import annotations, gangs, names, reasons
 
@@ -40,7 +40,7 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
     latest = outlines.latest(members)
     newest = sorted(range(len(gang_roles)), key=lambda index: latest not in gang_roles[index].seats.values())
     least = min((pod.priority for pod in members), default=0)
-    priority = _priority(outline, members, least)
+    priority = _priority(outline, members, least, objects)
     most = max(
         (seat.pod.priority for part in outline.parts for seat in part.seated if not seat.pod.gone), default=least
     )
@@ -56,7 +56,9 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         min_member=_minimum(outline, everyone, gang_roles, latest is not None),
         preemptible=all(each.preemptible is not False for each in everyone),
         apart=outline.apart,
-        preempts=_may_preempt(outline.item) and all(pod.preempts for pod in members),
+        preempts=_may_preempt(outline.item)
+        and all(pod.preempts for pod in members)
+        and batch_pod_groups.preempts(members, objects),
         balances=_balances(members),
         movable=outline.identity.kind in REMADE or all(pod.owner.uid and not _has_state(pod) for pod in members),
         expected_s=topology_requests.agreed(
@@ -74,7 +76,9 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
     )
 
 
-def with_standing(gang: gangs.Gang, owner: JsonObject, members: Sequence[pods.Pod]) -> gangs.Gang:
+def with_standing(
+    gang: gangs.Gang, owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects = lambda *_: None
+) -> gangs.Gang:
     """Return a gang that was made from its running pods with what its owner and its other pods say of evictions.
 
     Raises
@@ -83,7 +87,9 @@ def with_standing(gang: gangs.Gang, owner: JsonObject, members: Sequence[pods.Po
         An annotation of the owner can't be read.
     """
     living = [pod for pod in members if not pod.gone]
+    with_devices = [pod for pod in living if pod.claims]
     own = group_rules.priority(owner)
+    own = batch_pod_groups.priority(with_devices, objects) if own is None else own
     most = max((pod.priority for pod in living), default=gang.priority)
     above = annotations.read(outlines.annotations(owner), gang.name, whole=False)
     return replace(
@@ -92,7 +98,9 @@ def with_standing(gang: gangs.Gang, owner: JsonObject, members: Sequence[pods.Po
         pod_priority=None if own in (None, gang.priority) else gang.priority,
         top_priority=most if most > gang.priority else None,
         preemptible=gang.preemptible and above.preemptible is not False,
-        preempts=_may_preempt(owner) and all(pod.preempts for pod in living if pod.claims),
+        preempts=_may_preempt(owner)
+        and all(pod.preempts for pod in with_devices)
+        and batch_pod_groups.preempts(with_devices, objects),
         resident=_is_resident(living),
     )
 
@@ -106,10 +114,11 @@ def _may_preempt(owner: JsonObject) -> bool:
     return (owner.get("spec") or {}).get("preemptionPolicy") != "Never"
 
 
-def _priority(outline: outlines.GangOutline, members: Sequence[pods.Pod], least: int) -> int:
-    """Return what the owner says, or the pods: a sandbox that is only kept warm comes after all others of its class."""
-    if outline.priority is not None:
-        return outline.priority
+def _priority(outline: outlines.GangOutline, members: Sequence[pods.Pod], least: int, objects: outlines.Objects) -> int:
+    """Return what the owner, a PodGroup or the pods say: a sandbox that is only kept warm is the last of its class."""
+    given = batch_pod_groups.priority(members, objects) if outline.priority is None else outline.priority
+    if given is not None:
+        return given
     return least - 1 if members and all(marks.SANDBOX_POOL in pod.labels for pod in members) else least
 
 
@@ -271,7 +280,7 @@ def _tenant(outline: outlines.GangOutline, members: Sequence[pods.Pod], objects:
         f"metadata.labels[{names.TENANT}]",
         outlines.latest(members) is not None,
     )
-    above = outlines.labels(outline.item).get(names.TENANT, "")
+    above = outlines.labels(outline.item).get(names.TENANT) or batch_pod_groups.tenant(members, objects)
     return outlines.tenant(objects, outline.identity.namespace, tenant or "", above)
 
 

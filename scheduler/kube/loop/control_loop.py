@@ -29,6 +29,7 @@ from scheduler.kube.loop import (
     usage_updates,
     verifiers,
 )
+from scheduler.kube.loop.gang_phases import podless_groups
 from scheduler.kube.objects import kueue
 from scheduler.kube.reports import true_reasons
 from scheduler.kube.tracking import gang_registry, tracked_gangs
@@ -110,6 +111,7 @@ class ControlLoop:
     _gangs: gang_updates.GangUpdates = field(init=False)
     _budgets: budget_updates.BudgetUpdates = field(init=False)
     _closed: closed_nodes.ClosedNodes = field(init=False)
+    _podless: podless_groups.PodlessGroups = field(init=False)
     _reservations: reservation_requests.ReservationRequests = field(init=False)
     _asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
     _quotas: tuple[queue_config.Quota, ...] | None = None
@@ -191,6 +193,7 @@ class ControlLoop:
             self._gangs.choose_again(now)
             self._grow_again(now)
             self._show_again(now)
+            self._podless.update(now)
         self.executor.observer.turned(time.perf_counter() - began)
 
     def check(self) -> None:
@@ -267,8 +270,9 @@ class ControlLoop:
             patience.Patience(settings.bind_s, PATIENCE_S, RESPAWN_S, self.machine.config.reservation_s),
         )
         self._reservations = reservation_requests.ReservationRequests(self.core, self._gangs, self._asked)
+        self._podless = podless_groups.PodlessGroups(self.known, self.executor.recorder.record, PATIENCE_S)
         if self.leads:
-            self.known.listeners.append(self._reservations.changed)
+            self.known.listeners += (self._reservations.changed, self._podless.take)
 
     def _mark(self, identity: observed_gangs.Identity) -> None:
         self.known.gangs.dirty.setdefault(identity.key, identity)
@@ -279,7 +283,7 @@ class ControlLoop:
             self.known.wake.set()
         search = self.rooms.due(self.machine) if self.leads else math.inf
         due = min(self.machine.next_tick(), search, self.core.registry.next_due(), self._usage.next_due)
-        due = min(due, self.core.overdue.next_due, self._ages_at()) if self.leads else due
+        due = min(due, self.core.overdue.next_due, self._podless.next_due, self._ages_at()) if self.leads else due
         timeout = None if due == math.inf else max(0.0, due - self.clock())
         try:
             async with asyncio.timeout(timeout):

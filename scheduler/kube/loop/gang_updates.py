@@ -6,7 +6,8 @@ from collections.abc import Container, Iterable
 from dataclasses import dataclass, field, replace
 
 from scheduler.gang import events
-from scheduler.kube.gangs import identities, observed_gangs
+from scheduler.kube.gangs import identities, observed_gangs, outlines
+from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.loop import (
     adoptions,
     bindings,
@@ -111,11 +112,11 @@ class GangUpdates:
         # Gangs that run come first: what is free may be what one of them has lacked since before this leader. The others come
         # in the order of the queue, which the first list of a new leader does not have: each may start before the next is seen.
         members, since_s = self.core.known.gangs.members, self.core.places.since_s
-        turn = {key: (key not in held, *_turn(members(key), since_s(key))) for key in changed}
+        turn = {key: (key not in held, *_turn(members(key), since_s(key), self.core.view.object)) for key in changed}
         # One that only wants pods above its minimum stands before its equals: a more important gang would evict it for them.
         for key in [key for key in changed if key in held and self._only_grows(key)]:
             turn[key] = True, True, turn[key][2], 0.0
-            self._protect(self.core.registry.gangs[key], now)
+            self._protect(self.core.registry.gangs[key], now)  # before those are looked at that might evict it
         for identity in sorted(changed.values(), key=lambda identity: turn[identity.key]):
             self.budgets.update(now)  # the gang before may have made others leave
             self._look(identity, now)
@@ -131,7 +132,7 @@ class GangUpdates:
         return all(pod.uid in running for pod in gang.plan.pods)
 
     def _protect(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
-        """Let the machine know what an eviction of a gang would cost, before those are looked at that might evict it."""
+        """Let the machine know what an eviction of a gang would cost."""
         self._running.note_ending(gang, now)
         self.budgets.update_gang(gang, now)
         self._running.note_checkpoint(gang, now)
@@ -320,8 +321,7 @@ class GangUpdates:
             self._compare(gang, workload.gang, now)
             bindings.Bindings(self.core, self.refused, self.signs, self.patience).check(gang, now)
             self._missing.say_below_minimum(gang)
-            self.budgets.update_gang(gang, now)
-            self._running.note_checkpoint(gang, now)
+            self._protect(gang, now)
         elif self.core.machine.knows(gang.key):
             if not gang.has_old_pods:  # nobody is evicted for pods that are about to go
                 self.core.decide(events.GangChanged(workload.gang), now)
@@ -388,7 +388,7 @@ class GangUpdates:
             self._submit(gang, now)
 
 
-def _turn(members: list[pods.Pod], queued_s: float) -> tuple[bool, int, float]:
+def _turn(members: list[pods.Pod], queued_s: float, objects: outlines.Objects) -> tuple[bool, int, float]:
     """Return what orders gangs before they are read: those that run first, then the more important, then the older.
 
     A gang that runs may be still to adopt, as when it inherits a shared claim.
@@ -396,4 +396,6 @@ def _turn(members: list[pods.Pod], queued_s: float) -> tuple[bool, int, float]:
     runs = any(pod.node and pod.claims and not (pod.gone or pod.deleting) for pod in members)
     if queued_s == math.inf and (created := pods.newest_created(members)):
         queued_s = queue_places.by_age_s(created)
-    return not runs, -min((pod.priority for pod in members if pod.claims), default=0), queued_s
+    asking = [pod for pod in members if pod.claims]
+    given = batch_pod_groups.priority(asking, objects)
+    return not runs, -(min((pod.priority for pod in asking), default=0) if given is None else given), queued_s

@@ -33,7 +33,7 @@ from scheduler.kube.gangs import (
     recognition,
     roles,
 )
-from scheduler.kube.gangs.owners import marked_groups
+from scheduler.kube.gangs.owners import batch_pod_groups, marked_groups
 from scheduler.kube.objects import claims, device_classes, node_selection, pods, tenants
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.kube.views import running_parts
@@ -46,6 +46,7 @@ PLURALS = {
     marks.JOBSET: "jobsets",
     marks.LWS: "leaderworkersets",
     marks.WORKLOAD: "workloads.raw",
+    marks.PRIORITY_CLASS: "priorityclasses",
 }
 """Store by kind of the objects that describe gangs."""
 
@@ -370,7 +371,8 @@ class GangView:
             if part is None or part.gang is None or workload.gang is not None:
                 return part
             members = self.known.gangs.members(identities.base(workload.identity).key)
-            return replace(part, gang=model_gangs.with_standing(part.gang, self._owner(workload.identity), members))
+            owner = self._owner(workload.identity)
+            return replace(part, gang=model_gangs.with_standing(part.gang, owner, members, self.object))
         except (outlines.NotYet, ValueError):
             return None
 
@@ -379,9 +381,9 @@ class GangView:
         identity = workload.identity
         named = next(filter(None, (member.pod.labels.get(names.TENANT) for member in workload.members)), "")
         above = self.known.store["namespaces"].get(("", identity.namespace)) or {}
-        return tenants.of(
-            identity.namespace, above, named, outlines.labels(self._owner(identity)).get(names.TENANT, "")
-        )
+        owner = outlines.labels(self._owner(identity)).get(names.TENANT)
+        owner = owner or batch_pod_groups.tenant((member.pod for member in workload.members), self.object)
+        return tenants.of(identity.namespace, above, named, owner)
 
     def _owner(self, identity: observed_gangs.Identity) -> Mapping[str, Any]:
         """Return the object that describes a gang; empty where there is none."""

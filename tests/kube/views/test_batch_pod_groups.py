@@ -335,3 +335,111 @@ def test_a_group_that_is_linked_one_way_starts_after_the_other(lived: Play) -> N
         assert started(town) == "abb"
 
     lived(play, 3)
+
+
+def owned(owner: str, spec: JsonDict, **labels: str) -> tuple[bodies.Cluster, list[pods.Pod]]:
+    """Return two pods that name a PodGroup, and are planned as that group or as their owner."""
+    notes, named = marked(VOLCANO)["annotations"], group(VOLCANO, {"minMember": 2, **spec})
+    if owner == "job":
+        item = bodies.job("train", bodies.job_spec(2, notes=notes))
+        item["metadata"]["labels"] = labels
+        return bodies.Cluster(item, named), list(bodies.job_pods("train", range(2), annotations=notes))
+    if owner == "lws":
+        return bodies.Cluster(bodies.lws(2), named), list(bodies.lws_pods(1, range(2), 2, annotations=notes))
+    return bodies.Cluster(named), of_tasks(VOLCANO, "aa")
+
+
+@pytest.mark.parametrize("owner", ["group", "job", "lws"])
+def test_queue_and_priority_hold_whatever_the_pods_are_planned_as(owner: str) -> None:
+    cluster, members = owned(owner, {"queue": "q", "priorityClassName": "high"})
+    cluster.items[marks.TENANT, "", "q"] = {}
+    cluster.items[marks.PRIORITY_CLASS, "", "high"] = {"value": 9, "preemptionPolicy": "Never"}
+    seen = cluster.gang(*members)
+    assert seen.identity.name.startswith(owner) and seen.gang
+    assert (seen.gang.tenant, seen.gang.priority, seen.gang.in_pods, seen.gang.preempts) == ("q", 9, 0, False)
+    assert not any(marked_groups.unread(seen, cluster.find))
+
+
+def test_the_label_of_a_job_comes_before_its_queue() -> None:
+    cluster, members = owned("job", {"queue": "q"}, **{names.TENANT: "a"})
+    cluster.items[marks.TENANT, "", "q"] = {}
+    seen = cluster.gang(*members)
+    assert seen.gang and seen.gang.tenant == "a"
+
+
+@pytest.mark.parametrize("name", ["missing", "system-node-critical"])
+def test_a_class_that_is_missing_or_of_the_system_gives_no_priority(name: str) -> None:
+    cluster, members = owned("group", {"priorityClassName": name})
+    cluster.items[marks.PRIORITY_CLASS, "", "system-node-critical"] = {"value": 2_000_001_000}
+    seen = cluster.gang(*members)
+    assert seen.gang and seen.gang.priority == 0
+    assert marked_groups.PRIORITY_REMEDY in "".join(marked_groups.unread(seen, cluster.find))
+
+
+def high_class(town: towns.Town) -> None:
+    town.create("priorityclasses.scheduling.k8s.io", {"metadata": {"name": "high"}, "value": 100})
+
+
+@pytest.mark.parametrize("kind", [VOLCANO, KAI])
+def test_the_priority_of_a_pod_group_evicts_and_protects_once_its_class_exists(lived: Play, kind: str) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, kind)
+        await job(town, "low", priority=50)
+        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"priorityClassName": "high"}})
+        make(town, "a-0", marked(kind))
+        await asyncio.sleep(10)
+        assert not started(town)
+        high_class(town)
+        await asyncio.sleep(60)
+        assert started(town) == "a"
+        await town.restart()
+        await asyncio.sleep(60)
+        assert started(town) == "a" and not running(town, "low")
+
+    lived(play, 1)
+
+
+def test_a_new_leader_starts_the_more_important_pod_group_first(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, VOLCANO)
+        await town.home.stop()
+        await job(town, "low", priority=50)
+        high_class(town)
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"priorityClassName": "high"}})
+        make(town, "a-0", marked(VOLCANO))
+        await asyncio.sleep(5)
+        await town.home.start()
+        await asyncio.sleep(10)
+        assert started(town) == "a"
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+def test_a_pod_group_that_gets_no_pods_without_volcano_is_told_so(lived: Play) -> None:
+    async def play(town: towns.Town) -> None:
+        def told() -> list[str]:
+            events = (event for event in town.of("events") if "Inqueue" in event["message"])
+            return sorted(event["involvedObject"]["name"] for event in events)
+
+        await serve(town, VOLCANO)
+        uid = town.create("configmaps", {"metadata": {"name": "job"}})["metadata"]["uid"]
+        owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "job", "uid": uid, "controller": True}
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "hangs", "ownerReferences": [owner]}, "spec": {}})
+        for name in ("g", "held", "inqueue"):
+            town.create(STORAGE[VOLCANO], {"metadata": {"name": name}, "spec": {}})
+        town.patch(
+            STORAGE[VOLCANO], "held", {"status": {"phase": "Pending", "conditions": [{"type": "Unschedulable"}]}}
+        )
+        town.patch(STORAGE[VOLCANO], "inqueue", {"status": {"phase": "Inqueue"}})
+        await asyncio.sleep(20)
+        make(town, "a-0", marked(VOLCANO))
+        assert not told()
+        await asyncio.sleep(20)
+        assert told() == ["hangs", "job"]
+        await town.restart()
+        await asyncio.sleep(40)
+        assert told() == ["hangs", "hangs", "job", "job"]
+
+    lived(play, 1)

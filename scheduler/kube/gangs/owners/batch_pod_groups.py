@@ -3,8 +3,8 @@
 Where the cluster does not serve such a kind, or Muster may not watch it, the mark makes no gang.
 """
 
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from scheduler import bad_input
@@ -28,6 +28,9 @@ BOOKKEEPING = ("parallelism", "completions", "backoffLimit", "markUnschedulable"
 """Fields of KAI that say nothing about where and when pods start."""
 
 LEVEL = "requiredTopologyLevel"
+
+SYSTEM_CLASSES = "system-"
+"""Clusters keep these classes from users by a ResourceQuota, which sees only pods."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,12 +64,15 @@ class Group:
         queue = str(self.spec.get("queue") or "")
         return "" if ("queue", queue) in WITHOUT_WISH else queue
 
-    def with_tenant(self, objects: outlines.Objects) -> "Group":
-        """Return it with its queue as the label of its tenant, unless it has that label or the quotas name no such tenant."""
-        if self.item is None or not self.queue or objects(marks.TENANT, "", self.queue) is None:
-            return self
-        metadata = {**self.item["metadata"], "labels": {names.TENANT: self.queue, **outlines.labels(self.item)}}
-        return replace(self, item={**self.item, "metadata": metadata})
+    def tenant(self, objects: outlines.Objects) -> str:
+        """Return the tenant of its label, else its queue if the quotas name such a tenant; "" for neither."""
+        has_quota = bool(self.queue) and objects(marks.TENANT, "", self.queue) is not None
+        return outlines.labels(self.item or {}).get(names.TENANT) or (self.queue if has_quota else "")
+
+    def priority_class(self, objects: outlines.Objects) -> JsonObject | None:
+        """Return the PriorityClass that it names; None for none, and for one that is not there or is Kubernetes' own."""
+        name = str(self.spec.get("priorityClassName") or "")
+        return objects(marks.PRIORITY_CLASS, "", name) if name and not name.startswith(SYSTEM_CLASSES) else None
 
     def least(self) -> int:
         """Return how many pods it needs; KAI reads no ``minMember`` beside subgroups.
@@ -144,7 +150,37 @@ def of(pod: pods.Pod, objects: outlines.Objects) -> Group | None:
     return Group(kind, pod.namespace, mark.name, item) if item is not None or awaited else None
 
 
+def tenant(members: Iterable[pods.Pod], objects: outlines.Objects) -> str:
+    """Return the tenant on which the PodGroups of some pods agree, "" for none."""
+    named = {group.tenant(objects) for pod in members if (group := of(pod, objects)) and group.item}
+    return named.pop() if len(named) == 1 else ""
+
+
+def priority(members: Sequence[pods.Pod], objects: outlines.Objects) -> int | None:
+    """Return the least priority of some pods, each with that of its PodGroup if it has one; None if no PodGroup has."""
+    classes = [_priority_class(pod, objects) for pod in members]
+    pairs = zip(members, classes, strict=True)
+    return min(own["value"] if own else pod.priority for pod, own in pairs) if any(classes) else None
+
+
+def preempts(members: Iterable[pods.Pod], objects: outlines.Objects) -> bool:
+    """Return whether the classes of the PodGroups of some pods let others be evicted for them."""
+    return all((_priority_class(pod, objects) or {}).get("preemptionPolicy") != "Never" for pod in members)
+
+
+def _priority_class(pod: pods.Pod, objects: outlines.Objects) -> JsonObject | None:
+    group = of(pod, objects)
+    return group.priority_class(objects) if group else None
+
+
+def read_class(item: dict[str, Any]) -> JsonDict:
+    """Project a PriorityClass to what it gives a gang."""
+    return {"value": int(item.get("value") or 0), "preemptionPolicy": item.get("preemptionPolicy")}
+
+
 def without_status(item: dict[str, Any]) -> JsonDict:
-    """Project a PodGroup to what users write: its own scheduler may rewrite the status every second."""
+    """Project a PodGroup to what users write, and whether a scheduler has judged it: that may write every second."""
     kept = {key: value for key, value in item["metadata"].items() if key not in ("resourceVersion", "managedFields")}
-    return {"metadata": kept, "spec": item.get("spec") or {}}
+    status = item.get("status") or {}
+    judged = bool(status.get("conditions")) or status.get("phase") not in (None, "", "Pending")
+    return {"metadata": kept, "spec": item.get("spec") or {}, "judged": judged}

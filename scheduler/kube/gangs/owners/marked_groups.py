@@ -32,6 +32,12 @@ QUEUE = "spec.queue"
 
 QUEUE_REMEDY = f"for a queue's quota, name it as a tenant in --quotas and in the pods' label {names.TENANT}"
 
+PRIORITY = "spec.priorityClassName"
+
+PRIORITY_REMEDY = (
+    f"for a priority, name a PriorityClass that exists and does not begin with {batch_pod_groups.SYSTEM_CLASSES}"
+)
+
 
 @dataclass(frozen=True, slots=True)
 class Needs:
@@ -58,7 +64,7 @@ def read(
 ) -> tuple[outlines.GangOutline, ...]:
     """Outline the gang of the pods that exist, from their minimum on, as that of a PodGroup."""
     groups = _pod_groups(members, objects)
-    only = groups[0].with_tenant(objects) if len(groups) == 1 and linked_groups.JOINT not in identity.owner else None
+    only = groups[0] if len(groups) == 1 and linked_groups.JOINT not in identity.owner else None
     where = only.where if only else f"group {identity.namespace}/{identity.owner}"
     members = namesakes.without_former(members, only.item if only else None)
     living = [pod for pod in members if not pod.gone]
@@ -88,8 +94,7 @@ def described(members: Sequence[pods.Pod], objects: outlines.Objects) -> JsonObj
         Linked PodGroups ask Muster for different things.
     """
     merged: dict[str, dict[str, str]] = {"labels": {}, "annotations": {}}
-    groups = _pod_groups(members, objects)
-    for group in [groups[0].with_tenant(objects)] if len(groups) == 1 else groups:
+    for group in _pod_groups(members, objects):
         for kind, entries in merged.items():
             for key, value in ((group.item or {}).get("metadata", {}).get(kind) or {}).items():
                 if entries.setdefault(key, value) != value and key in (*annotations.READ, names.TENANT):
@@ -196,7 +201,7 @@ def unread(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> 
     if differing := disagreement(workload, objects):
         yield differing
     for each in _pod_groups(members, objects):
-        yield from _unread_fields(workload, each)
+        yield from _unread_fields(workload, each, objects)
     size = len(members) + workload.missing
     for pod in (pod for pod in members if not pod.group):
         mark, group = group_marks.of(pod.labels, pod.annotations), linked_groups.pod_group(pod, objects)
@@ -213,7 +218,9 @@ def unread(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> 
             yield f"{mark.key} makes no gang for Muster, so {so}; {REMEDY}"
 
 
-def _unread_fields(workload: observed_gangs.ObservedGang, group: batch_pod_groups.Group) -> Iterator[str]:
+def _unread_fields(
+    workload: observed_gangs.ObservedGang, group: batch_pod_groups.Group, objects: outlines.Objects
+) -> Iterator[str]:
     if group.kind == marks.SIGS_POD_GROUP:
         return
     try:
@@ -224,8 +231,11 @@ def _unread_fields(workload: observed_gangs.ObservedGang, group: batch_pod_group
         return  # the gang is refused for it
     if workload.gang is not None and workload.gang.tenant == group.queue:
         fields = [field for field in fields if field != QUEUE]
+    if group.priority_class(objects):
+        fields.remove(PRIORITY)
     if fields:
-        remedy = f"; {QUEUE_REMEDY}" if QUEUE in fields else ""
+        remedies = (PRIORITY, PRIORITY_REMEDY), (QUEUE, QUEUE_REMEDY)
+        remedy = "".join(f"; {text}" for field, text in remedies if field in fields)
         yield f"of {group.where} Muster does not read {', '.join(fields)}; {INSTEAD}{remedy}"
 
 

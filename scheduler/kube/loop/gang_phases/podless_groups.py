@@ -1,0 +1,74 @@
+"""Says why a PodGroup of Volcano may get no pods: Kubeflow's operators wait for a phase that only Volcano writes.
+
+Muster does not write that phase: where Volcano runs too, its jobs would get past their queues.
+"""
+
+import math
+from dataclasses import dataclass, field
+
+from scheduler.kube.cluster import gang_index, mirror, world
+from scheduler.kube.gangs import marks, outlines
+from scheduler.kube.gangs.owners import batch_pod_groups
+from scheduler.kube.writer import evictors, kubernetes_events
+
+STORE = gang_index.BATCH_GROUPS[marks.VOLCANO_POD_GROUP]
+
+WHY = (
+    "has no pods; if its operator waits for the phase Inqueue, none will come: only Volcano's scheduler writes that. "
+    "Have the operator make PodGroups of scheduling.x-k8s.io instead, or set status.phase of this one to Inqueue"
+)
+
+
+@dataclass(slots=True, eq=False)
+class PodlessGroups:
+    """Watches the PodGroups that no scheduler has judged, until a pod names them.
+
+    Attributes
+    ----------
+    next_due : float
+        When the next one is looked at; infinite for never.
+    """
+
+    known: world.World
+    record: evictors.Record
+    patience_s: float
+    next_due: float = math.inf
+    _new: set[mirror.Key] = field(default_factory=set)
+    _due: dict[mirror.Key, float] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self._new.update(self.known.store[STORE])
+
+    def take(self, change: mirror.Change) -> None:
+        """Take note of a PodGroup that is new, or has the name of an earlier one."""
+        if change.kind == STORE:
+            before, after = (item and item["metadata"].get("uid") for item in (change.before, change.after))
+            if before != after:
+                self._new.add(change.key)
+
+    def update(self, now: float) -> None:
+        """Record an Event for each that is due, and again before the API server forgets it."""
+        if not self._new and now < self.next_due:
+            return
+        self._due |= dict.fromkeys(self._new, now + self.patience_s)
+        self._new.clear()
+        for key in sorted(key for key, due in self._due.items() if due <= now):
+            del self._due[key]
+            item = self.known.store[STORE].get(key)
+            if item is not None and not item["judged"] and not self.known.gangs.naming(*key):
+                self._say(batch_pod_groups.Group(marks.VOLCANO_POD_GROUP, *key, item))
+                self._due[key] = now + kubernetes_events.WINDOW_S
+        self.next_due = min(self._due.values(), default=math.inf)
+
+    def _say(self, group: batch_pod_groups.Group) -> None:
+        """Tell the PodGroup and its owner: users look at the job that they have made."""
+        assert group.item is not None
+        own = outlines.owner_of(group.item, batch_pod_groups.VERSIONS[group.kind], "PodGroup")
+        subjects = [kubernetes_events.Subject.owner(group.namespace, own)]
+        subjects += (
+            kubernetes_events.Subject(each["apiVersion"], each["kind"], group.namespace, each["name"], each["uid"])
+            for each in group.item["metadata"].get("ownerReferences") or ()
+            if each.get("controller")
+        )
+        for subject in subjects:
+            self.record(subject, kubernetes_events.Reason.GANG_INCOMPLETE, f"{group.where} {WHY}")
