@@ -1,8 +1,8 @@
 """Domains that Kueue's topology-aware scheduling has chosen, as domains of roles.
 
 Kueue writes them into the Workload, pod set by pod set, and later a node selector into each pod, rank by rank where it
-can read the ranks: the domains in the order of their values, as strings, each filled before the next. Pods that are
-placed otherwise fit nowhere.
+can read the ranks: the domains in the order of its list, each filled before the next. Pods that are placed otherwise fit
+nowhere. That order can't be told from the values: Kueue sorts hosts by the levels above them, and writes only the hosts.
 """
 
 import itertools
@@ -142,7 +142,7 @@ def places(
     BadInput
         It has places for another number of pods than have to run, or several for pods that share devices.
     """
-    domains = sorted(assignment.domains, key=lambda domain: domain.values)
+    domains = assignment.domains
     if len(domains) == 1:
         yield from (_within(role, assignment, domains[0].values, 0) for role in sharing)
         return

@@ -63,8 +63,7 @@ def _unfinished(podset: kueue.PodSet, left: Sequence[int], by_index: bool) -> ku
     if len(left) >= podset.count or (assignment and assignment.count < podset.count):
         return podset
     if assignment is not None:
-        domains = sorted(assignment.domains, key=lambda domain: domain.values)
-        places = [domain.values for domain in domains for _ in range(domain.count)]
+        places = [domain.values for domain in assignment.domains for _ in range(domain.count)]
         ranks = left if by_index and all(index < len(places) for index in left) else range(len(left))
         taken = Counter(places[rank] for rank in ranks)
         assignment = replace(assignment, domains=tuple(kueue.Domain(*each) for each in taken.items()))

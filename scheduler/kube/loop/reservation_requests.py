@@ -85,7 +85,7 @@ class ReservationRequests:
     def _with_offer(
         self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer, now: float
     ) -> reservation_answer.Answer:
-        """Return a refusal with what would let the gang start, and say that in its status: Kueue preempts only for quota."""
+        """Return a refusal with what would let the gang start, and say that in its status: Kueue sees no devices."""
         if not isinstance(answer, reservation_answer.Wait) or answer.soon:
             return answer
         offer = self._rooms.offer(self.core.machine, gang.key, now)

@@ -257,13 +257,11 @@ async def test_the_domains_that_kueue_assigned_are_those_of_the_node_selectors_i
 ) -> None:
     """Kueue's own ungater shares pods out by rank; what we say of its assignment has to be the same, pod by pod."""
     nodes = await _racks(space)
-    spec = _job(4, {"kueue.x-k8s.io/podset-required-topology": RACK})
+    spec = _job(8, {"kueue.x-k8s.io/podset-preferred-topology": RACK})
     await space.create("batch/v1", "Job", "ring", spec, labels={"kueue.x-k8s.io/queue-name": "topo"})
     gang = (await space.complete("job-ring"))["job-ring"]
-    assert gang.gang and gang.gang.roles[0].constraint.required == RACK
-    assert {domain.level for domain in gang.within} == {"kubernetes.io/hostname"} and sum(
-        domain.count for domain in gang.within
-    ) == 4
+    assert gang.gang and gang.gang.roles[0].constraint.preferred == RACK
+    assert {domain.level for domain in gang.within} == {"kubernetes.io/hostname"}
     ours = [domain.domain for domain in gang.within for _ in range(domain.count)]
 
     async def selected() -> list[str]:
@@ -273,7 +271,7 @@ async def test_the_domains_that_kueue_assigned_are_those_of_the_node_selectors_i
         return hosts if all(hosts) else []
 
     assert await space.until(selected) == ours
-    assert set(ours) <= set(nodes) and len(set(ours)) == 2
+    assert set(ours) == set(nodes) and ours != sorted(ours), "the racks come before the names of hosts"
 
 
 async def _racks(space: Space) -> list[str]:

@@ -205,11 +205,12 @@ def test_one_assigned_domain_holds_for_all_pods_of_its_role() -> None:
     assert observed.within == (observed_gangs.AssignedDomain("w", RACK, "r1", above=((BLOCK, "b1"),)),)
 
 
-def test_several_domains_are_filled_in_the_order_of_their_names() -> None:
+def test_several_domains_are_filled_in_the_order_of_the_assignment() -> None:
+    """Kueue sorts hosts by their racks first, and writes only the hosts."""
     each = {"individual": {"prefix": "node-", "roots": ["9", "10"]}}
     slices = [{"domainCount": 2, "valuesPerLevel": [each], "podCounts": {"individual": [1, 3]}}]
     observed = _assigned({"levels": ["kubernetes.io/hostname"], "slices": slices})
-    assert [(domain.domain, domain.count) for domain in observed.within] == [("node-10", 3), ("node-9", 1)]
+    assert [(domain.domain, domain.count) for domain in observed.within] == [("node-9", 1), ("node-10", 3)]
 
 
 def test_a_pod_that_kueue_has_told_its_host_stays_there_and_the_others_share_the_rest() -> None:

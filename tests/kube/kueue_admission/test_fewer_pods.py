@@ -202,8 +202,8 @@ async def test_a_group_with_fast_admission_does_not_wait_for_its_stateful_set(ho
 
 @pytest.mark.parametrize("domains", [0, 4])
 async def test_a_job_needs_no_room_for_indices_that_have_failed_for_good(home: live.Cluster, domains: int) -> None:
-    """Kueue counts only the pods that have succeeded as done."""
-    hosts = sorted(await nodes(home))[:domains]
+    """Kueue counts only the pods that have succeeded as done. It lists hosts by rack, not by name."""
+    hosts = sorted(await nodes(home), reverse=True)[:domains]
     await job(home, "ring", 4)
     await home.api.patch(f"{JOB}/status", {"status": {"failedIndexes": "0,1"}}, client.MERGE)
     await home.start()

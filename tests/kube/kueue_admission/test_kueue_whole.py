@@ -445,12 +445,12 @@ async def test_what_kueue_assigned_is_a_constraint_at_the_check_and_for_the_pods
     owner = await job(home, "ring", 2)
     await admit(home, "ring", 2, {last: 1, third: 1})
     await state(home, "ring", "Ready")
-    assert placed(home, "ring") == [third, last], "Kueue gives ranks to hosts in the order of their names"
+    assert placed(home, "ring") == [last, third], "Kueue gives ranks to hosts in the order of its list"
     decisions = shell(home).machine.decisions
     gate = {"schedulingGates": [{"name": names.GATE}, {"name": "kueue.x-k8s.io/topology"}]}
     await come(home, owner, 2, **gate)
     # Kueue's ungater goes by its own order: the later rank is told first, and its selector differs from the other's.
-    hosts = {1: last, 0: third} if ranked else {1: third, 0: last}
+    hosts = {1: third, 0: last} if ranked else {1: last, 0: third}
     for index, host in hosts.items():
         path = f"/api/v1/namespaces/default/pods/ring-{index}"
 
