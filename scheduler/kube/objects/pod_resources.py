@@ -67,10 +67,13 @@ class ClaimedVolume:
         Name of the claim.
     storage_class : str or None
         Of a claim that is made from the pod; None where the claim itself says it.
+    used : bool
+        A container names it. The kubelet waits for no other volume; kube-scheduler counts all.
     """
 
     claim: str
     storage_class: str | None = None
+    used: bool = True
 
 
 def read(spec: JsonObject, status: JsonObject, largest_sum: bool = False) -> PodResources:
@@ -244,10 +247,18 @@ def _disks(spec: JsonObject) -> Iterator[tuple[str, int]]:
 def _volumes(pod: str, spec: JsonObject) -> Iterator[ClaimedVolume]:
     for volume in spec.get("volumes") or ():
         if "persistentVolumeClaim" in volume:
-            yield ClaimedVolume(volume["persistentVolumeClaim"]["claimName"])
+            yield ClaimedVolume(volume["persistentVolumeClaim"]["claimName"], used=_is_used(volume, spec))
         elif "ephemeral" in volume:
             template = (volume["ephemeral"].get("volumeClaimTemplate") or {}).get("spec") or {}
-            yield ClaimedVolume(f"{pod}-{volume['name']}", template.get("storageClassName") or "")
+            yield ClaimedVolume(
+                f"{pod}-{volume['name']}", template.get("storageClassName") or "", _is_used(volume, spec)
+            )
+
+
+def _is_used(volume: JsonObject, spec: JsonObject) -> bool:
+    containers = (*(spec.get("containers") or ()), *(spec.get("initContainers") or ()))
+    uses = (use for each in containers for field in ("volumeMounts", "volumeDevices") for use in each.get(field) or ())
+    return any(use.get("name") == volume.get("name") for use in uses)
 
 
 def _by_claims(status: JsonObject) -> Mapping[str, int]:

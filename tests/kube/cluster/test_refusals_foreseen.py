@@ -237,18 +237,50 @@ async def test_a_pod_that_names_its_node_gets_no_devices_before_its_volume(home:
     making = {"provisioner": "ebs.csi.aws.com", "volumeBindingMode": "WaitForFirstConsumer"}
     await home.api.create(paths.of("storage.k8s.io/v1", "storageclasses"), storage("StorageClass", "disks", **making))
     pod, node = await with_disk(home, live.pod("w", claim="one", gated=False)), (await nodes(home))[2]
-    pod["spec"]["nodeName"] = node
+    await home.api.patch(
+        paths.of("v1", "nodes", name=node), {"metadata": {"labels": {HOSTNAME: "short"}}}, client.MERGE
+    )
+    await home.start()
+    await home.create(on_node(pod, node))
+    said = " ".join(await home.until(lambda: notes(home, "w")))
+    assert "w-data" in said and f"nodeSelector {HOSTNAME}: short" in said and not await allocated(home)
+    await promise(home, paths.of("v1", "persistentvolumeclaims", "default", "w-data"), node)
+    await home.until(lambda: allocated(home))
+
+
+async def test_a_pod_that_names_its_node_waits_for_a_claim_that_names_a_volume_and_is_not_bound(
+    home: live.Cluster,
+) -> None:
+    pod = await with_disk(home, live.pod("w", claim="one", gated=False))
+    claim = paths.of("v1", "persistentvolumeclaims", "default", "w-data")
+    await home.api.patch(claim, {"spec": {"volumeName": "mistyped"}}, client.MERGE)
+    await home.api.patch(f"{claim}/status", {"status": {"phase": "Pending"}}, client.MERGE)
+    await home.start()
+    await home.create(on_node(pod, (await nodes(home))[2]))
+    assert "volume mistyped" in " ".join(await home.until(lambda: notes(home, "w"))) and not await allocated(home)
+    await home.api.patch(f"{claim}/status", {"status": {"phase": "Bound"}}, client.MERGE)
+    await home.until(lambda: allocated(home))
+
+
+async def test_a_pod_that_names_its_node_waits_for_no_volume_that_no_container_uses(home: live.Cluster) -> None:
+    """The kubelet skips such a volume."""
+    pod = await with_disk(home, live.pod("w", claim="one", gated=False), claim="absent")
+    pod["spec"]["nodeName"] = (await nodes(home))[2]
     await home.start()
     await home.create(pod)
+    await home.until(lambda: allocated(home))
 
-    async def allocated() -> bool:
-        claims, _ = await home.api.list(paths.of(paths.RESOURCE, "resourceclaims", "default"))
-        return any(claim.get("status", {}).get("allocation") for claim in claims)
 
-    said = " ".join(await home.until(lambda: notes(home, "w")))
-    assert "w-data" in said and f"nodeSelector {HOSTNAME}" in said and not await allocated()
-    await promise(home, paths.of("v1", "persistentvolumeclaims", "default", "w-data"), node)
-    await home.until(allocated)
+def on_node(pod: dict[str, Any], node: str) -> dict[str, Any]:
+    """Have a pod with a disk name its node, and mount the disk."""
+    pod["spec"]["nodeName"] = node
+    pod["spec"]["containers"][0]["volumeMounts"] = [{"name": "data", "mountPath": "/data"}]
+    return pod
+
+
+async def allocated(home: live.Cluster) -> bool:
+    claims, _ = await home.api.list(paths.of(paths.RESOURCE, "resourceclaims", "default"))
+    return any(claim.get("status", {}).get("allocation") for claim in claims)
 
 
 async def test_a_pod_whose_few_nodes_are_closed_hears_why_it_has_no_others(home: live.Cluster) -> None:

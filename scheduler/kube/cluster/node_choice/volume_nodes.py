@@ -46,24 +46,28 @@ def check_without_scheduler(pod: pods.Pod, known: world.World) -> None:
     Raises
     ------
     NotYet
-        A claim of the pod is not there, or is not bound and nobody is about to bind it for that node.
+        A claim that a container uses is not there, or is neither bound nor promised to a node.
     """
     gang = known.gangs.gang_of((pod.namespace, pod.name))
     if gang is not None and pod.volumes:
         known.gangs.sensitive.add(gang.key)
-    for volume in pod.volumes:
+    for volume in (volume for volume in pod.volumes if volume.used):
         claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, volume.claim))
         key = f"{pod.namespace}/{volume.claim}"
         if claim is None:
             raise outlines.NotYet(f"PersistentVolumeClaim {key}, which does not exist")
+        if claim.volume and not claim.bound:
+            raise outlines.NotYet(f"PersistentVolumeClaim {key} to be bound to volume {claim.volume}")
         if claim.volume or claim.selected:
             continue
         name, storage = volumes.storage_class(claim.storage_class, known.store["storageclasses"])
         if storage is None or not storage.waits or known.meant.get(key):
             raise outlines.NotYet(f"PersistentVolumeClaim {key} to be bound to a volume")
+        node = known.live.node(pod.node)
+        host = dict(node.labels if node else ()).get(levels.HOSTNAME, pod.node)
         raise outlines.NotYet(
             f"a volume for PersistentVolumeClaim {key}: class {name} gives one only when kube-scheduler places a pod, and it "
-            f"places none with spec.nodeName; make the pod anew with the nodeSelector {levels.HOSTNAME}: {pod.node} instead"
+            f"places none with spec.nodeName; make the pod anew with the nodeSelector {levels.HOSTNAME}: {host} instead"
         )
 
 
