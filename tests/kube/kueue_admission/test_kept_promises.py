@@ -7,9 +7,12 @@ import pytest
 from scheduler.apiserver import client, errors, paths
 from scheduler.kube.gangs import marks
 from scheduler.kube.loop import patience, reservation_requests
+from scheduler.kube.loop.gang_phases import incomplete_gangs
 from scheduler.kube.objects import kueue
+from scheduler.kube.tracking import tracked_gangs
 from scheduler.model import names
 from tests.kube import live
+from tests.kube.gangs import bodies
 from tests.kube.gangs.test_unranked_pods import indexed
 from tests.kube.kueue_admission.test_kueue_whole import (
     HOST,
@@ -236,6 +239,12 @@ async def test_a_gang_that_lacks_pods_says_that_devices_are_kept(home: live.Clus
     said = await home.until(status(home, "job-ring", "waiting for 1 of 2 pods"))
     assert "devices are kept" in said["message"]
     assert "Events FailedCreate" in said["message"]
+
+
+def test_a_jobset_that_lacks_pods_names_the_event_of_its_own_controller_too() -> None:
+    """Where a whole Job can't be made, nobody writes FailedCreate."""
+    half = bodies.Cluster(bodies.jobset({"w": bodies.role(2, 2)})).gang(*bodies.jobset_pods("w", [0], 2))
+    assert "JobCreationFailed" in incomplete_gangs._unmade(tracked_gangs.TrackedGang(half))
 
 
 async def test_an_assignment_that_waits_for_the_check_is_followed_when_it_comes(home: live.Cluster) -> None:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from scheduler.apiserver import timestamps
 from scheduler.gang import effects, events
-from scheduler.kube.gangs import model_gangs, observed_gangs
+from scheduler.kube.gangs import marks, model_gangs, observed_gangs
 from scheduler.kube.gangs.owners import marked_groups
 from scheduler.kube.loop import decisions, missing_pods, patience
 from scheduler.kube.loop.gang_phases import gang_ends, running_gangs
@@ -145,7 +145,8 @@ def _unmade(gang: tracked_gangs.TrackedGang) -> str:
     held_up = any(pod.deleting or set(pod.gates) - {names.GATE} for pod in members)
     if gang.left or held_up or not members or gang.workload.identity.kind not in model_gangs.REMADE:
         return ""
-    return "if no more pods come, look for Events FailedCreate in the namespace"
+    of_jobs = " or JobCreationFailed" if gang.workload.identity.kind == marks.JOBSET else ""
+    return f"if no more pods come, look for Events FailedCreate{of_jobs} in the namespace"
 
 
 def _all_gated_since(workload: observed_gangs.ObservedGang, now: float) -> float:
