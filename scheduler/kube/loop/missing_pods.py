@@ -11,7 +11,7 @@ from scheduler.kube.gangs.owners import marked_groups, pod_groups
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import kueue
 from scheduler.kube.tracking import group_minimums, messages, tracked_gangs
-from scheduler.kube.views import remade_gangs
+from scheduler.kube.views import remade_gangs, used_quotas
 from scheduler.model import reasons
 
 
@@ -59,7 +59,9 @@ class MissingPods:
             gang.runs_short()
             overdue = self.core.overdue.text(member.pod for member in gang.workload.members)
             text = self._end(gang) if ends else messages.short(gang, lost, kept_s, self._nodeless(gang))
-            self.core.executor.say_short(gang, text + overdue)
+            full = "" if ends or gang.growth else used_quotas.in_the_way(self.core.view, gang.workload)
+            quota = f"; {full}; raise it, or wait until others end" if full else ""
+            self.core.executor.say_short(gang, text + quota + overdue)
         else:
             self.core.registry.look_at(gang, said_at)
         if (lost or waits) and kept_s and not over:

@@ -1,6 +1,6 @@
 """Domains that a topology spread counts although its pods can't run there: they keep the pods out of all others."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 import numpy as np
 
@@ -8,10 +8,13 @@ from scheduler.gang import decision_machine
 from scheduler.gang.node_choice import closed_domains
 from scheduler.kube.cluster import world
 from scheduler.model import gangs, node_admission, reasons
-from scheduler.placement.feasibility import node_capacity
+from scheduler.placement.feasibility import node_capacity, short_resources
 
 NAMED = 3
 """Domains that are named."""
+
+LOOKED_AT = 16
+"""Nodes of such domains of which it is said what keeps pods off them."""
 
 
 def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:
@@ -35,17 +38,41 @@ def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang
             remedy = "leave such nodes out with a nodeSelector, or tainted ones with nodeTaintsPolicy: Honor"
             return f"; its topology spread also counts {', '.join(said)}, where its pods can't run: {remedy}"
         if refusal.reason is reasons.Reason.SPREAD and (full := _full(machine, gang, counts, least)):
-            return f"; its topology spread also counts {', '.join(full)}, where no pod of it has room now"
+            names = ", ".join(fleet.tree.names[vertex] for vertex in full)
+            rows = np.flatnonzero(np.isin(above, full))[:LOOKED_AT].tolist()
+            whys = list(dict.fromkeys(why for row in rows for why in _obstacles(machine, gang, row)))
+            why = f" ({'; '.join(whys[:NAMED])})" if whys else ""
+            return f"; its topology spread also counts {names}, where no pod of it has room now{why}"
     return ""
 
 
-def _full(machine: decision_machine.Machine, gang: gangs.Gang, counts: Mapping[int, int], least: int) -> list[str]:
-    """Name the first of the emptiest domains that have room for no pod of a gang."""
+def _full(machine: decision_machine.Machine, gang: gangs.Gang, counts: Mapping[int, int], least: int) -> list[int]:
+    """Return the first of the emptiest domains that have room for no pod of a gang."""
     tree, room = machine.snapshot.topology.tree, machine.open_to(gang)
     asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
     fit = sum(node_capacity.pods_that_fit(room, machine.scoring.demand(each)).astype(np.int64) for each in asked)
     held = tree.sums(np.asarray(fit))
-    return [tree.names[vertex] for vertex, pods in counts.items() if pods == least and not held[vertex]][:NAMED]
+    return [vertex for vertex, pods in counts.items() if pods == least and not held[vertex]][:NAMED]
+
+
+def _obstacles(machine: decision_machine.Machine, gang: gangs.Gang, row: int) -> Iterator[str]:
+    """Yield what keeps the pods of a gang off a node now: their rules, or else what it lacks."""
+    fleet, room = machine.snapshot.topology, machine.open_to(gang)
+    node = fleet.nodes[row]
+    labels = dict(node.labels)
+
+    def unmet(several: Iterable[node_admission.Requirement]) -> list[str]:
+        failing = (each for each in several if not each.holds(node.name if each.field else labels.get(each.key)))
+        return [each.passing or f"it needs {each}" for each in failing]
+
+    for request in (role.request for role in gang.roles):
+        terms = [unmet(term) for term in request.nodes.terms]
+        rules = unmet(request.nodes.selector) + (terms[0] if terms and all(terms) else [])
+        yield from rules
+        pod = machine.scoring.demand(request)
+        if not rules and room.up[row] and pod.eligible[row]:
+            lacking = (limit.unit for limit in node_capacity.limits(room, pod) if not limit.pods[row])
+            yield from (f"for lack of {short_resources.called(unit)}" for unit in lacking)
 
 
 def _causes(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang, row: int) -> Iterator[str]:

@@ -13,7 +13,7 @@ from scheduler.gang import decision_machine, effects, events, queues, replacemen
 from scheduler.gang.node_choice import closed_domains, followed_gangs, short_gangs
 from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.placement import alternatives, engine
-from scheduler.placement.feasibility import blocks, node_capacity, refusals, role_pools
+from scheduler.placement.feasibility import blocks, node_capacity, refusals, role_pools, short_resources
 from scheduler.snapshot import admissions, snapshots, trees
 
 Reason = reasons.Reason
@@ -73,7 +73,8 @@ def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> r
     elif refusal.reason is Reason.GPUS and entry.gang.size > 1 and alternatives.exist(entry.gang):
         refusal = _by_any_alternative(machine, entry, refusal)
     refusal = _by_rule(machine, entry, refusal) if refusal.reason in SHORTAGES else refusal
-    return _by_closed_nodes(machine, entry.gang, refusal) if refusal.reason in SHORTAGES else refusal
+    refusal = _by_closed_nodes(machine, entry.gang, refusal) if refusal.reason in SHORTAGES else refusal
+    return _with_other_shortages(machine, entry, refusal) if refusal.reason in SHORTAGES else refusal
 
 
 def kept_nodes(machine: decision_machine.Machine, refusal: reasons.Rejection) -> str:
@@ -205,6 +206,25 @@ def _beside_devices(
     short = [each.unit for each in others if np.minimum(each.pods[part], pods).sum() < asked.minimum <= pods.sum()]
     detail = f"it has the devices, but lacks {' and '.join(map(reasons.called, short))} beside them" if short else ""
     return replace(refusal, detail=blocks.join(detail, refusal.detail))
+
+
+def _with_other_shortages(
+    machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection
+) -> reasons.Rejection:
+    """Return a shortage with the other resources whose lack alone keeps pods off enough nodes: the engine names one."""
+    asked, units = machine.asked_whole(entry), dict[str, None]()
+    if alternatives.exist(asked) or refusal.level:
+        return refusal
+    room, of_gpus = machine.open_to(entry.gang), short_resources.DEVICES
+    for role in asked.roles:
+        need = min(role.count, asked.minimum)
+        for limit in short_resources.decisive(room, machine.scoring.demand(role.request), need):
+            name = short_resources.called(limit.unit)
+            named = name == short_resources.called(refusal.resource) or limit.unit in refusal.detail
+            if not (named or (limit.reason in of_gpus and refusal.reason in of_gpus)):
+                units[name] = None
+    detail = f"other nodes lack only {' or '.join(units)}" if units else ""
+    return replace(refusal, detail=blocks.join(refusal.detail, detail))
 
 
 def _by_rule(machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection) -> reasons.Rejection:

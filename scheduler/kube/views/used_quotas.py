@@ -5,9 +5,20 @@ from collections.abc import Iterable, Mapping
 from fractions import Fraction
 
 from scheduler.apiserver.json_objects import JsonObject
+from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import claims, device_classes, pods
+from scheduler.kube.views import gang_views
 from scheduler.model import quantities
 from scheduler.model.claims import MAX_RESULTS
+
+
+def in_the_way(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> str:
+    """Say which quota keeps the missing pods or claims of a gang from being made; "" for none."""
+    space = workload.identity.namespace
+    quotas = (item for (own, _), item in view.known.store["resourcequotas"].items() if own == space)
+    if workload.missing and workload.members:
+        return full(quotas, workload.members[0].pod)
+    return full_for_claims(quotas, view.unmade_claims(workload), view.classes())
 
 
 def full(quotas: Iterable[JsonObject], pod: pods.Pod) -> str:

@@ -1,6 +1,6 @@
 """Which resource keeps a role out where the nodes as a whole have room for too few pods, and what is missing of it."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -74,6 +74,27 @@ def short(
     if free < need * limit.each:
         return blocks.Block(limit.reason, nearest=nearest, missing=need * limit.each - free, resource=limit.unit)
     return blocks.Block(limit.reason, nearest=nearest, missing=need - pods)
+
+
+def decisive(snapshot: snapshots.Snapshot, pod: demands.Demand, need: int) -> Iterator[node_capacity.Limit]:
+    """Yield each resource with which some pods that do not fit now would fit, if all of it were free."""
+    now = list(node_capacity.limits(snapshot, pod))
+    if np.minimum.reduce([limit.pods for limit in now]).sum(dtype=np.int64) >= need:
+        return
+    empty = list(node_capacity.limits(node_capacity.empty_fleet(snapshot.topology), pod))
+    for name, limit in {called(limit.unit): limit for limit in now}.items():
+        freed = [(idle if called(each.unit) == name else each).pods for each, idle in zip(now, empty, strict=True)]
+        if (np.minimum.reduce(freed) * snapshot.up).sum(dtype=np.int64) >= need:
+            yield limit
+
+
+def called(unit: str) -> str:
+    """Return a resource in the words of users, which are the same for the two that count one host port.
+
+    >>> called("a node's port 80/TCP"), called("addresses for port 80/TCP")
+    ('a free port 80/TCP', 'a free port 80/TCP')
+    """
+    return reasons.called(unit.replace(f"{requests.ONE_PER_NODE}port ", f"{requests.ADDRESSES}port "))
 
 
 def _scattered(pod: demands.Demand, limit: node_capacity.Limit) -> str:

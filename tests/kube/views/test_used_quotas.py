@@ -1,11 +1,15 @@
 """What a ResourceQuota leaves for the missing pods of a gang."""
 
+import asyncio
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from scheduler.kube.objects import claims, device_classes, pods
 from scheduler.kube.views import used_quotas
+from tests.kube import live
+from tests.kube.days import test_later_runs, towns, truths
 
 POD = pods.Pod("ml", "w-0", "u", "1", {}, {}, cpu_milli=1500, memory_mib=1024, extended=(("example.com/nic", 2),))
 
@@ -50,3 +54,26 @@ def test_a_quota_without_room_for_another_claim_is_named() -> None:
         assert said(resource, "7") == f"ResourceQuota team has no room for another claim ({resource}: 4 of 7 used)"
     assert said("nic.deviceclass.resource.k8s.io/devices", "35") and said("count/resourceclaims.resource.k8s.io", "4")
     assert not said("pods", "4")
+
+
+@pytest.mark.parametrize(("what", "resource"), [("claim", "count/resourceclaims.resource.k8s.io"), ("pod", "pods")])
+def test_a_gang_that_runs_names_the_quota_which_keeps_out_a_replacement(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str, resource: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        town.submit(towns.Gang("train", "bare", 2, 4))
+        await asyncio.sleep(10)
+        assert town.home.scheduler and town.home.scheduler.loop
+        quota = {"metadata": {"name": "team"}, "status": {"hard": {resource: "1"}, "used": {resource: "1"}}}
+        town.home.scheduler.loop.known.store["resourcequotas"]["default", "team"] = quota  # the server has no such kind
+        monkeypatch.setattr(town.server.controllers, "_make_claims", lambda _: None)
+        town.delete("pods", "train-1", 0)
+        if what == "claim":
+            pod = live.pod("train-2", "train", 2, "gpus-4")
+            pod["metadata"]["labels"] = {"gang": "train"}
+            town.create("pods", pod)
+        await asyncio.sleep(20)
+        said = truths.records(town)["gang-train"][2]
+        assert said.startswith("the gang runs") and f"ResourceQuota team has no room for another {what}" in said
+
+    test_later_runs.live(tmp_path, monkeypatch, play)

@@ -110,14 +110,7 @@ class IncompleteGangs:
 
     def _lacks_quota(self, gang: tracked_gangs.TrackedGang) -> str:
         """Say which quota keeps missing pods or claims from being made, and which other gangs wait with a part of it."""
-        workload, space, view = gang.workload, gang.workload.identity.namespace, self.core.view
-        if not workload.members:
-            return ""
-        quotas = (item for (own, _), item in self.core.known.store["resourcequotas"].items() if own == space)
-        if workload.missing:
-            full = used_quotas.full(quotas, workload.members[0].pod)
-        else:
-            full = used_quotas.full_for_claims(quotas, view.unmade_claims(workload), view.classes())
+        space, full = gang.workload.identity.namespace, used_quotas.in_the_way(self.core.view, gang.workload)
         if not full:
             return ""
         others = sorted(
