@@ -16,8 +16,8 @@ is set back here.
 Beside a ProvisioningRequest, Kueue assigns domains only when all checks are Ready. So that assignment is not waited for:
 the planner is asked without it, and again when it has come.
 
-Most Workloads give up their quota for the delay of a Retry (`quota_releases`). The others keep it until Kueue evicts them
-after the delay: a long one starves others of quota, a missing one spins. So that delay is always set and kept within bounds.
+Most Workloads give up their quota for the delay of a Retry (`quota_releases`). The others have it back at once, and
+their check stays Pending for the delay.
 """
 
 import math
@@ -153,7 +153,7 @@ class CheckedWorkloads:
         self.workloads: dict[str, kueue.Workload] = {}
         self._cases: dict[str, _Case] = {}
         self._without_quota: set[str] = set()
-        self._releases = quota_releases.QuotaReleases()
+        self._releases = quota_releases.QuotaReleases(self.checks)
 
     @property
     def open(self) -> tuple[str, ...]:
@@ -321,9 +321,11 @@ class CheckedWorkloads:
         if case.runs and isinstance(answer, reservation_answer.Reject):
             answer = reservation_answer.Wait(answer.message)
         if isinstance(answer, reservation_answer.Wait):
-            case.again_at = self._ask_again_at(case, answer, now)
+            case.again_at, message = self._ask_again_at(case, answer, now), answer.message
+            if case.again_at is None:
+                case.again_at, message = self._releases.next_retry(case.workload.uid, now), answer.with_quota
             if case.again_at is not None:
-                case.answer, case.pending, case.noted = None, answer.message, False
+                case.answer, case.pending, case.noted = None, message, False
                 return []
         case.answer, case.since = answer, now
         case.seen = self._states(case.workload) != {"Pending"}
@@ -374,10 +376,9 @@ class CheckedWorkloads:
         own = [check for check in case.workload.checks if check.name in self.checks]
         if not any(_is_stale(check, case.answer, case.reworded) for check in own):
             return []
-        if isinstance(case.answer, reservation_answer.Wait) and self._releases.releases(case.workload, self.checks):
-            said = reservation_answer.entry(case.answer, case.workload, now)
-            return [Report(case.workload, *self._releases.begin(case.workload, said))]
-        said = reservation_answer.entry(case.answer, case.workload, now, any(check.retries for check in own))
+        if isinstance(case.answer, reservation_answer.Wait):
+            return [Report(case.workload, *self._releases.retry(case.workload, case.answer, now))]
+        said = reservation_answer.entry(case.answer, case.workload, now)
         return [Report(case.workload, tuple(_entry(check, said) for check in own))]
 
 

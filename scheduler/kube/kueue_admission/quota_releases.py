@@ -1,14 +1,17 @@
-"""Frees the quota of a Workload for the time of its Retry, pure.
+"""Keeps the time between two Retries of a Workload, and frees its quota meanwhile where that is safe, pure.
 
-Kueue 0.19 evicts a Workload in Retry only when the delay is over. It then queues that Workload at once and the others a
-second later, so the same one gets the quota again. The check therefore writes the condition Evicted together with Retry.
-The controller of the job takes the quota at once, and Kueue gives none to a Workload in Retry.
+Kueue is never told a delay. After one, Kueue 0.19 queues a Workload without the devices of its claims, and may admit it
+beyond the quota. It also keeps the quota during the delay, and then gives it to the same Workload again.
 
-Muster ends such a Retry itself, and tells Kueue no delay. Kueue sets checks back only in its own evictions. After a delay
-it also queues a Workload without the devices of its claims, which it may then admit beyond the quota.
+So the check writes the condition Evicted together with Retry. The controller of the job takes the quota at once, and
+Kueue gives none to a Workload in Retry. Muster ends such a Retry itself: Kueue sets checks back only in its own evictions.
+
+A Workload that can't be held back in this way is asked about again at once. Its check then stays Pending for the delay.
 """
 
+import math
 from collections.abc import Container, Mapping
+from dataclasses import dataclass
 from typing import Any
 
 from scheduler.apiserver.timestamps import timestamp
@@ -17,79 +20,113 @@ from scheduler.kube.reports import reservation_answer
 
 RELEASED = "Muster has no room for the Workload, and its quota serves others meanwhile"
 ASKS_AGAIN = "Muster looks again when the Workload has quota"
+BY_CHECK = "AdmissionCheck"
+"""Reason of an eviction for a Retry."""
 
-DELAY = "requeueAfterSeconds"
-USUAL_S = reservation_answer.Wait("").retry_s
+USUAL_S = reservation_answer.Wait("").delay_s
 """Length of a Retry that an earlier leader has begun."""
 
 Items = tuple[Mapping[str, Any], ...]
 
 
-class QuotaReleases:
-    """Which Workloads give up their quota, and when they may have it again."""
+@dataclass(slots=True)
+class _Record:
+    """What is remembered of a Workload.
 
-    def __init__(self) -> None:
-        self._keepers: set[str] = set()
-        self._victims: dict[str, str] = {}
-        self._delays: dict[str, float] = {}
-        self._due: dict[str, float] = {}
+    Attributes
+    ----------
+    has_preempted : bool
+        Whether Kueue has preempted for it since its last admission.
+    preemptor : str
+        For whom it was preempted. It names that one for as long as it waits, also after that one has run.
+    until : float
+        When the delay of its last Retry is over; 0 before the first.
+    due : float
+        When it is to be queued again.
+    """
+
+    has_preempted: bool = False
+    preemptor: str = ""
+    until: float = 0.0
+    due: float = math.inf
+
+
+class QuotaReleases:
+    """Which Workloads give up their quota, and when they may have it again; `ours` are the names of Muster's checks."""
+
+    def __init__(self, ours: Container[str]) -> None:
+        self._ours = ours
+        self._records: dict[str, _Record] = {}
 
     def changed(self, workload: kueue.Workload) -> None:
         """Take over a Workload as it is now."""
-        uid = workload.uid
-        known = self._victims.pop(uid, "")
-        if workload.preemptor:
-            self._victims[uid] = workload.preemptor
-            if workload.preemptor != known:  # a victim names it for as long as it waits, also after that one has run
-                self._keepers.add(workload.preemptor)
-        if workload.admitted:
-            self._keepers.discard(uid)
-        if workload.eviction.get("message") == RELEASED and workload.true.isdisjoint(("QuotaReserved", "Finished")):
-            delay_s = self._delays.get(uid, USUAL_S)
-            ends = (check.since_s + delay_s for check in workload.checks if check.state == "Retry")
-            self._due[uid] = max(ends, default=0.0)
-            if not workload.checks:
-                self._keepers.add(uid)
-        else:
-            self._due.pop(uid, None)
+        record = self._record(workload.uid)
+        if workload.preemptor not in ("", record.preemptor):
+            self._record(workload.preemptor).has_preempted = True
+        record.preemptor = workload.preemptor
+        record.has_preempted &= not workload.admitted
+        record.due = self._due(workload, record)
+        if record == _Record():  # most Workloads need none, and each tick reads all
+            del self._records[workload.uid]
 
-    def releases(self, workload: kueue.Workload, ours: Container[str]) -> bool:
-        """Return whether a Workload gives up its quota with a Retry; `ours` are the names of Muster's checks.
+    def next_retry(self, uid: str, now: float) -> float | None:
+        """Return when a Workload may get its next Retry, None for now.
 
-        One for which Kueue has preempted would come back and preempt again after every delay. Checks of other
-        controllers have to begin anew with the next quota, which only Kueue's own eviction brings about. A check that is
-        only for some flavours is removed together with the quota, so its Retry holds nothing back: Kueue would ask
-        again at once, without end. That shows at the first Retry.
+        Kueue asks again at once after its own eviction. It does so too for a check that is only for some flavours, which
+        it removes together with the quota.
         """
-        alone = all(check.name in ours for check in workload.checks)
-        return alone and not workload.admitted and workload.uid not in self._keepers
+        record = self._records.get(uid)
+        return record.until if record is not None and now < record.until else None
 
-    def begin(self, workload: kueue.Workload, retry: Mapping[str, Any]) -> tuple[Items, Items]:
-        """Return the checks and conditions by which a Retry, as an entry without its name, frees the quota."""
-        said = dict(retry)
-        self._delays[workload.uid] = said.pop(DELAY)
-        # The delay of an earlier Retry is Kueue's field too, and stays where it is only left out.
-        entries = ({"name": check.name, **said, **({DELAY: 0} if check.delay_s else {})} for check in workload.checks)
-        evicted = {"type": "Evicted", "status": "True", "reason": "AdmissionCheck", "message": RELEASED}
-        return tuple(entries), (evicted | {"lastTransitionTime": said["lastTransitionTime"]},)
+    def retry(self, workload: kueue.Workload, answer: reservation_answer.Wait, now: float) -> tuple[Items, Items]:
+        """Return the checks and conditions of a Retry.
+
+        A Workload for which Kueue has preempted keeps its quota: it would come back and preempt again after every delay.
+        So does one with checks of other controllers. These have to begin anew with the next quota, which only Kueue's own
+        eviction brings about.
+        """
+        record = self._record(workload.uid)
+        record.until = math.floor(now) + answer.delay_s  # the check's time has whole seconds
+        own = [check for check in workload.checks if check.name in self._ours]
+        keeps = record.has_preempted or workload.admitted or len(own) < len(workload.checks)
+        said = reservation_answer.entry(answer, workload, now, keeps and any(check.retries for check in own))
+        # A delay that an earlier release has written is Kueue's field too, and stays where it is only left out.
+        entries = (
+            {"name": check.name, **said, **({"requeueAfterSeconds": 0} if check.delay_s else {})} for check in own
+        )
+        evicted = {"type": "Evicted", "status": "True", "reason": BY_CHECK, "message": RELEASED}
+        return tuple(entries), () if keeps else (evicted | {"lastTransitionTime": timestamp(now)},)
 
     def take_due(self, now: float, present: Mapping[str, kueue.Workload]) -> list[kueue.Workload]:
         """Return the Workloads whose Retry is over, once for each change; forget those that are not `present`."""
-        self._keepers = {uid for uid in self._keepers if uid in present}
-        self._victims = {uid: preemptor for uid, preemptor in self._victims.items() if uid in present}
-        self._delays = {uid: delay_s for uid, delay_s in self._delays.items() if uid in present}
-        due = [present[uid] for uid, at in self._due.items() if at <= now and uid in present]
-        self._due = {uid: at for uid, at in self._due.items() if at > now}
-        return due
+        for uid in self._records.keys() - present.keys():
+            del self._records[uid]
+        due = [uid for uid, record in self._records.items() if record.due <= now]
+        for uid in due:
+            self._records[uid].due = math.inf
+        return [present[uid] for uid in due]
+
+    def _record(self, uid: str) -> _Record:
+        return self._records.setdefault(uid, _Record())
+
+    def _due(self, workload: kueue.Workload, record: _Record) -> float:
+        if workload.eviction.get("reason") != BY_CHECK or {"QuotaReserved", "Finished"} & workload.true:
+            return math.inf
+        if workload.eviction.get("message") == RELEASED:
+            ends = (record.until or check.since_s + USUAL_S for check in workload.checks if check.state == "Retry")
+            return max(ends, default=0.0)
+        retried = record.until or any(check.retries for check in workload.checks if check.name in self._ours)
+        return 0.0 if retried and "Requeued" not in workload.true else math.inf
 
 
 def ended(workload: kueue.Workload, ours: Container[str], now: float) -> tuple[Items, Items]:
-    """Return the checks and conditions of the next of two writes that end a Retry.
+    """Return the checks and conditions of the next write that ends a Retry: one of two where Muster has evicted.
 
     Kueue looks again at a Workload that it has set aside when Evicted changes, but not when a check does. It misses a
     change that comes while it looks. So the checks change first: what Kueue looks at during the second write is Pending.
 
     Kueue 0.19 leaves Requeued False in a Workload with claims, and does not look at that again when quota gets free.
+    That holds after its own eviction too.
     """
     own = [check for check in workload.checks if check.name in ours]
     entries = tuple(
@@ -99,7 +136,8 @@ def ended(workload: kueue.Workload, ours: Container[str], now: float) -> tuple[I
     first = any(check.state == "Retry" for check in own)
     evicted = {**workload.eviction, "message": RELEASED if first else ASKS_AGAIN}
     requeued = {"type": "Requeued", "status": "True", "reason": "BackoffFinished", "message": ASKS_AGAIN}
-    return entries, (evicted, requeued | {"lastTransitionTime": timestamp(now)})
+    requeued |= {"lastTransitionTime": timestamp(now)}
+    return entries, (evicted, requeued) if workload.eviction.get("message") == RELEASED else (requeued,)
 
 
 def _message(check: kueue.Check) -> str:

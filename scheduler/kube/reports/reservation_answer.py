@@ -66,6 +66,17 @@ class Wait:
         """Return whether pods that end now leave enough room: Kueue may have evicted them for this Workload."""
         return serving.ENDING in self.message
 
+    @property
+    def delay_s(self) -> int:
+        """Return `retry_s` within its bounds: a long delay may starve others of quota, a short one spins."""
+        least, greatest = RETRY_S
+        return int(min(max(self.retry_s, least), greatest))
+
+    @property
+    def with_quota(self) -> str:
+        """Return the message for a Workload that keeps its quota meanwhile."""
+        return self.message[: MESSAGE_LENGTH - len(KEEPS_QUOTA)] + KEEPS_QUOTA
+
 
 @dataclass(frozen=True, slots=True)
 class Reject:
@@ -82,15 +93,12 @@ STATES = {Start: "Ready", Wait: "Retry", Reject: "Rejected"}
 
 def entry(answer: Answer, workload: kueue.Workload, now: float, retried: bool = False) -> dict[str, Any]:
     """Return an entry of ``status.admissionChecks`` without its name; `retried` if the check has said Retry before."""
-    tail = KEEPS_QUOTA if retried and isinstance(answer, Wait) and not answer.soon else ""
+    message = answer.with_quota if retried and isinstance(answer, Wait) and not answer.soon else answer.message
     status: dict[str, Any] = {
         "state": STATES[type(answer)],
         "lastTransitionTime": timestamps.timestamp(now),
-        "message": answer.message[: MESSAGE_LENGTH - len(tail)] + tail,
+        "message": message[:MESSAGE_LENGTH],
     }
-    if isinstance(answer, Wait):
-        least, greatest = RETRY_S
-        status["requeueAfterSeconds"] = int(min(max(answer.retry_s, least), greatest))
     if isinstance(answer, Start):
         size = sum(podset.count for podset in workload.podsets if podset.name in answer.podsets)
         status["podSetUpdates"] = [_update(podset, answer, size) for podset in workload.podsets]

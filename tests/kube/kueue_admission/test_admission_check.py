@@ -250,8 +250,15 @@ def test_wait_always_has_a_delay_within_bounds(
 ) -> None:
     desk.changed(workload(), 0)
     [entry] = entries(desk.answered("u", reservation_answer.Wait("lacks 2", asked), 1))
-    assert (entry["state"], entry["requeueAfterSeconds"], entry["message"]) == ("Retry", delay, "lacks 2")
+    assert (entry["state"], entry["message"]) == ("Retry", "lacks 2")
     assert "podSetUpdates" not in entry and desk.open == ()
+    assert "requeueAfterSeconds" not in entry, "after a delay Kueue would not count the devices of claims"
+    desk.changed(workload(true=frozenset()), 2)
+    desk.changed(workload(), 2)
+    assert desk.answered("u", WAIT, 2) == []
+    assert [entry["state"] for entry in entries(desk.tick(delay))] == ["Pending"]
+    assert desk.tick(1 + delay) == [admission_check.Reserve(workload())]
+    assert [entry["state"] for entry in entries(desk.answered("u", WAIT, 1 + delay))] == ["Retry"]
 
 
 def test_an_old_copy_that_is_still_pending_is_no_new_question(desk: admission_check.CheckedWorkloads) -> None:

@@ -33,9 +33,9 @@ def written(effects: list[admission_check.Effect]) -> kueue.Workload:
     )
 
 
-def refused(desk: Desk, **given: Any) -> kueue.Workload:
-    desk.changed(workload(**given), 100)
-    return written(desk.answered("u", WAIT, 100))
+def refused(desk: Desk, now: float = 100, **given: Any) -> kueue.Workload:
+    desk.changed(workload(**given), now)
+    return written(desk.answered("u", WAIT, now))
 
 
 def preempted(status: str = "True") -> kueue.Workload:
@@ -84,15 +84,15 @@ def test_the_delay_of_an_earlier_retry_is_overwritten(desk: Desk) -> None:
 def test_a_workload_that_has_preempted_keeps_its_quota_until_it_is_admitted(desk: Desk) -> None:
     desk.changed(preempted(), 0)
     kept = refused(desk)
-    assert not kept.eviction and kept.checks[0].delay_s == 30
+    assert not kept.eviction and not kept.checks[0].delay_s
     desk.gone("victim")
     desk.changed(workload(true=frozenset()), 130)
     desk.tick(130)
-    assert not refused(desk).eviction
+    assert not refused(desk, 130).eviction
     desk.changed(workload("Ready", true=QUOTA | {"Admitted"}), 200)
     desk.changed(workload(true=frozenset()), 300)
     desk.changed(preempted("False"), 300)
-    assert refused(desk).eviction
+    assert refused(desk, 300).eviction
 
 
 def test_a_victim_that_still_waits_does_not_count_for_the_next_admission(desk: Desk) -> None:
@@ -103,12 +103,27 @@ def test_a_victim_that_still_waits_does_not_count_for_the_next_admission(desk: D
     assert refused(desk).eviction
 
 
-def test_a_check_for_only_some_flavours_keeps_the_quota_from_its_second_retry_on(desk: Desk) -> None:
+def test_a_check_for_only_some_flavours_is_pending_until_it_frees_the_quota_again(desk: Desk) -> None:
     desk.changed(dataclasses.replace(refused(desk), checks=()), 100)
-    kept = refused(desk)
-    assert not kept.eviction and kept.checks[0].delay_s == 30
+    desk.changed(workload(), 101)
+    assert desk.answered("u", WAIT, 101) == []
+    [check] = written(desk.tick(102)).checks
+    assert (check.state, check.message) == ("Pending", WAIT.message + reservation_answer.KEEPS_QUOTA)
+    assert desk.tick(130) == [admission_check.Reserve(workload())]
+    assert written(desk.answered("u", WAIT, 130)).eviction
 
 
 def test_beside_another_check_kueue_evicts(desk: Desk) -> None:
     kept = refused(desk, checks=(kueue.Check("place", "Pending"), kueue.Check("budget", "Ready")))
-    assert not kept.eviction and kept.checks[0].delay_s == 30
+    assert not kept.eviction and kept.checks == (kueue.Check("place", "Retry", WAIT.message, since_s=100),)
+
+
+@pytest.mark.parametrize(("name", "queued"), [("place", True), ("budget", False)])
+def test_a_workload_that_kueue_has_evicted_for_our_retry_is_queued_again(desk: Desk, name: str, queued: bool) -> None:
+    checks = (kueue.Check(name, "Pending", retries=1),)
+    evicted = workload(checks=checks, true=frozenset({"Evicted"}), eviction={"reason": "AdmissionCheck"})
+    desk.changed(evicted, 0)
+    effects = desk.tick(0)
+    assert written(effects).true == {"Requeued"} if queued else effects == []
+    desk.changed(dataclasses.replace(evicted, true=evicted.true | {"Requeued"}), 1)
+    assert desk.tick(1) == []
