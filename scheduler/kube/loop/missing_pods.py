@@ -107,7 +107,9 @@ class MissingPods:
             return False
         if group_minimums.count_new(gang) >= len(lost):  # each has its successor, whatever the minimum says
             return False
-        lacking = marked_groups.lacking(identity, self.core.known.gangs.members(identity.key), self.core.view.object)
+        everyone, objects = self.core.known.gangs.members(identity.key), self.core.view.object
+        lacking = marked_groups.lacking(identity, everyone, objects)
+        lacking = lacking or group_minimums.lost_without_group(gang, everyone, objects)
         if not lacking:
             return False
         kept_s = min(patience.OWNER_S, self.patience.missing_s or patience.OWNER_S)

@@ -1,7 +1,10 @@
 """What users read about a PodGroup that has fewer pods than its minimum: an operator may have scaled it down."""
 
-from scheduler.kube.gangs import marks
-from scheduler.kube.gangs.owners import pod_groups
+from collections.abc import Sequence
+
+from scheduler.kube.gangs import marks, outlines
+from scheduler.kube.gangs.owners import linked_groups, pod_groups
+from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.model import reasons
 
@@ -13,6 +16,20 @@ def count_new(gang: tracked_gangs.TrackedGang) -> int:
     planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
     members = (member.pod for member in gang.workload.members)
     return sum(pod.uid not in planned and not (pod.node or pod.gone or pod.deleting) for pod in members)
+
+
+def lost_without_group(gang: tracked_gangs.TrackedGang, everyone: Sequence[pods.Pod], objects: outlines.Objects) -> int:
+    """Return how many pods a gang has lost whose PodGroup is gone; 0 while that exists.
+
+    Nothing tells its minimum then, and an operator may make the PodGroup anew together with the successors.
+    """
+    if gang.plan is None or gang.workload.identity.kind != marks.MARKED_GROUP:
+        return 0
+    groups = (linked_groups.pod_group(pod, objects) for pod in everyone)
+    if all(group is None or group.item is not None for group in groups):
+        return 0
+    accounted = {pod.uid for pod in everyone if not pod.gone or outlines.has_succeeded(pod)}
+    return max(0, sum(pod.uid not in accounted for pod in gang.plan.pods) - count_new(gang))
 
 
 def new_pods(gang: tracked_gangs.TrackedGang) -> str:

@@ -5,8 +5,13 @@ from pathlib import Path
 
 import pytest
 
+from scheduler.kube.gangs import marks
+from scheduler.kube.gangs.owners import batch_pod_groups
+from scheduler.model import names
+from tests.kube import live
 from tests.kube.days import test_later_runs, towns, truths
 from tests.kube.days.towns import Gang
+from tests.kube.loop import test_kinds_live
 from tests.kube.tracking.test_true_reasons import said
 
 
@@ -87,5 +92,53 @@ def test_nothing_is_kept_for_a_pod_that_is_not_needed(
         town.patch("pods", town.pods("group")[0]["metadata"]["name"], {"status": {"phase": phase}}, "status")
         await asyncio.sleep(10)
         assert running(town, "next")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize(
+    ("kind", "phase", "remade"),
+    [
+        (marks.VOLCANO_POD_GROUP, "Failed", True),
+        (marks.VOLCANO_POD_GROUP, "Failed", False),
+        (marks.VOLCANO_POD_GROUP, "Succeeded", False),
+        (marks.SIGS_POD_GROUP, "Failed", True),
+    ],
+)
+def test_devices_are_kept_while_an_operator_makes_the_pod_group_anew(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, phase: str, remade: bool
+) -> None:
+    version = batch_pod_groups.VERSIONS[kind]
+    storage = f"podgroups.{version.partition('/')[0]}"
+
+    def make(town: towns.Town, *pods: str) -> None:
+        town.create(storage, {"metadata": {"name": "group"}, "spec": {"minMember": 2}})
+        for name in pods:
+            pod = live.pod(name, claim="gpus-8")
+            pod["metadata"]["labels"] = {"gang": "group"}
+            if kind == marks.SIGS_POD_GROUP:
+                pod["metadata"]["labels"][marks.SIGS_GROUP] = "group"
+            else:
+                pod["metadata"]["annotations"][names.VOLCANO_GROUPS[0]] = "group"
+            town.create("pods", pod)
+
+    async def play(town: towns.Town) -> None:
+        if kind != marks.SIGS_POD_GROUP:
+            await test_kinds_live.install(town.home, version, "PodGroup")
+            await town.restart()
+        make(town, "a", "b")
+        await asyncio.sleep(5)
+        town.submit(Gang("next", "job", 1, 8))
+        await asyncio.sleep(5)
+        assert running(town, "group") == 2
+        town.delete(storage, "group")
+        town.patch("pods", "b", {"status": {"phase": phase}}, "status")
+        await asyncio.sleep(15)
+        assert running(town, "next") == (phase == "Succeeded")
+        if remade:
+            town.delete("pods", "b")
+            make(town, "c")
+        await asyncio.sleep(10 if remade else 120)
+        assert (running(town, "group"), running(town, "next")) == ((2, 0) if remade else (1, 1))
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
