@@ -1,5 +1,6 @@
 """Watches whether kube-scheduler binds the pods that were released; says why it does not, and has them placed elsewhere."""
 
+import math
 from dataclasses import dataclass, replace
 
 from scheduler.gang import events
@@ -31,7 +32,7 @@ class Bindings:
         Their owner recreates them, and the next plan avoids their nodes. A gang of which enough runs loses those pods alone,
         and gets others in their place. While their scheduler is away, they stay: others would fare no better. Pods whose
         devices can't be attached are given up at once. A lone pod without a pin is planned again as it is, once kube-scheduler
-        has freed its claim.
+        has freed its claim. A gang that can't start anew loses only pods whose nodes stay closed for `bind_s`.
         """
         if gang.plan is None or not gang.settled:
             return
@@ -42,6 +43,8 @@ class Bindings:
         released = {pod.uid: pod.node for pod in gang.plan.pods}
         waiting = [member.pod for member in gang.workload.members if member.pod.uid in released and not member.pod.node]
         stranded = {pod.uid for pod in waiting if self._is_lost(pod, released[pod.uid])}
+        pinned = (pod for pod in waiting if not (pod.loose or pod.deleting))
+        gang.strands([pod.uid for pod in pinned if self.core.compiled.closes(released[pod.uid], pod.nodes)], now)
         if not waiting:
             gang.bound()
             self._say_bound(gang)
@@ -193,7 +196,7 @@ class Bindings:
         problem = messages.unreleased(gated, after_s, gang.said) if gated else unbound
         lacks = self._group_lacks(gang, waiting)
         if asked is None or not asked.movable:
-            self.core.executor.say_unbound(gang, problem)  # they are still watched: they may be bound later
+            self._leave_or_delete(gang, waiting, problem, now)
             return
         gang.bound()
         if cause or not lacks:  # no node is to blame for what a group lacks
@@ -201,12 +204,29 @@ class Bindings:
         if gated:
             self.refused.hold_back(gang, now)
         if len(members) - len(waiting) >= asked.minimum:
-            self.core.executor.give_up(gang, waiting, problem)
+            self.core.executor.give_up(gang, waiting, problem, alone=True)
             return
         self.core.drop_plan(gang)
         gang.evicted(now)
         self.core.decide(events.BindFailed(gang.key, problem), now)
         self.core.executor.give_up(gang, [pod for pod in members if not pod.gone], problem)
+
+    def _leave_or_delete(
+        self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], problem: str, now: float
+    ) -> None:
+        """Go on watching the pods of a gang that can't start anew, but for those whose nodes stay closed.
+
+        These have never run, so no work is lost. A pod that is made in their place gets another node.
+        """
+        assert gang.released_at is not None
+        due = {uid: since + self.patience.bind_s for uid, since in gang.stranded_since.items()}
+        if over := [pod for pod in waiting if due.get(pod.uid, math.inf) <= now]:
+            problem = messages.unbound(over, now - gang.released_at, cause=self._closed(gang, over))
+            self.core.executor.give_up(gang, over, problem, alone=True)
+        elif not all(pod.deleting for pod in waiting):
+            follows = messages.staying(waiting, self.patience.bind_s if due else None)
+            self.core.executor.say_unbound(gang, problem, follows)
+        self.core.registry.look_at(gang, min((at for at in due.values() if at > now), default=math.inf))
 
     def _closed(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod]) -> str:
         """Say why a released pod can't start on its node any more; "" where all can."""

@@ -34,6 +34,7 @@ class ClosedNodes:
         changed = {node for node, _ in closed.items() ^ self._closed.items()}
         self._closed = closed
         self.core.known.gangs.mark_sensitive()
+        self.core.registry.fleet_changed()  # what a rejected gang was advised depends on which nodes answer
         for gang in list(self.core.registry.gangs.values()):
             if gang.released_at is not None or _starts_on(gang, changed):
                 self.core.registry.look_again(gang)

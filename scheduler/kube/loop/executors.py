@@ -260,10 +260,10 @@ class Executor(gang_reports.GangReports):
         text = f"pod {pod.name} has no rank and keeps its gate: {why}; delete the pod, or scale the {identity.kind}"
         self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INVALID, text)
 
-    def mark_unschedulable(self, waiting: Sequence[pods.Pod], why: str = "") -> None:
+    def mark_unschedulable(self, waiting: Sequence[pods.Pod], why: str = "", alone: bool = False) -> None:
         """Have gated pods look like those that kube-scheduler has no node for."""
         for pod in waiting:
-            self._show(pod, "Unschedulable", messages.no_nodes(why))
+            self._show(pod, "Unschedulable", messages.no_nodes(why, alone))
 
     def mark_gated(self, waiting: Sequence[pods.Pod]) -> None:
         """Have pods look as the API server made them."""
@@ -344,11 +344,14 @@ class Executor(gang_reports.GangReports):
         self._record(gang, kubernetes_events.Reason.GANG_SHRUNK, text)
         self._later(f"shrink {gang.key}", self.evictor.evict(spare, reason.value, evictors.SPARE))
 
-    def give_up(self, gang: tracked_gangs.TrackedGang, members: list[pods.Pod], problem: str) -> None:
-        """Have pods deleted that kube-scheduler does not bind."""
-        text = f"{problem}; they are deleted, to be made anew"
+    def give_up(
+        self, gang: tracked_gangs.TrackedGang, members: list[pods.Pod], problem: str, alone: bool = False
+    ) -> None:
+        """Have pods deleted that kube-scheduler does not bind; `alone` if the others of their gang run on."""
+        text = f"{problem}; {messages.given_up(gang, members)}"
+        why = evictors.UNBOUND if alone else evictors.WHOLE
         self._say(gang, kubernetes_events.Reason.GANG_NOT_BOUND, "NotBound", text)
-        self._keep(asyncio.create_task(self.evictor.evict(members, "NotBound"), name=f"give up {gang.key}"))
+        self._keep(asyncio.create_task(self.evictor.evict(members, "NotBound", why), name=f"give up {gang.key}"))
 
     def _advise(self, gang: tracked_gangs.TrackedGang) -> None:
         """Name the fields that the gang's Jobs lack to survive an eviction, and its claims to get a share of a GPU.

@@ -33,14 +33,15 @@ class NodeShortages:
         if since is None:
             self.core.executor.mark_gated([pod for pod in gated if pod.unbound])
             return
-        text = messages.no_nodes(gang.said)
+        alone = len(self.core.known.gangs.members(gang.key)) == 1 and not gang.workload.missing
+        text = messages.no_nodes(gang.said, alone)
         stale = [pod for pod in gated if pod.unbound != text]
         due = max(since + SHOW_S, gang.tried_at + patience.BEHIND_S)
         if all(pod.unbound for pod in stale):
             due = max(due, gang.shown_at + max(SHOW_S, RENEW_S * len(stale)))
         if stale and now >= due:
             gang.shows(now)
-            self.core.executor.mark_unschedulable(stale, gang.said)
+            self.core.executor.mark_unschedulable(stale, gang.said, alone)
         elif stale:
             self.core.registry.look_at(gang, due)
 

@@ -26,7 +26,7 @@ AGAIN_S = 5.0
 """Pause before what a busy API server did not take is written again."""
 
 QUIET_S = 60.0
-"""Pause between two Events about the pods that a gang lacks: a restart changes that with every pod."""
+"""Pause between two Events about the pods that a gang lacks, or that wait beside running ones: each pod changes that."""
 
 NUMBERS = re.compile(r"\d+( \w+)?")
 """A number with the word that it counts, which may be a singular or a plural."""
@@ -44,15 +44,17 @@ class GangReports:
     ----------
     retold : set of key
         Gangs of which something else is said than before: the conditions of their pods may have to follow.
-    _quiet : dict of key to (TrackedGang, str) or None
-        Gangs that had an Event about missing pods within `QUIET_S`, with what only their status has said since.
+    _quiet : dict of (key, word) to (TrackedGang, str) or None
+        Gangs that had such an Event within `QUIET_S`, with what only their status has said since.
     """
 
     known: world.World
     writer: plan_writer.PlanWriter
     recorder: event_recorder.EventRecorder
     retold: set[str] = field(default_factory=set, kw_only=True)
-    _quiet: dict[str, tuple[tracked_gangs.TrackedGang, str] | None] = field(default_factory=dict, kw_only=True)
+    _quiet: dict[tuple[str, str], tuple[tracked_gangs.TrackedGang, str] | None] = field(
+        default_factory=dict, kw_only=True
+    )
     _tasks: set[asyncio.Task[None]] = field(default_factory=set, kw_only=True)
 
     def say_incomplete(self, gang: tracked_gangs.TrackedGang) -> None:
@@ -84,13 +86,16 @@ class GangReports:
             self.renew_waiting(gang, rejection, closed)
             return
         text = _waiting(gang, rejection, closed)
-        self._say(gang, kubernetes_events.Reason.GANG_WAITING, rejection.reason.value, text)
+        say = self._say if gang.plan is None else self._say_seldom
+        say(gang, kubernetes_events.Reason.GANG_WAITING, rejection.reason.value, text)
 
     def renew_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> None:
         """The gang lacks something else than before: that is in its status, and no Event."""
         text = _waiting(gang, rejection, closed)
         if not _lacks_a_part(gang) and gang.says(text):
             self._write_status(gang, rejection.reason.value, text)
+            if self._quiet.get(key := (gang.key, rejection.reason.value)):  # the Event that is due has the newer words
+                self._quiet[key] = gang, text
 
     def say_offered(
         self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, offer: room_search.Offer, closed: str = ""
@@ -157,24 +162,32 @@ class GangReports:
 
     def say_short(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
         """The gang lacks some of its pods. Its status follows at once, its Events after `QUIET_S`."""
+        self._say_seldom(gang, kubernetes_events.Reason.GANG_INCOMPLETE, INCOMPLETE, text)
+
+    def _say_seldom(
+        self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, word: str, text: str
+    ) -> None:
+        """Say something in the status at once, and in an Event at most once in `QUIET_S` for each word."""
         if not gang.says(text):
             return
-        if gang.key in self._quiet:
-            self._quiet[gang.key] = gang, text
+        if (gang.key, word) in self._quiet:
+            self._quiet[gang.key, word] = gang, text
         else:
-            self._record_short(gang, text)
-        self._write_status(gang, INCOMPLETE, text)
+            self._record_seldom(gang, reason, word, text)
+        self._write_status(gang, word, text)
 
-    def _record_short(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
-        self._record(gang, kubernetes_events.Reason.GANG_INCOMPLETE, text)
-        self._quiet[gang.key] = None
-        asyncio.get_running_loop().call_later(QUIET_S, self._end_quiet, gang.key)
+    def _record_seldom(
+        self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, word: str, text: str
+    ) -> None:
+        self._record(gang, reason, text)
+        self._quiet[gang.key, word] = None
+        asyncio.get_running_loop().call_later(QUIET_S, self._end_quiet, gang.key, reason, word)
 
-    def _end_quiet(self, key: str) -> None:
+    def _end_quiet(self, key: str, reason: kubernetes_events.Reason, word: str) -> None:
         """Record what the status has said meanwhile, if it still holds."""
-        untold = self._quiet.pop(key, None)
+        untold = self._quiet.pop((key, word), None)
         if untold is not None and untold[0].said == untold[1]:
-            self._record_short(*untold)
+            self._record_seldom(untold[0], reason, word, untold[1])
 
     def say_growth(self, gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None) -> None:
         """Kueue asked whether a gang that runs has room for more pods."""
@@ -223,10 +236,9 @@ class GangReports:
                 gang.gets_record()
                 await records.say(gang.workload, phase.ALLOCATING, "DevicesInUse", text)
 
-    def say_unbound(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
+    def say_unbound(self, gang: tracked_gangs.TrackedGang, problem: str, follows: str = "") -> None:
         """Pods were released and are not bound, and no owner would recreate them."""
-        stay = "a released pod can't go to another node, and no controller would recreate the pods"
-        text = f"{problem}; {stay}, so they keep their devices: delete them to end that"
+        text = f"{problem}; {follows}" if follows else problem
         self._say_news(gang, kubernetes_events.Reason.GANG_NOT_BOUND, "NotBound", text)
 
     def say_not_released(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:

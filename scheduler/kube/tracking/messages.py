@@ -8,7 +8,7 @@ from scheduler.kube.cluster import fleet
 from scheduler.kube.gangs import outlines
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
-from scheduler.model import gangs, node_admission, reasons, requests
+from scheduler.model import fabrics, gangs, node_admission, reasons, requests
 from scheduler.placement import placements
 from scheduler.snapshot import admissions
 
@@ -33,6 +33,9 @@ SPARED = {
 
 NO_NODES = "no node has room for this pod and the rest of its gang; it keeps its scheduling gate until there is some"
 """Begins the condition PodScheduled of gated pods that wait for nodes; what is missing follows."""
+
+NO_NODE = "no node has room for this pod; it keeps its scheduling gate until there is some"
+"""The same for a pod by itself."""
 
 NOT_REMADE = "no controller makes them anew: apply them again, or run them by a Job"
 """Of evicted pods without an owner."""
@@ -64,9 +67,10 @@ EXAMPLES = 3
 """Closed nodes that are named for each reason."""
 
 
-def no_nodes(why: str) -> str:
-    """Say in the condition PodScheduled of a gated pod that it waits for nodes."""
-    return f"{NO_NODES}. {why}" if why else NO_NODES
+def no_nodes(why: str, alone: bool = False) -> str:
+    """Say in the condition PodScheduled of a gated pod that it waits for nodes; `alone` if it is all of its gang."""
+    waits = NO_NODE if alone else NO_NODES
+    return f"{waits}. {why}" if why else waits
 
 
 def refusal_text(rejection: reasons.Rejection) -> str:
@@ -158,12 +162,14 @@ def promised(gang: tracked_gangs.TrackedGang) -> str:
 def placed(placement: placements.Placement) -> str:
     """Say where a placement is."""
     pods, nodes = len(placement.grants), len(placement.nodes)
-    place = f"{reasons.counted(pods, 'pod')} on {reasons.counted(nodes, 'node')}"
+    place = placement.where
+    if placement.level != fabrics.NODE_LEVEL:
+        place = f"{reasons.counted(nodes, 'node')} in {place}"
     gpus = sum(len(grant.gpus) if grant.milli else len(grant.partitions) for grant in placement.grants)
     speed = (
         f", predicted {placement.bandwidth_mb_s / 1000:.0f} GB/s for a collective" if placement.bandwidth_mb_s else ""
     )
-    return f"{place} in {placement.where}, {reasons.counted(gpus, 'device')}{speed}{_served(placement)}"
+    return f"{reasons.counted(pods, 'pod')} on {place}, {reasons.counted(gpus, 'device')}{speed}{_served(placement)}"
 
 
 def _served(placement: placements.Placement) -> str:
@@ -257,7 +263,7 @@ def unbound(waiting: list[pods.Pod], after_s: float, closed: str = "", cause: st
 
 def is_refused(pod: pods.Pod) -> bool:
     """Return whether kube-scheduler refuses to bind a released pod; what Muster wrote before is no refusal."""
-    return bool(pod.unbound) and not pod.unbound.startswith(NO_NODES)
+    return bool(pod.unbound) and not pod.unbound.startswith((NO_NODES, NO_NODE))
 
 
 def not_bound(refused: list[pods.Pod]) -> str:
@@ -373,6 +379,27 @@ def deleted(gang: tracked_gangs.TrackedGang, some: Sequence[pods.Pod]) -> str:
     """Say how many pods of a gang are deleted."""
     members = reasons.counted(len(gang.workload.members), "pod")
     return f"{len(some)} of {members} {'is' if len(some) == 1 else 'are'} deleted"
+
+
+def given_up(gang: tracked_gangs.TrackedGang, some: Sequence[pods.Pod]) -> str:
+    """Say that pods are deleted which were not bound, or wait for such, and who makes the next ones."""
+    is_single = len(some) == 1
+    what = "the pod is deleted" if is_single else f"all {len(some)} pods are deleted"
+    if len(some) < len(gang.workload.members):
+        what = deleted(gang, some)
+    if all(pod.owner.uid for pod in some):
+        return f"{what}, to be made anew"
+    return f"{what}; {ONE_NOT_REMADE if is_single else NOT_REMADE}"
+
+
+def staying(waiting: Sequence[pods.Pod], deleted_after_s: float | None) -> str:
+    """Say what becomes of released pods whose gang is not started anew; with a time if their node is closed."""
+    if all(pod.loose for pod in waiting):
+        return "it keeps its devices until kube-scheduler finds that another node would take it"
+    stay = "a released pod can't go to another node"
+    if deleted_after_s is not None:
+        return f"{stay}: one whose node stays closed for {deleted_after_s:.0f} s is deleted"
+    return f"{stay}, and no controller would recreate the pods, so they keep their devices: delete them to end that"
 
 
 def _is_one_pod(gang: tracked_gangs.TrackedGang) -> bool:

@@ -116,6 +116,8 @@ class TrackedGang:
         Those for whose pods it has its devices; kept when they are gone.
     driverless_since : float
         Since when bound pods of it wait for the driver of their node; infinite while none does.
+    stranded_since : dict of UID to float
+        Since when the nodes are closed to which released pods of it are pinned.
     reason, offer
         What the status of its record has beside the last message.
     """
@@ -159,6 +161,7 @@ class TrackedGang:
     promised: str = ""
     unexplained_since: float = -math.inf
     driverless_since: float = math.inf
+    stranded_since: dict[str, float] = field(default_factory=dict)
 
     @property
     def key(self) -> str:
@@ -296,6 +299,10 @@ class TrackedGang:
         """Take note of whether bound pods wait for their driver; return since when they do."""
         self.driverless_since = min(self.driverless_since, now) if lacks else math.inf
         return self.driverless_since
+
+    def strands(self, uids: list[str], now: float) -> None:
+        """Take note of which released pods are pinned to closed nodes."""
+        self.stranded_since = {uid: self.stranded_since.get(uid, now) for uid in uids}
 
     def vanishes(self, now: float) -> float:
         """No pod is left; return since when."""

@@ -14,8 +14,6 @@ from scheduler.kube.gangs import identities, observed_gangs
 from scheduler.kube.objects import volumes
 from scheduler.kube.tracking import gang_registry, tracked_gangs
 from scheduler.kube.views import gang_views, workload_priorities
-from scheduler.placement import engine
-from scheduler.snapshot import bulk
 
 KEPT_S = 60.0
 """A volume is kept so long for the gang that another one has left it for, once it is free."""
@@ -91,9 +89,7 @@ class VolumeHolders:
         sets = room_search.victim_sets(seen.gang, machine.holders(now))
         if not leaving <= {victim.gang.name for _, weaker in sets for victim in weaker}:
             return False
-        room = machine.open_to(seen.gang).copy()
-        bulk.release_all(room, [grant for key in leaving for grant in machine.held[key].placement.grants])
-        return engine.fits(room, machine.asked(seen.gang), machine.scoring, machine.tiers)
+        return machine.fits_without(seen.gang, (), sorted({*leaving, gang.key}))
 
     def _as_if_gone(
         self, gang: tracked_gangs.TrackedGang, holders: Collection[str]

@@ -150,6 +150,8 @@ def test_a_node_whose_driver_never_ran_is_named_if_it_is_ready(lived, ready):
         town.ready(N0, ready)
         await town.restart()
         assert (await waits(town, 3)).endswith(f"see whether their driver runs: {N0}") is ready
+        town.ready(N0, not ready)
+        assert ("their driver" in await status(town)) is not ready
 
     lived(play)
 
@@ -258,3 +260,18 @@ def test_statuses_agree_with_a_count_of_the_cluster(lived, seed):
             assert not list(truths.faults(town))
 
     lived(play, queue=("skip", "fifo", "skip")[seed])
+
+
+def test_a_gang_that_grows_pod_by_pod_gets_few_events_and_a_true_last_one(lived):
+    async def play(town: Town) -> None:
+        await submit(town, Gang("a", "bare", 2, 8), *(Gang(name, "bare", 1, 1) for name in "bcdefgh"))
+        town.submit(Gang("w", "bare", 7, 1, least=1))
+        for name in "bcde":
+            await asyncio.sleep(6)
+            town.end(name)
+        assert "5 pods run, 2 more wait" in await status(town)
+        await asyncio.sleep(60)
+        waiting = (event for event in town.of("events") if event["reason"] == "GangWaiting")
+        assert sorted({event["message"][:10] for event in waiting}) == ["1 pod runs", "5 pods run"]
+
+    lived(play)

@@ -85,7 +85,7 @@ async def test_a_job_that_is_scaled_while_it_runs_is_not_counted_as_before(home:
     async def corrected() -> str:
         """Which of the two comes last depends on whether the Job or its Workload is seen first."""
         [check] = (await home.api.get(workload_path("ring")))["status"]["admissionChecks"]
-        return check["state"] if "was scaled" in check["message"] or "1 pod on 1 node" in check["message"] else ""
+        return check["state"] if "was scaled" in check["message"] or "1 pod on node" in check["message"] else ""
 
     assert await home.until(corrected) == "Ready"
 

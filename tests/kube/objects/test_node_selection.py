@@ -198,7 +198,7 @@ async def test_pods_that_are_not_bound_in_time_are_told_of_or_made_anew(home: li
 
     await home.until(gone)
     [note] = await home.until(lambda: events("GangNotBound", "lost"))
-    assert "lost" in note and "they are deleted, to be made anew" in note
+    assert "lost" in note and "deleted, to be made anew" in note
     await home.stop()
     await home.start()
     await home.create(*made)

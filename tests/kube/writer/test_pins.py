@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from scheduler.apiserver import paths
-from scheduler.kube.writer import pins
+from scheduler.kube.objects import pods
+from scheduler.kube.writer import evictors, pins
 from scheduler.model import names
 from scheduler.web.pod_rules import former_places
 from tests.kube import live
@@ -93,3 +94,90 @@ async def test_other_pods_are_pinned(tmp_path: Path, monkeypatch: pytest.MonkeyP
         pod = live.pod("p", "g" if why == "gang" else "", 1, "tolerant" if why == "tolerates" else "one")
         pod = await test_members_and_bindings.owned(home, "p") if why == "controller" else pod
         assert "affinity" in (await released(home, pod))["spec"]
+
+
+async def close(home: live.Cluster, name: str, closed: bool = True) -> str:
+    """Cordon the node of a pod, or open it again; return it."""
+    node = (await home.claims())[name][0].partition("/")[0]
+    await home.api.patch(f"/api/v1/nodes/{node}", {"spec": {"unschedulable": closed}})
+    return node
+
+
+async def told(home: live.Cluster, name: str) -> str:
+    items, _ = await home.api.list(paths.of("events.k8s.io/v1", "events", "default"))
+    return " | ".join(event["note"] for event in items if event["regarding"]["name"] == name)
+
+
+@clocks.virtual
+async def test_a_pinned_bare_pod_is_deleted_when_its_node_stays_closed(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=2") as home:
+        await released(home, live.pod("p"))
+        for closed, seconds in ((True, 200), (False, 200), (True, 290)):
+            node = await close(home, "p", closed)
+            await asyncio.sleep(seconds)
+        assert "p" in await home.pods() and "stays closed for 300 s is deleted" in await told(home, "p")
+        await asyncio.sleep(20)
+        assert not await home.pods()
+        assert "the pod is deleted; no controller makes it anew" in await told(home, "p")
+        assert f"1 pod on node {node}," in await told(home, "p")
+
+
+@clocks.virtual
+async def test_a_pod_without_a_pin_outlasts_a_closed_node(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await own_devices(home)
+        await released(home, live.pod("p"))
+        await close(home, "p")
+        await asyncio.sleep(700)
+        assert "p" in await home.pods() and "can't go to another node" not in await told(home, "p")
+
+
+@clocks.virtual
+async def test_a_bare_gang_loses_only_the_pod_of_the_closed_node_and_takes_the_next(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=3") as home:
+        await home.create(live.pod("q", "g", 2))
+        await released(home, live.pod("p", "g", 2))
+        await test_members_and_bindings.bind(home, "q", (await home.claims())["q"][0].partition("/")[0])
+        node = await close(home, "p")
+        await home.stop()
+        await home.start()
+        await asyncio.sleep(330)
+        assert set(await home.pods()) == {"q"} and "1 of 2 pods is deleted; no controller" in await told(home, "q")
+        await home.create(live.pod("p", "g", 2))
+        await asyncio.sleep(10)
+        assert not (await home.claims())["p"][0].startswith(f"{node}/")
+
+
+@clocks.virtual
+async def test_a_gang_that_has_its_minimum_outlasts_a_pod_that_is_given_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The control loop sees the mark on that pod before the pod is gone."""
+    remove = evictors.Evictor._remove
+
+    async def slowly(self: evictors.Evictor, pod: pods.Pod, mark: evictors.Condition) -> None:
+        await asyncio.sleep(1)
+        await remove(self, pod, mark)
+
+    monkeypatch.setattr(evictors.Evictor, "_remove", slowly)
+    async with live.cluster(tmp_path, "hgx-h100=3") as home:
+        above = (await test_members_and_bindings.owned(home, "p"))["metadata"]["ownerReferences"]
+        first, second = (live.pod(name, "g", 2, min_member="1") for name in "qp")
+        first["metadata"]["ownerReferences"] = second["metadata"]["ownerReferences"] = above
+        await home.create(first)
+        await released(home, second)
+        await test_members_and_bindings.bind(home, "q", (await home.claims())["q"][0].partition("/")[0])
+        await close(home, "p")
+        await asyncio.sleep(30)
+        [left] = (await home.pods()).values()
+        assert left["metadata"]["name"] == "q" and "deletionTimestamp" not in left["metadata"]
+
+
+@clocks.virtual
+async def test_a_pod_by_itself_hears_of_no_gang(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "") as home:
+        await home.start()
+        await home.create(live.pod("p"))
+        await asyncio.sleep(60)
+        [condition] = (await home.pods())["p"]["status"]["conditions"]
+        assert condition["message"].startswith("no node has room for this pod; ")
