@@ -30,6 +30,8 @@ class ReservationRequests:
         When it is to be said that a refusal is an old one.
     _ended : set of str
         UIDs of the Workloads that have come to ask for nothing any more since the last turn.
+    _offered : dict of UID to tuple of str
+        Way, place and other gangs of the last offer to a Workload: its gang is forgotten with each refusal.
     """
 
     core: decisions.Decisions
@@ -39,6 +41,7 @@ class ReservationRequests:
     _unasked: dict[str, float] = field(default_factory=dict)
     _ended: set[str] = field(default_factory=set)
     _obstacles: dict[str, str] = field(default_factory=dict)
+    _offered: dict[str, tuple[str, ...]] = field(default_factory=dict)
     _rooms: room_search.ImmediateSearch = field(default_factory=room_search.ImmediateSearch)
 
     def changed(self, change: mirror.Change) -> None:
@@ -93,12 +96,16 @@ class ReservationRequests:
         if offer is None or refusal is None:
             return answer
         beside = self.core.beside(gang, refusal)
-        self.core.executor.say_offered(gang, refusal, offer, beside)
+        gist = offer.way, offer.placement.where, *sorted(entry.gang.name for entry in offer.gone)
+        self.core.executor.say_offered(gang, refusal, offer, beside, quiet=self._offered.get(gang.reserver) == gist)
+        self._offered[gang.reserver] = gist
         return replace(answer, message=f"{messages.refusal_text(refusal)}; {messages.offered(offer)}{beside}")
 
     def _forget_ended(self) -> None:
         """Delete the records that say why Workloads wait which do not any more: their owners may stay for long."""
         ended, self._ended = self._ended, set()
+        for uid in ended:
+            self._offered.pop(uid, None)
         for key, (reserver, gang) in list(self.core.declined.items()) if ended else ():
             if reserver in ended:
                 del self.core.declined[key]

@@ -98,9 +98,17 @@ class GangReports:
                 self._quiet[key] = gang, text
 
     def say_offered(
-        self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, offer: room_search.Offer, closed: str = ""
+        self,
+        gang: tracked_gangs.TrackedGang,
+        rejection: reasons.Rejection,
+        offer: room_search.Offer,
+        closed: str = "",
+        quiet: bool = False,
     ) -> None:
-        """There is no room for the gang now, but others could make some; who, is in the status, which is renewed."""
+        """There is no room for the gang now, but others could make some; who, is in the status, which is renewed.
+
+        If `quiet`, the offer has had its Event.
+        """
         if _lacks_a_part(gang):
             return
         text = _waiting(gang, rejection, f"; {messages.offered(offer)}{closed}")
@@ -109,7 +117,7 @@ class GangReports:
             rejection.reason.value,
             gang_placement.offer(offer),
         )
-        if messages.OFFERED not in gang.said:
+        if not quiet and messages.OFFERED not in gang.said:
             self._say(gang, reason, word, text, proposal)
         elif gang.says(text):
             self._write_status(gang, word, text, proposal)

@@ -4,10 +4,21 @@ from typing import Any
 
 import pytest
 
-from scheduler.apiserver import client
+from scheduler.apiserver import client, paths
 from scheduler.kube.loop import patience, reservation_requests
 from tests.kube import live
-from tests.kube.kueue_admission.test_kueue_whole import admit, come, evict, forgotten, home, job, state, workload_path
+from tests.kube.kueue_admission.test_kueue_whole import (
+    admit,
+    come,
+    evict,
+    forgotten,
+    home,
+    job,
+    says,
+    shell,
+    state,
+    workload_path,
+)
 from tests.kube.loop.test_members_and_bindings import status
 
 __all__ = ["home"]
@@ -158,3 +169,11 @@ async def test_an_important_workload_without_room_is_told_who_would_have_to_leav
     assert "default/pod-other (priority 0)" in message
     assert "--preempt execute does that" in message
     await home.until(status(home, "job-ring", "--preempt execute does that"))
+    await forgotten(home, "ring")
+    await evict(home, "ring")
+    await admit(home, "ring", 4)
+    assert await says(home, "ring", "--preempt execute does that") == "Pending"
+    await home.until(status(home, "job-ring", "--preempt execute does that"))
+    await shell(home).executor.recorder.flush(live.LONG_S)
+    events, _ = await home.api.list(paths.of("events.k8s.io/v1", "events", "default"))
+    assert [event.get("series") for event in events if event["reason"] == "RoomOffered"] == [None], "one for each offer"
