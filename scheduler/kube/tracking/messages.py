@@ -5,10 +5,10 @@ from collections.abc import Container, Sequence
 
 from scheduler.gang import effects, room_search
 from scheduler.kube.cluster import fleet
-from scheduler.kube.gangs import outlines
+from scheduler.kube.gangs import marks, model_gangs, outlines
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
-from scheduler.model import fabrics, gangs, node_admission, reasons, requests
+from scheduler.model import fabrics, gangs, names, node_admission, reasons, requests
 from scheduler.placement import placements
 from scheduler.snapshot import admissions
 
@@ -204,9 +204,9 @@ def work(gpu_s: int) -> str:
     return f"{gpu_s / size:.0f} GPU-{unit}{'' if gpu_s == 1 else 's'}"
 
 
-def _some(names: list[str]) -> str:
+def _some(words: list[str]) -> str:
     """Join the first of some words and count the others."""
-    return reasons.some(names, NAMED)
+    return reasons.some(words, NAMED)
 
 
 def closed(compiled: fleet.Compiled, gang: gangs.Gang | None = None) -> str:
@@ -325,7 +325,18 @@ def short(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float, nodel
         text = "all pods that are left of the gang are being deleted"
     elif workload.missing and any(run) and all(beside) and not lost:  # maybe for good: it was made smaller
         text = f"the gang runs with {len(run)} of {len(run) + workload.missing} pods; more join it when they are made"
-    return text + kept(gang, [name for name in lost if name not in nodeless], kept_s)
+    hint = unmade(gang) if lost and workload.missing and not gang.growth else ""
+    return text + kept(gang, [name for name in lost if name not in nodeless], kept_s) + (hint and f"; {hint}")
+
+
+def unmade(gang: tracked_gangs.TrackedGang) -> str:
+    """Say where a controller tells why it can't make the missing pods; "" where it waits itself, or there is none."""
+    members = [member.pod for member in gang.workload.members if not member.pod.gone]
+    held_up = any(pod.deleting or set(pod.gates) - {names.GATE} for pod in members)
+    if gang.left or held_up or not members or gang.workload.identity.kind not in model_gangs.REMADE:
+        return ""
+    of_jobs = " or JobCreationFailed" if gang.workload.identity.kind == marks.JOBSET else ""
+    return f"if no more pods come, look for Events FailedCreate{of_jobs} in the namespace"
 
 
 def kept(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float) -> str:

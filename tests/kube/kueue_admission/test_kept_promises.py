@@ -7,9 +7,8 @@ import pytest
 from scheduler.apiserver import client, errors, paths
 from scheduler.kube.gangs import marks
 from scheduler.kube.loop import patience, reservation_requests
-from scheduler.kube.loop.gang_phases import incomplete_gangs
 from scheduler.kube.objects import kueue
-from scheduler.kube.tracking import tracked_gangs
+from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.model import names
 from tests.kube import live
 from tests.kube.gangs import bodies
@@ -244,7 +243,14 @@ async def test_a_gang_that_lacks_pods_says_that_devices_are_kept(home: live.Clus
 def test_a_jobset_that_lacks_pods_names_the_event_of_its_own_controller_too() -> None:
     """Where a whole Job can't be made, nobody writes FailedCreate."""
     half = bodies.Cluster(bodies.jobset({"w": bodies.role(2, 2)})).gang(*bodies.jobset_pods("w", [0], 2))
-    assert "JobCreationFailed" in incomplete_gangs._unmade(tracked_gangs.TrackedGang(half))
+    assert "JobCreationFailed" in messages.unmade(tracked_gangs.TrackedGang(half))
+
+
+@pytest.mark.parametrize("lost", [["w-1"], []])
+def test_a_jobset_that_has_lost_pods_says_where_a_refusal_of_the_next_ones_is_told(lost: list[str]) -> None:
+    """JobSet's webhook may refuse the followers of an exclusive Job for good."""
+    half = bodies.Cluster(bodies.jobset({"w": bodies.role(2, 2)})).gang(*bodies.jobset_pods("w", [0], 2))
+    assert ("FailedCreate" in messages.short(tracked_gangs.TrackedGang(half), lost, 600.0)) == bool(lost)
 
 
 async def test_an_assignment_that_waits_for_the_check_is_followed_when_it_comes(home: live.Cluster) -> None:

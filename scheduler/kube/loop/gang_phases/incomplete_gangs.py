@@ -6,13 +6,13 @@ from dataclasses import dataclass
 
 from scheduler.apiserver import timestamps
 from scheduler.gang import effects, events
-from scheduler.kube.gangs import marks, model_gangs, observed_gangs
+from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.gangs.owners import marked_groups
 from scheduler.kube.loop import decisions, missing_pods, patience
 from scheduler.kube.loop.gang_phases import gang_ends, running_gangs
 from scheduler.kube.objects import pods
 from scheduler.kube.reports import reservation_answer
-from scheduler.kube.tracking import group_minimums, tracked_gangs
+from scheduler.kube.tracking import group_minimums, messages, tracked_gangs
 from scheduler.kube.views import used_quotas, volume_holders, workload_priorities
 from scheduler.model import names
 
@@ -62,7 +62,7 @@ class IncompleteGangs:
             if gang.workload.missing and not why:
                 why = group_minimums.remedy(gang).removeprefix("; ")
                 why = why or marked_groups.disagreement(gang.workload, self.core.view.object)
-                why = why or _unmade(gang)
+                why = why or messages.unmade(gang)
             kept = "devices are kept for it meanwhile" if gang.reserver and gang.placement is not None else ""
             self.core.executor.say_lacks(gang, "; ".join(filter(None, (why, kept))))
             return
@@ -130,16 +130,6 @@ class IncompleteGangs:
         gang.evicted(now)
         self.core.decide(events.BindFailed(gang.key, f"{other} needs its volume"), now)
         self.core.executor.evict(gang, effects.Eviction.PREEMPTED)
-
-
-def _unmade(gang: tracked_gangs.TrackedGang) -> str:
-    """Say where a controller tells why it can't make the missing pods; "" where it waits itself, or there is none."""
-    members = [member.pod for member in gang.workload.members if not member.pod.gone]
-    held_up = any(pod.deleting or set(pod.gates) - {names.GATE} for pod in members)
-    if gang.left or held_up or not members or gang.workload.identity.kind not in model_gangs.REMADE:
-        return ""
-    of_jobs = " or JobCreationFailed" if gang.workload.identity.kind == marks.JOBSET else ""
-    return f"if no more pods come, look for Events FailedCreate{of_jobs} in the namespace"
 
 
 def _all_gated_since(workload: observed_gangs.ObservedGang, now: float) -> float:
