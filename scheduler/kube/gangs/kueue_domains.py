@@ -62,8 +62,9 @@ def advice(workload: observed_gangs.ObservedGang, refusal: reasons.Rejection) ->
     if not (by_kueue and refusal.confined and refusal.reason in UNCOUNTED):
         return ""
     return (
-        "; Kueue has assigned them and does not count the devices of claims: if other nodes have room, let the pods ask "
-        "for CPU or memory in proportion to their GPUs, or use a ResourceFlavor without topologyName"
+        "; Kueue has assigned them and may do so again, since it does not count the devices of claims: if other nodes "
+        "have room, create the job anew with a node affinity for those, let all pods with GPUs ask for CPU or memory in "
+        "proportion to them, or use a ResourceFlavor without topologyName"
     )
 
 

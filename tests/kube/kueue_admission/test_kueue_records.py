@@ -177,3 +177,13 @@ async def test_an_important_workload_without_room_is_told_who_would_have_to_leav
     await shell(home).executor.recorder.flush(live.LONG_S)
     events, _ = await home.api.list(paths.of("events.k8s.io/v1", "events", "default"))
     assert [event.get("series") for event in events if event["reason"] == "RoomOffered"] == [None], "one for each offer"
+
+
+async def test_a_full_host_that_kueue_may_assign_again_has_a_remedy_for_this_job(home: live.Cluster) -> None:
+    await home.start()
+    await home.create(live.pod("other"))
+    busy = (await home.bound("other"))["other"]
+    await job(home, "ring", 1)
+    await admit(home, "ring", 1, {busy: 1})
+    message = (await state(home, "ring", "Retry"))["message"]
+    assert "may do so again" in message and "node affinity" in message
