@@ -56,7 +56,7 @@ def caps(metadata: JsonObject, spec: JsonObject) -> tuple[tuple[str, int], ...]:
     return tuple(sorted(least.items()))
 
 
-def shared_rules(metadata: JsonObject, spec: JsonObject) -> tuple[gangs.Balance, ...]:
+def shared_rules(metadata: JsonObject, spec: JsonObject, pinned: bool = True) -> tuple[gangs.Balance, ...]:
     """Return the rules that a pod shares with others, sorted; their levels are labels of nodes."""
     namespace, labels = metadata.get("namespace", ""), metadata.get("labels") or {}
     rules = {
@@ -69,10 +69,10 @@ def shared_rules(metadata: JsonObject, spec: JsonObject) -> tuple[gangs.Balance,
     for rule, selector in _spreads(metadata, spec, "ScheduleAnyway"):
         rules.add(gangs.Balance(rule["topologyKey"], group(selector), skew=int(rule.get("maxSkew") or 1), soft=True))
     for rule, selector in _spreads(metadata, spec):
-        balance = _balance(rule, selector)
-        if _counts_one_node(rule):
+        balance, limited = _balance(rule, selector), pinned and _counts_one_node(rule)
+        if limited:
             rules.add(replace(balance, level=levels.HOSTNAME, most=balance.skew, wanted=0))
-        if not (_counts_one_node(rule) and balance.level == levels.HOSTNAME):
+        if not (limited and balance.level == levels.HOSTNAME):
             rules.add(balance)
     return tuple(sorted(rules))
 

@@ -115,6 +115,8 @@ class Pod:
         The reason of its condition ``DisruptionTarget``, whoever wrote it; "" without one.
     prepared : bool
         Whether its kubelet has made its sandbox, which it does after the drivers have prepared the devices.
+    loose_rules : tuple of Balance
+        What its `shared_rules` are if it gets no pin; () where a pin changes nothing.
     """
 
     namespace: str
@@ -160,6 +162,7 @@ class Pod:
     spreads_of_others: tuple[tuple[gangs.Balance, pod_spreading.AffinityTerm], ...] = ()
     disrupted: str = ""
     prepared: bool = False
+    loose_rules: tuple[gangs.Balance, ...] = ()
 
     @property
     def key(self) -> str:
@@ -281,10 +284,12 @@ def _rules(metadata: JsonObject, spec: JsonObject) -> Mapping[str, Any]:
 def _read_rules(trimmed: bytes, planned: bool) -> Mapping[str, Any]:
     """Read metadata and a spec as JSON: what is not in the key of the cache can't count."""
     metadata, spec = msgspec.json.decode(trimmed)
+    shared, loose = (pod_spreading.shared_rules(metadata, spec, pinned) for pinned in (True, False))
     return {
         "affine": bool(_required(spec)),
         "caps": pod_spreading.caps(metadata, spec),
-        "shared_rules": pod_spreading.shared_rules(metadata, spec),
+        "shared_rules": shared,
+        "loose_rules": () if loose == shared else loose,
         "spread": pod_spreading.spread_terms(metadata, spec),
         "affinity": pod_spreading.terms(metadata, spec),
         "spreads_of_others": pod_spreading.spreads_of_others(metadata, spec),

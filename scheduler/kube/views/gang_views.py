@@ -3,7 +3,7 @@
 import functools
 import math
 from collections.abc import Container, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from scheduler.kube.cluster import fleet, foreign_usage, gang_index, ownership, served_pools, shared_claims, world
@@ -14,6 +14,7 @@ from scheduler.kube.cluster.node_choice import (
     job_rules,
     label_rules,
     local_disks,
+    loose_pods,
     member_affinity,
     pod_affinity,
     shared_volumes,
@@ -56,12 +57,17 @@ class GangView:
     """Reads gangs from a world."""
 
     known: world.World
+    _loose: loose_pods.LoosePods = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._loose = loose_pods.LoosePods(self.known)
 
     def see(
         self, identity: observed_gangs.Identity, compiled: fleet.Compiled, without: Container[str] = ()
     ) -> Iterator[observed_gangs.ObservedGang]:
         """Yield the gangs of an identity, without some pods by UID; pods that ask for none of our devices make none."""
-        members = [pod for pod in self.known.gangs.members(identity.key) if pod.uid not in without]
+        every = self.known.gangs.members(identity.key)
+        members = [self._loose.ruled(identity, pod) for pod in every if pod.uid not in without]
         if not any(self._concerns(pod) for pod in members):
             yield from self._ignored(identity, members)
             return

@@ -27,6 +27,9 @@ each try leaves a failed pod.
 FAILURES = 3
 """Writes of a gang that failed one after the other, from which on no gang is evicted for it."""
 
+OUT_OF_ORDER = 12
+"""How often a pod with a topology spread may lose its claim on one node before that is blamed on the node."""
+
 Node = str
 
 
@@ -109,10 +112,12 @@ class RefusedNodes:
     def learn_displaced(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Remember the node of a lone pod whose claim kube-scheduler has freed, from the second time on.
 
-        The first time, kube-scheduler may only have been late to see that the node has room.
+        The first time, kube-scheduler may only have been late to see that the node has room. It also refuses a pod
+        with a topology spread that it takes before others which were planned earlier, and that can happen again.
         """
+        tries = OUT_OF_ORDER if any(member.pod.spread for member in gang.workload.members) else 1
         for pod in gang.plan.pods if gang.plan else ():
-            if self._rejected_again(pod.uid, pod.node, now) > 1:
+            if self._rejected_again(pod.uid, pod.node, now) > tries:
                 self.learn(gang, (pod.uid,), now)
 
     def _rejected_again(self, key: str, node: Node, now: float) -> int:

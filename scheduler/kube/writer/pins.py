@@ -3,13 +3,16 @@
 The node affinity of a pod without gates can't be changed. A controller makes another pod for one that its node does not take
 any more; a pod without a controller would wait for ever. Its allocated claim leads kube-scheduler to the planned node too.
 Where that node fails and another one does not, kube-scheduler frees the claim, and the pod is planned again.
+
+A pin also stays on a pod that runs. cluster-autoscaler then finds no other node for a replica, and never removes its node.
 """
 
 from collections.abc import Container
 from dataclasses import dataclass, field, replace
 
-from scheduler.kube.cluster import ownership, world
-from scheduler.kube.gangs import observed_gangs, plans
+from scheduler.kube.cluster import world
+from scheduler.kube.cluster.node_choice import loose_pods
+from scheduler.kube.gangs import marks, observed_gangs, plans
 from scheduler.kube.objects import pods
 from scheduler.kube.writer import fenced_client
 
@@ -22,7 +25,10 @@ class Pins:
     """Decides that for the plans of one leader."""
 
     known: world.World
-    _owned: ownership.Owned = field(default_factory=ownership.Owned)
+    _loose: loose_pods.LoosePods = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._loose = loose_pods.LoosePods(self.known)
 
     def loosened(self, plan: plans.Plan, workload: observed_gangs.ObservedGang, full: Container[str]) -> plans.Plan:
         """Return a plan whose lone pod gets no pin, where it is better off without.
@@ -34,11 +40,15 @@ class Pins:
         return replace(plan, pods=(replace(plan.pods[0], pinned=False),))
 
     def _needs_none(self, pod: pods.Pod) -> bool:
-        """Return whether nobody would make a pod anew, its claim is its own, and only Muster can allocate that again."""
-        bare = not (pod.owner.uid or pod.node or (pod.pinned and not pod.loose))
-        if not (bare and pod.claims and pod.claims[0].template) or len(self.known.store["nodes"]) > MOST_NODES:
-            return False
-        return not ownership.left_alone(replace(pod, gates=()), self.known) and not self._owned.missing(self.known)
+        """Return whether a pin would harm a pod, and its claim does as well.
+
+        kube-scheduler may bind replicas in another order than they were planned. It would refuse one whose spread depends on
+        that order, so these keep their pin unless they ask otherwise.
+        """
+        asks = bool(pod.loose_rules) or pod.annotations.get(marks.SAFE_TO_EVICT) == "true"
+        harms = not pod.owner.uid or (pod.owner.kind == "ReplicaSet" and not (pod.spread or pod.spreads_of_others))
+        cheap = len(self.known.store["nodes"]) <= MOST_NODES
+        return (asks or (harms and cheap)) and self._loose.is_led_by_claim(pod)
 
 
 def is_displaced(pod: pods.Pod, known: world.World) -> bool:
