@@ -113,12 +113,12 @@ class GangView:
         return next(filter(None, (roles.problem(other, asked) for other in own)), "")
 
     def _is_plannable(self, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
-        """Return whether what a pod asks for is there and can be read."""
+        """Return whether what a pod asks for is there and can be read, and no other controller holds the pod back."""
         try:
             self._asked(pod, compiled)
         except ValueError:
             return False
-        return True
+        return not recognition.foreign_gate(pod)
 
     def _ignored(
         self, identity: observed_gangs.Identity, members: list[pods.Pod]

@@ -491,6 +491,25 @@ async def test_new_pods_join_without_those_that_another_controller_holds_back(ho
     assert len(await home.claims()) == 3
 
 
+async def test_a_pod_that_another_controller_holds_back_does_not_join_while_others_lack_claims(
+    home: live.Cluster,
+) -> None:
+    """It would keep devices for which its Job has no quota, and could not use them."""
+    await home.start()
+    pods = (await job(home))(0)
+    path = "/apis/batch/v1/namespaces/default/jobs/first"
+    await home.api.patch(path, {"spec": {"parallelism": 1, "completions": 1}}, client.MERGE)
+    await home.create(pods[0])
+    await home.bound("first-0-0")
+    await home.api.patch(path, {"spec": {"parallelism": 4, "completions": 4}}, client.MERGE)
+    pods[1]["spec"]["resourceClaims"][0]["resourceClaimTemplateName"] = "late"
+    pods[2]["spec"]["schedulingGates"].append({"name": "kueue.x-k8s.io/elastic-job"})
+    await home.create(*pods[1:])
+    await home.bound("first-0-3")
+    await asyncio.sleep(2 * patience.SAY_S)
+    assert set(await home.claims()) == {"first-0-0", "first-0-3"}
+
+
 async def test_a_gang_that_could_never_start_does_once_its_pods_ask_for_less(home: live.Cluster) -> None:
     """Each is made anew with the mended template, one after the other, as a StatefulSet's are."""
     await home.start()
