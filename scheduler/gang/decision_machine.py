@@ -132,8 +132,8 @@ class Machine(machine_state.MachineState):
 
     def _note(self, event: events.Event, now: float) -> bool:
         match event:
-            case events.GangSubmitted(gang, waited_s, queued_us):
-                return self._submit(gang, now - waited_s, queued_us)
+            case events.GangSubmitted():
+                return self._submit(event, now)
             case events.GangFinished(name):
                 self._learn(name, now)
                 return self._forget(name)
@@ -220,10 +220,12 @@ class Machine(machine_state.MachineState):
             case _:
                 return self._wake(now)
 
-    def _submit(self, gang: gangs.Gang, since: float, queued_us: int) -> bool:
+    def _submit(self, event: events.GangSubmitted, now: float) -> bool:
         """Queue a gang unless it is known or can never run."""
-        if not self.knows(gang.name):
-            self.admit(gang, self._number(queued_us), since)
+        if not self.knows(event.gang.name):
+            if event.lasts_s is not None:
+                self.lasts_s[event.gang.name] = event.lasts_s
+            self.admit(event.gang, self._number(event.queued_us), now - event.waited_s)
         return False
 
     def _number(self, queued_us: int) -> int:
@@ -242,6 +244,7 @@ class Machine(machine_state.MachineState):
         self._resting.pop(name, None)
         self._failures.pop(name, None)
         self.submitted.pop(name, None)
+        self.lasts_s.pop(name, None)
         self.budgets.pop(name, None)
         self.common_budgets.cover(name, ())
         if self.forget_hidden(name):
@@ -323,6 +326,8 @@ class Machine(machine_state.MachineState):
         self.keep(holding, event.confirmed)
         if event.waited_s and self.config.mode == "quick":
             self.submitted.setdefault(gang.name, now - event.waited_s)
+        if event.lasts_s is not None:
+            self.lasts_s.setdefault(gang.name, event.lasts_s)
         return counted or waiting is not None
 
     def _change(self, event: events.GangChanged, now: float) -> bool:
@@ -331,6 +336,8 @@ class Machine(machine_state.MachineState):
         entry = self.queue.waiting.get(gang.name)
         if entry is not None:
             returns, entry.absent = entry.absent and self.config.preempt, False
+            if gang.name in self.lasts_s and entry.gang.expected_s != gang.expected_s:  # its user knows better by now
+                self.lasts_s[gang.name] = self.expected_s(gang)
             if entry.gang != gang:
                 self.queue.remove(gang.name)
                 self.admit(gang, entry.number, entry.since)

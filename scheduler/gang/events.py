@@ -20,11 +20,15 @@ class GangSubmitted:
         outlast them.
     queued_us : int
         Its place among its equals, the lowest first; 0 for the last.
+    lasts_s : float or None
+        The run time that was expected of it when it got its place. It is due by that, whatever is learned later. With None,
+        the machine judges anew each time that it queues the gang.
     """
 
     gang: gangs.Gang
     waited_s: float = 0.0
     queued_us: int = 0
+    lasts_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +90,7 @@ class Adopted:
         Whether it is what is left of a gang of which pods lost their devices: it gets others for them or leaves whole.
     ran_s : float
         For how long it has run already.
-    waited_s, queued_us
+    waited_s, queued_us, lasts_s
         How long ago it was submitted, and its place as in `GangSubmitted`: it has both again after an eviction.
     """
 
@@ -98,6 +102,7 @@ class Adopted:
     ran_s: float = 0.0
     waited_s: float = 0.0
     queued_us: int = 0
+    lasts_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -90,6 +90,8 @@ class MachineState:
         By the names of the gangs for which quota is kept.
     read_holdings : Memory
         What was read of `held` for a question; no decision rests on it.
+    lasts_s : dict of str to float
+        The run times by which gangs are due, of those that brought one; see `events.GangSubmitted`.
     """
 
     scoring: scorings.Scoring
@@ -128,6 +130,7 @@ class MachineState:
     pressed: set[str] = field(default_factory=set)
     hidden: dict[str, gangs.Gang] = field(default_factory=dict)
     read_holdings: holding_tables.Memory = field(default_factory=holding_tables.Memory)
+    lasts_s: dict[str, float] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.snapshot = snapshots.empty(self.scoring.topology)
@@ -507,6 +510,7 @@ class MachineState:
         if never is None:
             self.enqueue(gang, number, now)
         else:
+            self.lasts_s.pop(gang.name, None)
             self._out.append(effects.Reject(gang, never, self._because))
 
     def never(self, gang: gangs.Gang) -> reasons.Rejection | None:
@@ -530,13 +534,19 @@ class MachineState:
         """Return when a gang is due, and for how long it is expected to run; both are 0 where the queue does not ask."""
         if self.config.mode != "quick":
             return 0.0, 0
-        expected_s = self.runs.expected_s(gang)
+        expected_s = self.lasts_s[gang.name] if gang.name in self.lasts_s else self.runs.expected_s(gang)
         submitted = self.submitted.setdefault(gang.name, now)
         return due_times.due(submitted, gang, expected_s, self.config), due_times.step_s(expected_s)
+
+    def expected_s(self, gang: gangs.Gang) -> float:
+        """Return the run time by which a gang would be due if it came now."""
+        expected_s = self.runs.expected_s(gang)
+        return due_times.UNKNOWN_S if expected_s is None else expected_s
 
     def drop(self, entry: queues.Waiting, never: reasons.Rejection) -> None:
         """Reject a gang that waits."""
         self.submitted.pop(entry.gang.name, None)
+        self.lasts_s.pop(entry.gang.name, None)
         self.queue.remove(entry.gang.name)
         self._out.append(effects.Reject(entry.gang, self._confined(entry.gang, never), self._because))
 

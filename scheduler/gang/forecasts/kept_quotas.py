@@ -19,13 +19,13 @@ def of(state: machine_state.MachineState) -> dict[str, quotas.Kept]:
         return {}
     for shape in state.queue.shapes.values():
         entry = shape.head()
-        if entry is not None and _is_due(state, entry):
+        if entry is not None and is_due(state, entry):
             due.setdefault(entry.gang.tenant, []).append(entry)
     chosen = (entry for entries in due.values() for entry in _first(state, sorted(entries, key=lambda each: each.key)))
     return {entry.gang.name: _kept(state, entry) for entry in chosen}
 
 
-def _is_due(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
+def is_due(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
     """Return whether a gang may be overtaken no more."""
     config = state.config
     if config.mode == "quick":

@@ -53,9 +53,10 @@ class Adoptions:
         self.core.executor.remember(plan, gang.key)
         holders = tuple(name for pod in plan.pods for name in self._vacated(workload.identity.namespace, pod))
         crippled = any(view.unplugged(member.pod, compiled) for member in workload.members)
-        queued_us = self.core.places.take(workload, now)
+        lasts_s = self.core.expected_s(running, now)
+        place = self.core.places.take(workload, now), lasts_s
         times = _ran_s(running), self.core.places.waited_s(gang.key)
-        self.core.decide(events.Adopted(running.gang, grants, True, holders, crippled, *times, queued_us), now)
+        self.core.decide(events.Adopted(running.gang, grants, True, holders, crippled, *times, *place), now)
         holding = self.core.holding(gang)
         if holding is not None:
             gang.holds(holding.placement)

@@ -250,7 +250,7 @@ class ControlLoop:
         self.core = decisions.Decisions(self.known, self.view, self.executor, registry, journal, compiled)
         records = self.executor.writer.records
         self.core.places.restore(records.inherited, self.clock() + patience.OWNER_S)
-        records.queued_s = self.core.places.since_s
+        records.queued_s, records.lasts_s = self.core.places.since_s, self.core.lasts_s
         self._usage = usage_updates.UsageUpdates(
             self.known, self.core, self.foreign, self.verifier, settings.policy, settings.target
         )

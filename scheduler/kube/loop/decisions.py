@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 
 from scheduler.apiserver import backoffs, timestamps
 from scheduler.gang import decision_machine, effects, events, holdings
+from scheduler.gang.forecasts import due_times, kept_nodes, kept_quotas
 from scheduler.kube.cluster import fleet, shared_claims, world
 from scheduler.kube.gangs import assigned_domains, kueue_domains, marks, observed_gangs, plans
 from scheduler.kube.loop import executors
@@ -117,11 +118,49 @@ class Decisions:
         """Queue a gang in its place. It is due from when it got that, and has waited since its pods are there."""
         assert workload.gang is not None
         resumes = self.machine.config.mode == "quick" and self.places.since_s(workload.identity.key) < math.inf
+        lasts_s = self.expected_s(workload, now)
         queued_us = self.places.take(workload, now)
         created = pods.newest_created(member.pod for member in workload.members)
         earlier_s = time.time() - timestamps.seconds(created) if created and created < self.places.began else 0.0
         waited_s = self.places.waited_s(workload.identity.key) if resumes else max(0.0, earlier_s)
-        self.decide(events.GangSubmitted(workload.gang, waited_s, queued_us), now)
+        self.decide(events.GangSubmitted(workload.gang, waited_s, queued_us, lasts_s), now)
+        if waited_s and self._lacks_its_nodes(workload.identity.key):
+            self.decide(events.QueueAged(), now)
+
+    def expected_s(self, workload: observed_gangs.ObservedGang, now: float) -> float | None:
+        """Return the run time by which a gang will be due that takes its place; None where the queue does not ask."""
+        if self.machine.config.mode != "quick" or workload.gang is None:
+            return None
+        self.places.meet(workload, now)
+        recorded_s = self.places.lasts_s(workload.identity.key)
+        return self.machine.expected_s(workload.gang) if recorded_s is None else recorded_s
+
+    def lasts_s(self, key: str) -> float | None:
+        """Return the run time by which a gang is due, as its record has to say it."""
+        return self.machine.lasts_s.get(key, self.places.lasts_s(key))
+
+    def turn_s(self, key: str, now: float) -> float:
+        """Return what orders a gang among equally important ones: when it was queued, or infinite for a new one.
+
+        For one that has waited under an earlier leader and is not queued again yet, it is the time until it is due. That is
+        negative for those that are due, and they must have their nodes back before any other gang asks.
+        """
+        queued_s, gang, config = self.places.since_s(key), self.registry.gangs.get(key), self.machine.config
+        workload = gang.workload if gang is not None and not self.machine.knows(key) else None
+        created = pods.newest_created(member.pod for member in workload.members) if workload else ""
+        if workload is None or workload.gang is None or not created or created >= self.places.began:
+            return queued_s
+        queued_s = queued_s if queued_s < math.inf else queue_places.by_age_s(created)
+        if config.mode == "quick":
+            return due_times.due(queued_s, workload.gang, self.expected_s(workload, now), config) - time.time()
+        return queued_s + config.patience_s - time.time() if config.patience_s else queued_s
+
+    def _lacks_its_nodes(self, key: str) -> bool:
+        """Return whether a gang came when it was due already: nodes are kept only in the pass after its refusal."""
+        machine, entry = self.machine, self.machine.queue.waiting.get(key)
+        if entry is None or machine.config.mode == "fifo" or not kept_quotas.is_due(machine, entry):
+            return False
+        return machine.drain is None and kept_nodes.lacks_room(machine, entry)
 
     def decide(self, event: events.Event, now: float) -> None:
         """Let the machine decide, and have its effects carried out."""

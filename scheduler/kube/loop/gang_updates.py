@@ -111,8 +111,10 @@ class GangUpdates:
         held = self.core.machine.held
         # Gangs that run come first: what is free may be what one of them has lacked since before this leader. The others come
         # in the order of the queue, which the first list of a new leader does not have: each may start before the next is seen.
-        members, since_s = self.core.known.gangs.members, self.core.places.since_s
-        turn = {key: (key not in held, *_turn(members(key), since_s(key), self.core.view.object)) for key in changed}
+        members, turn_s = self.core.known.gangs.members, self.core.turn_s
+        turn = {
+            key: (key not in held, *_turn(members(key), turn_s(key, now), self.core.view.object)) for key in changed
+        }
         # One that only wants pods above its minimum stands before its equals: a more important gang would evict it for them.
         for key in [key for key in changed if key in held and self._only_grows(key)]:
             turn[key] = True, True, turn[key][2], 0.0

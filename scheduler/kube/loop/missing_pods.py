@@ -28,6 +28,7 @@ class MissingPods:
             return
         there = {member.pod.uid for member in gang.workload.members}
         lost = [pod.name for pod in gang.plan.pods if pod.uid not in there]
+        keeps = bool(lost) or not there.issuperset(gang.ranked)  # devices that stand in for a lost node are in no plan
         planned = {pod.uid for pod in gang.plan.pods}
         waits = any(not member.pod.gone and member.pod.uid not in planned for member in gang.workload.members)
         kept_s = self._kept_s(gang)
@@ -46,7 +47,7 @@ class MissingPods:
             self.core.registry.short.add(gang.key)  # without room it asks again, and the machine says what it lacks
             if self.hold_only(gang, present, now):
                 return
-        if lost and over:
+        if keeps and over:
             if not any(member.pod.node and not member.pod.gone for member in _planned(gang).members):
                 self._give_back(gang, now)
                 return
@@ -64,7 +65,7 @@ class MissingPods:
             self.core.executor.say_short(gang, text + quota + overdue)
         else:
             self.core.registry.look_at(gang, said_at)
-        if (lost or waits) and kept_s and not over:
+        if (keeps or waits) and kept_s and not over:
             self.core.registry.look_at(gang, kept_until)
 
     def check_places(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
@@ -149,11 +150,13 @@ class MissingPods:
 
         Its devices then count as those of any pod that ends: others wait for them, and evict nobody meanwhile. A gang of
         which nothing tells that keeps its place for a restart, until it is `displaced`: its devices were taken from it.
+        So it is once its pods hang: a new leader can't tell whether they were, and the quota of the tenant depends on it.
         """
         successors = remade_gangs.successors_of_ending(self.core.view, workload)
         if successors is None:
             return False
         unknown = successors is remade_gangs.Successors.UNKNOWN
+        displaced = displaced or self._hangs(workload)
         return successors is remade_gangs.Successors.NONE or (unknown and displaced) or self._has_lost_quota(workload)
 
     def say_leaving(self, gang: tracked_gangs.TrackedGang, now: float) -> None:

@@ -32,11 +32,14 @@ class _Kept:
         By the loop's clock.
     owners : frozenset of str
         UIDs of which the gang has to have one, else it is other work of the same name; empty where that is settled.
+    lasts_s : float or None
+        The run time by which it was due under an earlier leader.
     """
 
     queued_us: int
     until: float
     owners: frozenset[str] = frozenset()
+    lasts_s: float | None = None
 
 
 @dataclass(slots=True, eq=False)
@@ -55,10 +58,10 @@ class QueuePlaces:
     _last_us: int = 0
     _unrecorded: int = 0
 
-    def restore(self, recorded: Mapping[str, tuple[float, frozenset[str]]], until: float) -> None:
+    def restore(self, recorded: Mapping[str, tuple[float, frozenset[str], float | None]], until: float) -> None:
         """Keep the places on the records of an earlier leader, each with their owners, for gangs that come until some time."""
-        for key, (at_s, owners) in recorded.items():
-            self._kept[key] = _Kept(round(at_s * MICROS), until, owners)
+        for key, (at_s, owners, lasts_s) in recorded.items():
+            self._kept[key] = _Kept(round(at_s * MICROS), until, owners, lasts_s)
             self._last_us = max(self._last_us, self._kept[key].queued_us)  # its clock may have been ahead
 
     def meet(self, workload: observed_gangs.ObservedGang, now: float) -> None:
@@ -100,6 +103,10 @@ class QueuePlaces:
         if key in self._taken:
             return self._taken[key] / MICROS
         return self._kept[key].queued_us / MICROS if key in self._kept else math.inf
+
+    def lasts_s(self, key: str) -> float | None:
+        """Return the run time on the record of a gang that has not taken its place again yet."""
+        return self._kept[key].lasts_s if key in self._kept else None
 
     def waited_s(self, key: str) -> float:
         """Return how long ago a gang was queued."""

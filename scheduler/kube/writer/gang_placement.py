@@ -33,10 +33,14 @@ class Phase(Enum):
 
 
 class Queued(NamedTuple):
-    """When a gang was queued, in seconds since 1970, and the UIDs of the owners of the record that says so."""
+    """When a gang was queued, in seconds since 1970, and the UIDs of the owners of the record that says so.
+
+    It is due by the run time `lasts_s`, if the record has one.
+    """
 
     at_s: float
     owners: frozenset[str]
+    lasts_s: float | None = None
 
 
 def body(
@@ -45,6 +49,7 @@ def body(
     term: int,
     traceparent: str = "",
     queued_s: float = math.inf,
+    lasts_s: float | None = None,
 ) -> JsonDict:
     """Return the object without its status; `queued_s` is infinite for a gang without a place in the queue."""
     identity = gang.identity
@@ -56,6 +61,8 @@ def body(
     spec: JsonDict = {"kind": identity.kind}
     if queued_s < math.inf:
         spec["queuedAt"] = timestamps.micro_timestamp(queued_s)
+    if lasts_s is not None:
+        spec["expectedSeconds"] = lasts_s
     if gang.gang is not None:
         spec["tenant"], spec["priority"] = gang.gang.tenant, gang.gang.priority
         spec["roles"] = [{"name": role.name, "count": role.count} for role in gang.gang.roles]
@@ -168,7 +175,9 @@ def read_queued(items: Iterable[Mapping[str, Any]]) -> dict[str, Queued]:
         owners = frozenset(owner["uid"] for owner in metadata.get("ownerReferences") or ())
         with contextlib.suppress(ValueError):
             at_s = timestamps.seconds(item["spec"].get("queuedAt") or "")
-            queued[f"{metadata['namespace']}/{metadata['name']}"] = Queued(at_s, owners)
+            queued[f"{metadata['namespace']}/{metadata['name']}"] = Queued(
+                at_s, owners, item["spec"].get("expectedSeconds")
+            )
     return queued
 
 

@@ -30,6 +30,8 @@ class PlacementWriter:
     ----------
     queued_s : callable
         Finds when a gang was queued, by its key.
+    lasts_s : callable
+        Finds the run time by which it is due.
     inherited : dict of gang key to Queued
         What the records said of that when this leader began.
     """
@@ -38,6 +40,7 @@ class PlacementWriter:
     trace: Callable[[observed_gangs.ObservedGang], str] = lambda _: ""
     _turns: "weakref.WeakValueDictionary[str, asyncio.Lock]" = field(default_factory=weakref.WeakValueDictionary)
     queued_s: Callable[[str], float] = field(default=lambda _: math.inf, init=False)
+    lasts_s: Callable[[str], float | None] = field(default=lambda _: None, init=False)
     inherited: dict[str, gang_placement.Queued] = field(default_factory=dict, init=False)
 
     async def write(self, gang: observed_gangs.ObservedGang, new: plans.Plan) -> JsonDict:
@@ -164,7 +167,10 @@ class PlacementWriter:
         return item
 
     def _body(self, gang: observed_gangs.ObservedGang, planned: plans.Plan | None) -> JsonDict:
-        return gang_placement.body(gang, planned, self.api.term, self.trace(gang), self.queued_s(gang.identity.key))
+        key = gang.identity.key
+        return gang_placement.body(
+            gang, planned, self.api.term, self.trace(gang), self.queued_s(key), self.lasts_s(key)
+        )
 
     async def _put(self, body: JsonDict) -> JsonDict:
         """Create or replace a record; what others have in its metadata stays."""

@@ -157,6 +157,13 @@ KNOWN = {
         + [("settle",)],
         {"groups": True, "quotas": True},
     ),
+    "a-pod-hangs-of-a-deleted-gang-whose-quota-another-has-taken": days.Day(
+        "hgx-h100=3",
+        [("submit", Gang("gone", "owned", 2, 4, tenant="a")), ("pause", 30), ("linger", "gone", 1), ("end", "gone")]
+        + [("pause", 1), ("submit", Gang("vip", "bare", 2, 8, 1000, "a")), ("pause", 30)]
+        + [("submit", Gang("waits", "job", 1, 8, tenant="a")), ("settle",)],
+        {"quotas": True, "preempt": "execute"},
+    ),
 }
 """Days on which something was wrong once."""
 
@@ -191,3 +198,111 @@ async def test_a_new_scheduler_lets_no_gang_grow_into_what_a_more_important_one_
         await asyncio.sleep(30)
         runs = {name: bool(pod.node) for name, pod in truths.seen(town).items()}
         assert runs == {"elastic-1": True, "elastic-2": False, "vip-3": True}
+
+
+@clocks.virtual
+async def test_a_gang_that_is_due_keeps_its_nodes_under_a_new_scheduler(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """By what is known at the restart it would not be due, and an older gang that is due later fits there."""
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=2", {"queue": "quick"}) as town:
+        for name, gpus in ("runs", 8), ("brief", 4), ("long", 4), ("older", 8):
+            town.submit(Gang(name, "job", 1, gpus))
+            await asyncio.sleep(10)
+        town.end("brief")
+        await asyncio.sleep(30)
+        town.submit(Gang("wide", "job", 2, 8))
+        await asyncio.sleep(1500)
+        town.end("long")
+        await asyncio.sleep(100)
+        for _ in range(2):
+            assert truths.keeper(town) == "job-wide"
+            await town.restart()
+            await asyncio.sleep(30)
+            assert truths.gated(town.pods("older")[0])
+        assert truths.keeper(town) == "job-wide"
+
+
+@pytest.mark.parametrize("least", [0, 1])
+@clocks.virtual
+async def test_nobody_leaves_for_bare_pods_whose_node_is_gone(
+    least: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=3", {"preempt": "execute"}) as town:
+        for gang in (Gang("vip", "bare", 2, 8, 1000, least=least), Gang("low", "bare", 1, 8)):
+            town.submit(gang)
+            await asyncio.sleep(30)
+        town.remove(N1)
+        await asyncio.sleep(100)
+        assert len(town.pods("vip")) == len(town.pods("low")) == 1
+
+
+@clocks.virtual
+async def test_a_group_without_room_does_not_take_devices_again_and_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=4", {"groups": True}) as town:
+        town.submit(Gang("runs", "bare", 1, 4))
+        for group, gpus in ("first", 8), ("second", 4):
+            await asyncio.sleep(30)
+            for name in "ab":
+                town.submit(Gang(f"{group}-{name}", "bare", 2, gpus, group=group, together=4))
+        await asyncio.sleep(100)
+        settled = [item["metadata"]["resourceVersion"] for item in town.of(towns.RECORDS)]
+        await asyncio.sleep(200)
+        assert [item["metadata"]["resourceVersion"] for item in town.of(towns.RECORDS)] == settled
+        town.end("first-a")
+        town.end("first-b")
+        await asyncio.sleep(30)
+        assert all(pod.node for pod in truths.seen(town).values())
+
+
+@clocks.virtual
+async def test_devices_in_place_of_a_lost_node_are_not_kept_for_ever(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=3", {"preempt": "execute"}) as town:
+        for gang in (Gang("vip", "owned", 2, 8, 1000, least=1), Gang("low", "job", 1, 8)):
+            town.submit(gang)
+            await asyncio.sleep(30)
+        del town.gangs["vip"]  # its controller makes no more pods
+        town.remove(N1)
+        await asyncio.sleep(800)
+        assert [bool(pod.node) for pod in truths.seen(town).values()] == [True, True]
+
+
+@clocks.virtual
+async def test_both_gangs_of_a_group_say_that_no_quota_holds_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The second is first seen while devices are kept for the other."""
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=3", {"groups": True, "quotas": True}) as town:
+        town.submit(Gang("runs", "bare", 1, 8, tenant="a"))
+        await asyncio.sleep(30)
+        for name, size in PARTS:
+            town.submit(Gang(name, "bare", size, 4, tenant="a", group="both", together=5))
+        await asyncio.sleep(60)
+        assert ["a larger quota" in message for *_, message in truths.records(town).values()] == [True, True]
+
+
+@clocks.virtual
+async def test_a_new_scheduler_lets_no_gang_grow_into_kept_nodes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=2", {"patience_s": 60.0}) as town:
+        for gang in (Gang("ends", "bare", 1, 8), Gang("elastic", "bare", 2, 8, least=1), Gang("wide", "job", 2, 8)):
+            town.submit(gang)
+            await asyncio.sleep(100)
+        town.end("ends")
+        await asyncio.sleep(30)
+        before = truths.seen(town)
+        assert sum(not pod.gated for pod in before.values()) == 1
+        await town.restart()
+        await asyncio.sleep(30)
+        assert truths.seen(town) == before

@@ -78,6 +78,19 @@ def kept_nodes(town: towns.Town) -> set[str]:
     return {node for each in lists for node in each.split(", ")}
 
 
+def keeper(town: towns.Town) -> str:
+    """Return the record that says that nodes are kept for its gang, "" for none."""
+    return next((name for name, (*_, message) in records(town).items() if "kept for it as they get" in message), "")
+
+
+def lost_turn(town: towns.Town, before: str) -> Iterator[str]:
+    """Yield that nodes are kept no more for a gang that still waits, unless a more important one has got due."""
+    priorities = {item["metadata"]["name"]: item["spec"].get("priority", 0) for item in town.of(RECORDS)}
+    after, record = keeper(town), records(town).get(before)
+    if record and record[0] == "Waiting" and after != before and not (after and priorities[after] > priorities[before]):
+        yield f"no nodes are kept for {before} any more: {record}"
+
+
 def said_anew(town: towns.Town, before: dict[str, Record], after: dict[str, Record]) -> Iterator[str]:
     """Yield where a new scheduler says something else, without what depends on what nodes had that publish nothing now."""
     silent = any(town.node(name) is not None for name in town.away)

@@ -55,9 +55,12 @@ class FellowGangs:
         beside = group_rules.beside(workload.identity.namespace, share.group, own, self.core.view.object)
         others = [pod for pod in beside if not pod.deleting]
         lacks = share.others - sum(map(self._has_room, others))
-        if lacks <= 0 or self._is_hopeless(workload.gang):
+        if share.others <= sum(map(self._is_certain, others)) or self._is_hopeless(workload.gang):
             return workload
-        self.core.registry.look_at(gang, now + patience.BEHIND_S)  # nothing tells it when another gang gets devices
+        # Nothing tells it when another gang gets devices, or gives back those that were kept for it.
+        self.core.registry.look_at(gang, now + patience.BEHIND_S)
+        if lacks <= 0:
+            return workload
         if (absent := share.others - sum(map(self._may_start, others))) > 0:
             why = (
                 f"{reasons.counted(absent, 'more pod')} of {share.where} that can start: the gang is below its minimum"
@@ -67,7 +70,7 @@ class FellowGangs:
             why = f"{what}: it can't hold the gangs that make the minimum of {share.where} together"
             return replace(workload, waiting_for=why, unbindable=True)
         why = f"room for {reasons.counted(lacks, 'more pod')} of {share.where}, which are of other gangs"
-        if self._yields(gang, workload, others, now):
+        if self._yields(gang, workload, others, now) or self._takes_in_vain(workload, others, lacks, now):
             return replace(workload, waiting_for=why, unbindable=True)
         if self.core.holding(gang) is None:
             in_vain = self._evicts_in_vain(workload.gang, others, lacks, now)
@@ -112,19 +115,42 @@ class FellowGangs:
 
     def _evicts_in_vain(self, own: gangs.Gang, others: list[pods.Pod], lacks: int, now: float) -> bool:
         """Return whether a group would still lack room if all gangs had left that may be evicted for one of its own."""
-        machine = self.core.machine
-        if not (machine.config.preempt and own.preempts):
-            return False
         waiting = [pod for pod in others if not self._has_room(pod)]
-        fellows = [fellow.workload.gang if fellow else None for fellow in dict.fromkeys(map(self._gang_of, waiting))]
-        holders = machine.holders(now)
-        evicting = [own, *filter(None, fellows)]
-        sets = (weaker for each in evicting for _, weaker in room_search.victim_sets(each, holders, widely=True))
-        victims = {victim.gang.name for weaker in sets for victim in weaker}
+        victims = self._victims(own, waiting, now)
         if not victims:
             return False
-        if None in fellows:
-            return True  # what they ask for is known in a moment
+        # What the others ask for is known in a moment.
+        return None in self._fellows(waiting) or self._lacks_room(own, waiting, lacks, victims)
+
+    def _takes_in_vain(
+        self, workload: observed_gangs.ObservedGang, others: list[pods.Pod], lacks: int, now: float
+    ) -> bool:
+        """Return whether a gang would get devices only to leave them to a group before its own, and so again after each pause."""
+        own, machine = workload.gang, self.core.machine
+        if own is None or own.name in machine.held or not self._is_behind(workload, others):
+            return False
+        if not (machine.ledger.allows(own) and engine.fits(machine.open_to(own), own, machine.scoring, machine.tiers)):
+            return False  # in the queue it is told what it lacks
+        waiting = [pod for pod in others if not self._has_room(pod)]
+        return self._lacks_room(own, waiting, lacks, self._victims(own, waiting, now))
+
+    def _fellows(self, waiting: list[pods.Pod]) -> list[gangs.Gang | None]:
+        """Return the gangs of some pods, None for those that are not known yet."""
+        return [fellow.workload.gang if fellow else None for fellow in dict.fromkeys(map(self._gang_of, waiting))]
+
+    def _victims(self, own: gangs.Gang, waiting: list[pods.Pod], now: float) -> set[str]:
+        """Return who may be evicted for a gang, or for the gangs of some pods that wait with it."""
+        machine = self.core.machine
+        if not (machine.config.preempt and own.preempts):
+            return set()
+        holders = machine.holders(now)
+        evicting = [own, *filter(None, self._fellows(waiting))]
+        sets = (weaker for each in evicting for _, weaker in room_search.victim_sets(each, holders, widely=True))
+        return {victim.gang.name for weaker in sets for victim in weaker}
+
+    def _lacks_room(self, own: gangs.Gang, waiting: list[pods.Pod], lacks: int, victims: set[str]) -> bool:
+        """Return whether a gang and so many of some pods certainly do not fit together once some gangs have left."""
+        machine = self.core.machine
         asked = sorted((request for request, _ in self._asked(waiting)), key=lambda request: request.gpus)
         needed = lacks - (len(waiting) - len(asked))
         if needed <= 0 or own.minimum < own.size or (needed < len(asked) and len(set(asked)) > 1):
@@ -141,22 +167,27 @@ class FellowGangs:
         fellows = filter(None, (self._gang_of(pod) for pod in others if not self._has_room(pod)))
         if any(each.workload.share is None and self.core.machine.knows(each.key) for each in fellows):
             return True
-        held, holding = self.core.machine.held, self.core.holding(gang)
-        self._keeping = {key: turn for key, turn in self._keeping.items() if key in held}
+        holding = self.core.holding(gang)
         self._paused = {key: until for key, until in self._paused.items() if now < until}
-        turn = _turn(workload, others)
-        before = any(other < turn and other[-1] != turn[-1] for other in self._keeping.values())
-        if before and holding is not None and now >= holding.since + patience.BEHIND_S:
+        if self._is_behind(workload, others) and holding is not None and now >= holding.since + patience.BEHIND_S:
             self._paused[gang.key] = now + PAUSE_S
         return gang.key in self._paused
 
+    def _is_behind(self, workload: observed_gangs.ObservedGang, others: list[pods.Pod]) -> bool:
+        """Return whether a group keeps devices that goes before that of a gang."""
+        self._keeping = {key: turn for key, turn in self._keeping.items() if key in self.core.machine.held}
+        turn = _turn(workload, others)
+        return any(other < turn and other[-1] != turn[-1] for other in self._keeping.values())
+
     def _has_room(self, pod: pods.Pod) -> bool:
-        """Return whether a pod of another gang has devices, or nobody waits until it has."""
+        """Return whether a pod of another gang counts for the minimum, also by devices that are only kept for it."""
+        gang = self._gang_of(pod)
+        return self._is_certain(pod) or (gang is not None and self.core.holding(gang) is not None)
+
+    def _is_certain(self, pod: pods.Pod) -> bool:
+        """Return whether a pod of another gang has its place, or nobody waits until it has."""
         identity = self.core.known.gangs.gang_of((pod.namespace, pod.name))
-        if pod.place or not pod.claims or identity is None or identity.kind in GROUP_GANGS:
-            return True
-        gang = self.core.registry.gangs.get(identity.key)
-        return gang is not None and self.core.holding(gang) is not None
+        return bool(pod.place) or not pod.claims or identity is None or identity.kind in GROUP_GANGS
 
     def _may_start(self, pod: pods.Pod) -> bool:
         gang = self._gang_of(pod)

@@ -1,6 +1,6 @@
 """Follows a gang whose plan is written: pods that replace others, pods that join, checkpoints."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from scheduler.gang import events
 from scheduler.kube.gangs import observed_gangs
@@ -32,6 +32,7 @@ class RunningGangs:
         held = self.core.machine.held[gang.key]
         if self.missing.keeps_lost(gang, now):
             return
+        asked = replace(asked, preempts=False) if self._may_stay_short(gang) else asked
         uids, regained = gang.uids, gang.regained()
         if held.gang == asked and set(uids) <= set(gang.ranked) and not gang.unwritten:
             if regained or gang.key in self.core.registry.short:
@@ -49,7 +50,7 @@ class RunningGangs:
         if holding is not None and holding.decision != held.decision:
             gang.ranks(uids)
         elif (retry and self._give_back_unwritten(gang, now)) or not set(uids) <= set(gang.ranked):
-            self._grow_partly(gang, gang.workload, now)
+            self._grow_partly(gang, replace(gang.workload, gang=asked), now)
             self.missing.check_places(gang, now)
         elif gang.unwritten:  # the successors had the places of lost pods, and can't have them any more
             self.missing.check_places(gang, now)
@@ -96,6 +97,15 @@ class RunningGangs:
             self.core.decide(events.GangEnding(gang.key, ending), now)
         if self.core.overdue.hangs(gang.workload) != holding.hangs:
             self.core.decide(events.GangHangs(gang.key, not holding.hangs), now)
+
+    def _may_stay_short(self, gang: tracked_gangs.TrackedGang) -> bool:
+        """Return whether all pods that lack devices have lost their node, and no controller makes their successors.
+
+        They can't go to another node. So nobody has to leave before somebody has made others.
+        """
+        had, nodes = set(gang.ranked), self.core.known.live
+        new = [member.pod for member in gang.workload.members if member.pod.uid not in had]
+        return bool(new) and all(pod.node and not pod.owner.uid and nodes.node(pod.node) is None for pod in new)
 
     def _regains_minimum(self, gang: tracked_gangs.TrackedGang, asked: gangs.Gang, now: float) -> bool:
         """Let a gang that had no room for all its pods fill the gaps first; return whether that settles it for now.
