@@ -6,7 +6,7 @@ from functools import lru_cache
 
 import numpy as np
 
-from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.objects import pod_spreading
 from scheduler.model import fabrics, gangs, levels, reasons, requests
 from scheduler.snapshot import admissions, fleet_caches, topologies, trees
@@ -48,18 +48,26 @@ def confined(
 
 
 def advice(observed: observed_gangs.ObservedGang, fleet: topologies.Topology, spellings: Mapping[str, str]) -> str:
-    """Say that pods select no node of the domain in which their leader runs, and what helps; "" where they do."""
-    requested = {role.name: role.request for role in observed.gang.roles} if observed.gang else {}
+    """Say that pods may use no node of the domain that was chosen for them, and what helps; "" where they may."""
+    roles = observed.gang.roles if observed.gang and observed.within else ()
+    admitted = {role.name: admissions.admitted(fleet, role.request.nodes) for role in roles}
     for assigned in observed.within:
-        name = _domain(assigned, fleet, spellings) if assigned.node and assigned.role in requested else ""
+        name = _domain(assigned, fleet, spellings) if assigned.role in admitted else ""
         vertex = trees.vertices(fleet.tree).get(name) if name else None
         if vertex is None:
             continue
-        selected = admissions.admitted(fleet, requested[assigned.role].nodes).selected
-        if selected.any() and not selected[fleet.tree.first_node[vertex] : fleet.tree.last_node[vertex]].any():
+        own, there = admitted[assigned.role], slice(fleet.tree.first_node[vertex], fleet.tree.last_node[vertex])
+        if assigned.node:
+            if own.selected.any() and not own.selected[there].any():
+                return (
+                    f"; free GPUs do not help: its leader runs in {name}, and its pods select no node there: "
+                    "delete them if they were made for an earlier leader, else correct their selector"
+                )
+        elif not own.lasting[there].any() and any(other.lasting[there].any() for other in admitted.values()):
             return (
-                f"; free GPUs do not help: its leader runs in {name}, and its pods select no node there: "
-                "delete them if they were made for an earlier leader, else correct their selector"
+                f"; free GPUs do not help: Kueue has assigned {name} to role {assigned.role}, whose pods select or "
+                f"tolerate no node there; for pod sets with one {marks.KUEUE_SET_GROUP} it goes by the workers alone: "
+                "give them the same selector and tolerations, or remove that annotation"
             )
     return ""
 

@@ -489,6 +489,33 @@ async def test_a_closed_host_that_kueue_assigned_is_not_blamed_on_uncounted_devi
     assert "has taint broken" in message and "in proportion" not in message
 
 
+async def test_a_host_that_only_the_other_role_may_use_is_not_blamed_on_uncounted_devices(home: live.Cluster) -> None:
+    """Kueue assigns places to a group of pod sets by what the workers select."""
+    version, hosts = "jobset.x-k8s.io/v1alpha2", await nodes(home)
+    await test_kinds_live.install(home, version, "JobSet")
+    await home.api.patch(paths.of("v1", "nodes", "", hosts[2]), {"metadata": {"labels": {"lead": "y"}}}, client.MERGE)
+    templates = {"leader": template({"nodeSelector": {"lead": "y"}}), "workers": template()}
+    roles = [
+        {"name": name, "replicas": 1, "template": {"spec": {"parallelism": 1, "completions": 1, "template": pods}}}
+        for name, pods in templates.items()
+    ]
+    body = {"apiVersion": version, "kind": "JobSet", "metadata": {"name": "ring"}, "spec": {"replicatedJobs": roles}}
+    uid = (await home.api.create(paths.of(version, "jobsets", "default"), body))["metadata"]["uid"]
+    owner = {"apiVersion": version, "kind": "JobSet", "name": "ring", "uid": uid, "controller": True}
+    sets = [{"name": name, "count": 1, "template": pods} for name, pods in templates.items()]
+    await create(home, "workloads", "Workload", "job-ring", {"podSets": sets, "queueName": "q"}, "default")
+    await home.api.patch(workload_path("ring"), {"metadata": {"ownerReferences": [owner]}}, client.MERGE)
+    await admit(home, "ring", 1)
+    places = ({"levels": [HOST], "domains": [{"values": [host], "count": 1}]} for host in hosts)
+    assigned = [{"name": name, "count": 1, "topologyAssignment": next(places)} for name in templates]
+    admission = {"admission": {"podSetAssignments": assigned}}
+    await home.api.patch(workload_path("ring", "status"), {"status": admission}, client.MERGE)
+    await home.start()
+    message = (await state(home, "ring", "Retry"))["message"]
+    assert f"free GPUs do not help: Kueue has assigned {hosts[0]} to role leader" in message
+    assert "in proportion" not in message
+
+
 @pytest.mark.parametrize("hosts", [1, 2])
 async def test_a_full_host_that_kueue_assigned_is_named_although_others_are_free(
     home: live.Cluster, hosts: int
