@@ -185,6 +185,8 @@ class World:
         PersistentVolumeClaims that are kept for a gang, which others have left them for, and until when.
     thought_away : frozenset of str
         Pods by UID that do not count as users of volumes while it is asked what others could do without them.
+    stalled : dict of UID to set of key
+        Pods of which a container can't be made, by their controller.
     with_quota : frozenset of str
         The tenants that the quotas name.
     """
@@ -222,6 +224,7 @@ class World:
     zone_labels: Counter[frozenset[str]] = field(default_factory=Counter)
     unreleased: set[tuple[str, str]] = field(default_factory=set)
     with_quota: frozenset[str] = frozenset()
+    stalled: dict[str, set[mirror.Key]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.live = fleet.Fleet(self.options, self.gangs.mark_waiting, allocated=self._devices_in_use)
@@ -256,6 +259,7 @@ class World:
             self._named(change)
             self._mount(change)
             self._repel(change)
+            self._stall(change)
             if last.claims:
                 self.look_for(last.nodes)
         elif change.kind == "claims":
@@ -327,6 +331,21 @@ class World:
         if counted[0] != counted[1]:
             self.matching.clear()
             self.gangs.mark_sensitive()
+
+    def _stall(self, change: mirror.Change) -> None:
+        """Keep the stalled pods of each controller, and have waiting gangs looked at again when it has some, or no more."""
+        before, after = (pod.owner.uid if pod and pod.stalled else "" for pod in (change.before, change.after))
+        if before == after:
+            return
+        owners = set(self.stalled)
+        if before:
+            self.stalled[before].discard(change.key)
+            if not self.stalled[before]:
+                del self.stalled[before]
+        if after:
+            self.stalled.setdefault(after, set()).add(change.key)
+        if owners != self.stalled.keys():
+            self.gangs.mark_waiting(new_kinds=True)
 
     def _zoned(self, change: mirror.Change) -> None:
         """Keep which zone labels nodes have, and have gangs with volumes looked at again when that changes."""

@@ -11,7 +11,7 @@ from scheduler.kube.objects import pods
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.views import refused_nodes, scheduler_signs, unattached_devices
 from scheduler.kube.writer import pins
-from scheduler.model import names
+from scheduler.model import names, reasons
 
 ATTACH_S = 600.0
 """How long kube-scheduler waits for a driver to attach devices, unless its `bindingTimeout` says otherwise."""
@@ -74,6 +74,8 @@ class Bindings:
             self.core.executor.say_short(gang, messages.departed(left))
         elif stuck := [pod for pod in starting if self.core.compiled.closed.get(pod.node) == fleet.WITHDRAWN]:
             self.core.executor.say_short(gang, messages.driverless(stuck, self.patience.bind_s))
+        elif stalled := [pod for pod in bound if pod.stalled]:
+            self.core.executor.say_short(gang, _stalled(stalled))
         elif refused:
             self.core.executor.say_not_bound_yet(gang, messages.runs_without(refused))
         else:
@@ -239,6 +241,13 @@ class Bindings:
         members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
         lacks = pod_quorums.lacking(waiting, members, self.core.view.object)
         return f"{messages.unbound_count(waiting)}: they wait for {lacks}" if lacks else ""
+
+
+def _stalled(stalled: list[pods.Pod]) -> str:
+    """Say which bound pods the kubelet can't start, and why."""
+    count = reasons.counted(len(stalled), "pod is bound and can't start", "pods are bound and can't start")
+    remedy = "the gang keeps its devices until that is mended or it is deleted, and evicts nobody for further pods"
+    return f"{count}, {stalled[0].name}: {stalled[0].stalled}; {remedy}"
 
 
 def _planned(gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod]) -> list[plans.PlannedPod]:

@@ -16,6 +16,9 @@ FINISHED = ("Succeeded", "Failed")
 PROGRESS = ("phase", "started", "ready", "prepared")
 """Fields of a `Pod` that change while its containers start."""
 
+UNPULLED = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
+"""Why a container waits whose image the kubelet can't get; it takes turns between the first two."""
+
 RULES = ("nodeSelector", "tolerations", "affinity", "topologySpreadConstraints")
 """Fields of a pod's spec that say where it may run."""
 
@@ -117,6 +120,8 @@ class Pod:
         Whether its kubelet has made its sandbox, which it does after the drivers have prepared the devices.
     loose_rules : tuple of Balance
         What its `shared_rules` are if it gets no pin; () where a pin changes nothing.
+    stalled : str
+        Why its kubelet can't make a container of it, "" without such a cause; read of pods with claims only.
     """
 
     namespace: str
@@ -163,6 +168,7 @@ class Pod:
     disrupted: str = ""
     prepared: bool = False
     loose_rules: tuple[gangs.Balance, ...] = ()
+    stalled: str = ""
 
     @property
     def key(self) -> str:
@@ -265,6 +271,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         evicted=_evicted(status),
         disrupted=_true(status, names.DISRUPTED).get("reason") or "",
         prepared=bool(spec.get("resourceClaims") and _true(status, "PodReadyToStartContainers")),
+        stalled=_stalled(status) if spec.get("resourceClaims") and "deletionTimestamp" not in metadata else "",
         ready=not spec.get("resourceClaims") or _is_ready(status),
         unbound="" if spec.get("nodeName") else _unbound(status),
         rejected=status.get("phase") == "Failed" and bool(status.get("reason")) and not status.get("containerStatuses"),
@@ -336,6 +343,18 @@ def _evicted(status: JsonObject) -> str:
 def _ended(status: JsonObject) -> str:
     states = [entry.get("state") or {} for entry in status.get("containerStatuses") or ()]
     return max(((state.get("terminated") or {}).get("finishedAt") or "" for state in states), default="")
+
+
+def _stalled(status: JsonObject) -> str:
+    """Say why a container of a pod that has not started can't be made, in words that stay the same between tries."""
+    containers = (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ()))
+    for container in containers if status.get("phase") == "Pending" else ():
+        waiting = (container.get("state") or {}).get("waiting") or {}
+        if waiting.get("reason") in UNPULLED:
+            return f"image {container.get('image')} can't be pulled"
+        if waiting.get("reason") == "CreateContainerConfigError":
+            return str(waiting.get("message") or waiting["reason"])
+    return ""
 
 
 def _is_ready(status: JsonObject) -> bool:

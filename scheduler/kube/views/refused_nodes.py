@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from scheduler.apiserver import backoffs, timestamps
 from scheduler.kube.cluster import world
 from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.model import gangs, requests
 
@@ -135,12 +136,20 @@ class RefusedNodes:
         """Treat a gang as any other, whose pods were released."""
         self._held_back.pop(_key(gang.workload), None)
 
+    def _stalled_like(self, workload: observed_gangs.ObservedGang) -> pods.Pod | None:
+        """Return a pod that can't start, of a gang with pods that wait or of their controller: these would fare no better."""
+        members = [member.pod for member in workload.members]
+        owners = {pod.owner.uid for pod in members if not pod.place}
+        own = (pod for pod in members if owners and pod.stalled)
+        like = (self.known.pod(min(self.known.stalled[uid])) for uid in sorted(owners & self.known.stalled.keys()))
+        return next(own, None) or next(like, None)
+
     def apply(self, workload: observed_gangs.ObservedGang, now: float) -> observed_gangs.ObservedGang:
         """Return a gang as it is to be planned: without nodes that are closed to it; maybe no gang may be evicted for it."""
         key = _key(workload)
         if workload.gang is None:
             return workload
-        if self._held_back.get(key, now) > now:
+        if self._held_back.get(key, now) > now or self._stalled_like(workload):
             workload = replace(workload, gang=replace(workload.gang, preempts=False))
         if workload.gang is None or (key not in self._closed_nodes and key not in self._apart):
             return workload
@@ -157,7 +166,7 @@ class RefusedNodes:
         return self._closed(_key(workload), now)
 
     def avoided(self, workload: observed_gangs.ObservedGang, now: float) -> tuple[str, float]:
-        """Say which nodes are not tried for a gang, why and how long.
+        """Say which nodes are not tried for a gang, why and how long, and for which pod nobody is evicted for it.
 
         Also return when the first is tried again that a kubelet closed only once: until then no other nodes are asked for.
         """
@@ -168,6 +177,8 @@ class RefusedNodes:
         for why, by_kubelet in whys:
             until = [f"{name} until {node.reopens}" for name, node in nodes.items() if node.rejected is by_kubelet]
             said += f"; not tried, since {why}: {', '.join(until)}" if until else ""
+        if stalled := self._stalled_like(workload):
+            said += f"; nobody is evicted for it while pod {stalled.name} can't start: {stalled.stalled}"
         return said, min((node.until for node in nodes.values() if node.rejected and not node.again), default=0.0)
 
     def opens_at(self, workload: observed_gangs.ObservedGang) -> float:

@@ -58,6 +58,54 @@ def test_a_pod_whose_driver_has_gone_is_replaced(tmp_path: Path, monkeypatch: py
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", bind_s=60)
 
 
+@pytest.mark.parametrize(
+    ("reason", "words"),
+    [
+        ("CreateContainerConfigError", 'configmap "settings" not found'),
+        ("ImagePullBackOff", "image typo can't be pulled"),
+    ],
+)
+def test_a_pod_that_can_not_start_is_named_and_its_like_evict_nobody(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, reason: str, words: str
+) -> None:
+    kubelet, broken = towns.Town._kubelet, True
+    waiting = {"reason": reason, "message": 'configmap "settings" not found'}
+
+    def stall(town: towns.Town, pod: dict[str, Any]) -> None:
+        name = pod["metadata"]["name"]
+        if not (broken and name.startswith("web")):
+            kubelet(town, pod)
+        elif pod["spec"].get("nodeName") and "containerStatuses" not in pod["status"]:
+            containers = [{"name": "main", "image": "typo", "state": {"waiting": waiting}}]
+            town.patch("pods", name, {"status": {"containerStatuses": containers}}, "status")
+
+    def said(town: towns.Town, pod: str) -> str:
+        return " ".join(event["message"] for event in town.of("events") if event["involvedObject"]["name"] == pod)
+
+    async def play(town: towns.Town) -> None:
+        nonlocal broken
+        town.submit(Gang("low", "bare", 1, 8))
+        made = town.create("configmaps", {"metadata": {"name": "web"}})
+        owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "web", "uid": made["metadata"]["uid"]}
+        for name in ("web-0", "web-1"):
+            await asyncio.sleep(10)
+            pod = live.pod(name, claim="gpus-8")
+            pod["metadata"] |= {"labels": {"gang": "web"}, "ownerReferences": [owner | {"controller": True}]}
+            pod["spec"]["priority"] = 1000
+            town.create("pods", pod)
+        await asyncio.sleep(60)
+        assert test_later_runs.running(town) == {"low", "web"}
+        assert f"1 pod is bound and can't start, web-0: {words}" in said(town, "web-0")
+        assert "nobody is evicted for it while pod web-0 can't start" in said(town, "web-1")
+        broken = False
+        town.control()
+        await asyncio.sleep(60)
+        assert all(_nodes(town, "web")) and not town.pods("low")
+
+    monkeypatch.setattr(towns.Town, "_kubelet", stall)
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
 def _member(owner: dict[str, Any], job: int, index: int) -> dict[str, Any]:
     """Return a pod of an exclusive Job; only the leader has the affinity."""
     pod, gang = test_owners_that_go.member("a", index), "stays" if job else "train"
