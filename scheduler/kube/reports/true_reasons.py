@@ -42,7 +42,7 @@ def of_effect(
     if not isinstance(effect, effects.Wait):
         return effect
     if isinstance(event, events.GangChanged) and event.gang == effect.gang and event.gang.name in machine.held:
-        refusal = _of_growth(machine, event, effect.rejection)
+        refusal = _of_segment(event.gang, _of_growth(machine, event, effect.rejection))
         return replace(effect, rejection=_of_leaders(machine, effect.gang, refusal))
     refusal = restated(machine, effect.rejection)
     if effect.gang.name in machine.held and _with_usable_domain(machine, effect.gang, refusal) is not refusal:
@@ -285,6 +285,16 @@ def _of_growth(
         return refusal
     answer = replacements.fill(room, opened, kept, machine.scoring, machine.tiers)
     return refusal if isinstance(answer, reasons.Rejection) else _kept_off(machine, asked, refusal)
+
+
+def _of_segment(gang: gangs.Gang, refusal: reasons.Rejection) -> reasons.Rejection:
+    """Return a refusal that does not read as if a whole gang had to fit into the domain that only a segment needs."""
+    segments = (role.segment for role in gang.roles if role.segment and role.segment.size < gang.size)
+    sizes = {segment.size for segment in segments if segment.level == refusal.level}
+    if len(sizes) != 1 or refusal.reason not in SHORTAGES or refusal.level in ("", gang.constraint.required):
+        return refusal
+    detail = f"only a segment of {reasons.counted(min(sizes), 'pod')} needs one {refusal.level}"
+    return replace(refusal, detail=blocks.join(detail, refusal.detail))
 
 
 def _of_all_new_pods(

@@ -34,7 +34,7 @@ def find(
     """
     if gang.plan is None or not gang.settled or seen.gang is None or gang.key not in machine.held:
         return None
-    if any(_has_segments(role) or role.places or role.followers for role in seen.gang.roles):
+    if _is_grouped(seen) or any(role.followers for role in seen.gang.roles):
         return None  # their pods come in groups
     least = seen.gang.min_member or min(seen.gang.size, len(gang.ranked))
     for sizes in _choices(seen, frozenset(gang.ranked), least):
@@ -54,8 +54,7 @@ def contested(
     if gang.key not in machine.held or had.isdisjoint(member.pod.uid for member in seen.members):
         return None
     least = seen.gang.min_member or min(seen.gang.size, len(gang.ranked))
-    grouped = any(_has_segments(role) or role.places for role in seen.gang.roles)
-    choices = [] if grouped else list(_choices(seen, had, least))
+    choices = [] if _is_grouped(seen) else list(_choices(seen, had, least))
 
     def growth(part: observed_gangs.ObservedGang) -> growing_gangs.Growth:
         assert part.gang is not None
@@ -66,6 +65,13 @@ def contested(
         if not growth(smallest).is_possible_soon() and growth(smallest).leaving(now):
             return next((part for part in larger if growth(part).leaving(now)), smallest)
     return None
+
+
+def _is_grouped(seen: observed_gangs.ObservedGang) -> bool:
+    """Return whether new pods join only all together: they have given places, or the segments of an owner that is not elastic."""
+    assert seen.gang is not None
+    rigid = seen.identity.kind in WHOLE and not seen.gang.min_member
+    return any(role.places or (rigid and _has_segments(role)) for role in seen.gang.roles)
 
 
 def _has_segments(role: gangs.Role) -> bool:
@@ -92,22 +98,33 @@ def _fits(
 def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int) -> Iterator[list[Members]]:
     """Yield for each role, whose pods are alike, the pods that have devices with ever fewer of its new ones.
 
-    A PodGroup below another group of which no pod runs counts as one role: it starts with its own minimum.
+    A PodGroup below another group of which no pod runs counts as one role: it starts with its own minimum. Segments join
+    whole, and only after those that run have all their pods.
     """
-    stay = [member for member in seen.members if member.pod.uid in had]
+    assert seen.gang is not None
+    steps = {role.name: role.segment.size for role in seen.gang.roles if role.segment and _has_segments(role)}
+    segments = {rank: (role.name, index // steps.get(role.name, 1)) for rank, role, index in seen.gang.ranks()}
+    begun = {segments[member.rank] for member in seen.members if member.pod.uid in had}
+    stay = [member for member in seen.members if segments[member.rank] in begun]
     running = {member.role for member in stay} | {member.pod.group for member in stay} - {""}
     units: dict[str, list[observed_gangs.Member]] = {}
     for member in seen.members if stay else ():
-        if member.pod.uid not in had:
+        if segments[member.rank] not in begun:
             lost = seen.identity.kind == marks.COMPOSITE_POD_GROUP and member.pod.group not in running
             units.setdefault((lost and member.pod.group) or member.role, []).append(member)
     for several in units.values():
         together = seen.identity.kind in WHOLE and running.isdisjoint((several[0].role, several[0].pod.group))
         fewest = max(_needed(seen, several) if together else 1, least - len(stay))
-        halves = (len(several) >> step for step in range(len(several).bit_length()))
+        step = steps.get(several[0].role, 1)
+        if any(steps.get(member.role, 1) > 1 and member.role != several[0].role for member in several):
+            step = len(several)
+        fewest, whole = fewest + -fewest % step, len(several) // step
+        halves = ((whole >> shift) * step for shift in range(whole.bit_length()))
         counts = [*(count for count in halves if count > fewest), fewest]
         if fewest <= len(several):
             yield [tuple(sorted([*stay, *several[:count]], key=lambda member: member.rank)) for count in counts]
+    if len(stay) >= least and any(member.pod.uid not in had for member in stay):
+        yield [tuple(stay)]
 
 
 def _needed(seen: observed_gangs.ObservedGang, several: list[observed_gangs.Member]) -> int:

@@ -1,5 +1,8 @@
 """A gang that runs gets some of its new pods, unless these would only wait for the others."""
 
+import asyncio
+from pathlib import Path
+
 import pytest
 
 from scheduler.gang import events
@@ -9,6 +12,8 @@ from scheduler.kube.tracking import tracked_gangs
 from scheduler.kube.views import partial_growths
 from scheduler.model import gangs, requests
 from tests.gang.test_machine_live import core, gang
+from tests.kube import live
+from tests.kube.days import test_later_runs, towns, truths
 from tests.kube.gangs import bodies
 
 
@@ -67,3 +72,48 @@ def test_new_pods_start_as_far_as_there_is_room_unless_they_belong_together(
     part = partial_growths.find(machine, runs, seen(kind, roles, least))
     names = [member.pod.name for member in part.members] if part else []
     assert "".join(names) == start
+
+
+@pytest.mark.parametrize("evicts", [False, True])
+def test_segments_join_one_by_one_and_a_lost_pod_comes_back_without_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, evicts: bool
+) -> None:
+    """Three nodes hold three of the four segments."""
+
+    def make(town: towns.Town, name: str, rank: int) -> None:
+        notes = {"rank": str(rank), "min_member": "2", "segment_size": "2", "segment_level": "node"}
+        pod = live.pod(name, "ring", 8, "gpus-4", **notes)
+        pod["metadata"]["labels"] = {"gang": "ring"}
+        pod["spec"]["priority"] = 5
+        town.create("pods", pod)
+
+    def placed(town: towns.Town) -> list[str]:
+        """Return the names of the pods on each node."""
+        nodes = {pod["metadata"]["name"]: pod["spec"].get("nodeName") for pod in town.pods("ring")}
+        return sorted(
+            "".join(sorted(name for name in nodes if nodes[name] == node)) for node in {*nodes.values()} - {None}
+        )
+
+    async def play(town: towns.Town) -> None:
+        town.submit(towns.Gang("first", "bare", 1, 8, priority=0 if evicts else 9))
+        town.submit(towns.Gang("second", "bare", 1, 8, priority=9))
+        await asyncio.sleep(5)
+        for rank, name in enumerate("abcdefgh"):
+            make(town, name, rank)
+        await asyncio.sleep(60)
+        if not evicts:
+            assert placed(town) == ["ab"]
+            town.end("first")
+            await asyncio.sleep(30)
+        assert placed(town) == ["ab", "cd"]
+        assert "only a segment of 2 pods needs one node" in truths.records(town)["gang-ring"][2]
+        town.delete("pods", "c")
+        await asyncio.sleep(10)
+        make(town, "x", 2)
+        await asyncio.sleep(15)
+        assert placed(town) == ["ab", "dx"]
+        town.end("second")
+        await asyncio.sleep(30)
+        assert placed(town) == ["ab", "dx", "ef"]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")
