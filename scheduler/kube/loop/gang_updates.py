@@ -272,6 +272,7 @@ class GangUpdates:
             self.end(before, now)  # other work under the same name, which has to wait for its turn
             before, renewed = None, False
         leaves = self._missing.leaves(workload, displaced=before is None or before.plan is None)
+        short_since = before.incomplete_since if leaves and before is not None else None
         if (
             leaves
             and before is not None
@@ -308,6 +309,7 @@ class GangUpdates:
         if not alive:
             self._ends.check_vanished(gang, now)
         elif leaves and gang.plan is None:
+            gang.misses_pods(short_since or now)  # a second wait would leave outdated words in its status
             self._missing.say_leaving(gang, now)
         elif workload.problem:
             self._missing.check_places(gang, now)

@@ -1,5 +1,6 @@
 """For how long the devices of lost pods are kept from others."""
 
+import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -112,11 +113,7 @@ async def test_a_gang_whose_owner_has_ended_is_not_said_to_wait(
         await until(lambda: tracked["default/job-first"].said.startswith("the gang ends: 1 pod still has its devices"))
 
 
-async def test_a_worker_that_outlives_its_replica_is_not_said_to_end(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(patience, "SAY_S", 0.2)
-    monkeypatch.setattr(patience, "ENDING_S", 0.1)
+async def test_a_worker_that_outlives_its_replica_is_said_to_end_once_it_is_deleted(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
         await define_sets(home)
         await home.start()
@@ -127,7 +124,11 @@ async def test_a_worker_that_outlives_its_replica_is_not_said_to_end(
         path = paths.of(leader_worker_sets.API, "leaderworkersets", "default", "first")
         await home.api.patch(path, {"spec": {"replicas": 0}}, client.MERGE)
         await home.api.delete(f"{PODS}/first-0", grace_s=0)
+        await asyncio.sleep(patience.SAY_S)
         await home.until(status(home, "lws-first-0", "has not deleted pod first-1"))
+        await home.api.delete(f"{PODS}/first-1", grace_s=live.LONG_S)
+        await asyncio.sleep(patience.SAY_S / 2)
+        assert await status(home, "lws-first-0", "the gang ends: 1 pod")()
 
 
 async def test_pods_that_run_on_without_their_owner_do_not_wait_for_it(
