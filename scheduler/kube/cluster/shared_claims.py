@@ -1,8 +1,8 @@
 """Claims of ours that several pods name.
 
 A plan gives the devices of a claim to the first of these pods. Then the claim ties the others to their node, and
-kube-scheduler binds them there without a plan: the first one's request has what those of its gang need too. That can't be had
-for a pod with a claim of its own beside: its node would have to suit both.
+kube-scheduler binds them there without a plan: the first one's request has what those of its gang need too. A pod that has
+further claims is planned for those alone, on that node.
 """
 
 import itertools
@@ -21,27 +21,14 @@ NAMED = 3
 
 
 def problem(members: Iterable[pods.Pod], known: world.World) -> str:
-    """Say which claim of some pods others use too and can't follow the first, and what to do; "" where there is none."""
+    """Say which claim of some pods others use too that can't run beside them, and what to do; "" where there is none."""
     for claim, users in _shared([pod for pod in members if not _served(pod, known)], known):
-        first = _first(users, known)
-        apart = [user for user in users if user is not first and holder(user, known) is None]
-        remedy = "name a ResourceClaimTemplate in spec.resourceClaims, or use one pod"
-        if first is not None and len(apart) == 1 and _claims(first, known) < _claims(apart[0], known):
-            why = f"Muster plans all claims of a pod at once, and {first.name} got this one before {apart[0].name} came"
-            remedy = f"{apart[0].name} can start when the others have ended, and new ones can then share its claim; or {remedy}"
-        elif apart:
-            why = "one of them has other claims of its own, and Muster plans all claims of a pod at once"
-        elif _keep_apart(users, known):
+        if _keep_apart(users, known):
+            several = reasons.some([user.name for user in users], NAMED)
             why = "it ties them to one node, and their podAntiAffinity keeps them off each other"
-        else:
-            continue
-        several = reasons.some([user.name for user in users], NAMED)
-        return f"ResourceClaim {claim.namespace}/{claim.name} is used by pods {several}: {why}; {remedy}"
+            remedy = "name a ResourceClaimTemplate in spec.resourceClaims, or use one pod"
+            return f"ResourceClaim {claim.namespace}/{claim.name} is used by pods {several}: {why}; {remedy}"
     return ""
-
-
-def _claims(pod: pods.Pod, known: world.World) -> set[str]:
-    return {ref.claim or ref.name for ref in ownership.planned_claims(pod, known)}
 
 
 def _keep_apart(users: Sequence[pods.Pod], known: world.World) -> bool:
@@ -54,17 +41,58 @@ def _keep_apart(users: Sequence[pods.Pod], known: world.World) -> bool:
 
 
 def holder(pod: pods.Pod, known: world.World) -> pods.Pod | None:
-    """Return the pod whose devices another one uses: it shares all its claims of ours, and gets none itself."""
-    if not pod.group and all(ref.template for ref in pod.claims):
+    """Return a pod whose devices another one uses: that shares all its claims of ours, and gets none itself."""
+    lent = _lent(pod, known)
+    if not lent or len(lent) < len(ownership.planned_claims(pod, known)):
         return None
-    holders = {}
-    for ref in ownership.planned_claims(pod, known):
-        claim = _common(pod, ref, known)
-        first = _first(_users(claim, known), known) if claim is not None else None
-        if first is None or first.uid == pod.uid:
-            return None
-        holders[first.uid] = first
-    return next(iter(holders.values())) if len(holders) == 1 else None
+    firsts = (_first(claim, known) for claim in lent)
+    return next((first for first in firsts if first is not None and first.uid != pod.uid), None)
+
+
+def borrowed(pod: pods.Pod, known: world.World) -> dict[str, claims.Claim]:
+    """Return by name the claims that a plan leaves out of a pod which gets devices for others."""
+    lent = _lent(pod, known) if len(pod.claims) > 1 else []
+    return (
+        {claim.name: claim for claim in lent} if lent and len(lent) < len(ownership.planned_claims(pod, known)) else {}
+    )
+
+
+def awaited(pod: pods.Pod, known: world.World) -> pods.Pod | None:
+    """Return a pod of another gang that has still to get the devices for a claim of a pod: they decide its node."""
+    gang = known.gangs.gang_of((pod.namespace, pod.name))
+    firsts = filter(None, (_first(claim, known) for claim in _lent(pod, known) if claim.rows is None))
+    return next((first for first in firsts if known.gangs.gang_of((first.namespace, first.name)) != gang), None)
+
+
+def _lent(pod: pods.Pod, known: world.World) -> list[claims.Claim]:
+    """Return the claims of ours for which a pod gets no devices: another pod does, or they had some before it came.
+
+    A plan in force stays as it is, also when the pod has ended that got them.
+    """
+    if not pod.group and all(ref.template for ref in pod.claims):
+        return []
+
+    def is_lent(claim: claims.Claim) -> bool:
+        if pod.uid in known.planned:
+            receiver = known.receivers.get(claim.uid)
+            return claim.rows is not None if receiver is None else receiver != pod.uid
+        first = _first(claim, known)
+        late = claim.rows is not None and not (pod.node or _planned(pod, known))
+        return late or (first is not None and first.uid != pod.uid)
+
+    named = (_common(pod, ref, known) for ref in ownership.planned_claims(pod, known))
+    return [claim for claim in named if claim is not None and is_lent(claim)]
+
+
+def circles(members: Iterable[pods.Pod], known: world.World) -> list[set[str]]:
+    """Return the sets of pods, by UID, that shared claims tie to one node."""
+    apart: list[set[str]] = []
+    for _, users in _shared(members, known):
+        circle = {user.uid for user in users}
+        apart = [each for each in apart if not each & circle] + [
+            circle.union(*(each for each in apart if each & circle))
+        ]
+    return apart
 
 
 def sharing(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
@@ -124,9 +152,9 @@ def is_counted(pod: pods.Pod, planned: Container[str], known: world.World) -> bo
 
 
 def kept(seen: observed_gangs.ObservedGang, known: world.World) -> observed_gangs.ObservedGang:
-    """Return a gang that nobody moves while pods of others use its devices, and that leaves only if these can too."""
+    """Return a gang that nobody moves while it shares devices, and that leaves only if pods of others on its own can too."""
     others = _of_other_gangs(seen, known) if seen.gang else []
-    if seen.gang is None or not others:
+    if seen.gang is None or not (others or any(borrowed(member.pod, known) for member in seen.members)):
         return seen
     leaves = seen.gang.preemptible and all(_leaves_with(seen, other, known) for other in others)
     return replace(seen, gang=replace(seen.gang, preemptible=leaves, movable=False))
@@ -138,8 +166,9 @@ def guests(seen: observed_gangs.ObservedGang, known: world.World) -> list[pods.P
 
 
 def _of_other_gangs(seen: observed_gangs.ObservedGang, known: world.World) -> list[pods.Pod]:
-    """Return the living pods of other gangs that name a claim of a gang's pods."""
-    named = (_common(member.pod, ref, known) for member in seen.members for ref in member.pod.claims)
+    """Return the living pods of other gangs that name a claim for which a gang's pods get the devices."""
+    refs = ((member.pod, ref) for member in seen.members for ref in member.pod.claims)
+    named = (_common(pod, ref, known) for pod, ref in refs if ref.claim not in borrowed(pod, known))
     common = {claim.key: claim for claim in named if claim is not None}
     if not common:
         return []
@@ -179,9 +208,14 @@ def given_up(pod: pods.Pod, known: world.World) -> str:
 
 
 def follows(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether a pod can be bound beside the one whose devices it uses."""
-    first = holder(pod, known)
-    return first is not None and bool(first.node or first.released) and _served(pod, known)
+    """Return whether a pod can be bound beside the one whose devices it uses, and does not start before its own gang."""
+    first, gang = holder(pod, known), known.gangs.gang_of((pod.namespace, pod.name))
+    if first is None or gang is None or not ((first.node or first.released) and _served(pod, known)):
+        return False
+    fellows = [
+        other for other in known.gangs.members(gang.key) if not other.gone and not ownership.foreign(other, known)
+    ]
+    return any(other.place for other in fellows) or all(_served(other, known) for other in fellows)
 
 
 def all_served(members: Iterable[pods.Pod], known: world.World) -> bool:
@@ -237,12 +271,18 @@ def _users(claim: claims.Claim, known: world.World) -> list[pods.Pod]:
     return [pod for pod in named if pod is not None and not pod.gone]
 
 
-def _first(users: Iterable[pods.Pod], known: world.World) -> pods.Pod | None:
-    """Return the pod of some that gets the devices: one that runs or is planned, or else one with other claims, or the oldest."""
+def _first(claim: claims.Claim, known: world.World) -> pods.Pod | None:
+    """Return the pod that gets the devices of a claim.
 
-    def order(pod: pods.Pod) -> tuple[bool, int, bool, str, str]:
-        planned = _planned(pod, known)
+    That is the one to which a plan gives them, or else one that runs, the first for which the claim was reserved. Of pods that
+    wait it is the most important, then one with other claims, then the oldest.
+    """
+
+    def order(pod: pods.Pod) -> tuple[tuple[bool, bool, bool, int], tuple[int, int, str, str]]:
+        planned, without = _planned(pod, known), pod.uid in known.planned
         waits, own = not (pod.node or planned), len(ownership.planned_claims(pod, known))
-        return waits, -own, not (planned or pod.uid in known.planned), pod.created, pod.name
+        turn = claim.reserved.index(pod.uid) if planned and pod.uid in claim.reserved else len(claim.reserved)
+        return (without, waits, not planned, turn), (-pod.priority if waits else 0, -own, pod.created, pod.name)
 
-    return min(users, key=order, default=None)
+    users, receiver = _users(claim, known), known.receivers.get(claim.uid)
+    return next((user for user in users if user.uid == receiver), None) or min(users, key=order, default=None)

@@ -179,6 +179,8 @@ class World:
         What the plans in force say, also before it is written.
     holders : Mapping of pod UID to str
         The gangs of these plans, as the machine calls them.
+    receivers : dict of claim UID to pod UID
+        For which pod these plans give a claim its devices.
     leaving : dict of pod UID to Identity
         Pods that were evicted and are not gone yet, with the gang that takes their place.
     kept_volumes : dict of key to (str, float)
@@ -224,6 +226,7 @@ class World:
     zone_labels: Counter[frozenset[str]] = field(default_factory=Counter)
     unreleased: set[tuple[str, str]] = field(default_factory=set)
     with_quota: frozenset[str] = frozenset()
+    receivers: dict[str, str] = field(default_factory=dict)
     stalled: dict[str, set[mirror.Key]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:

@@ -105,6 +105,7 @@ class Executor(gang_reports.GangReports):
             self.known.replanned(pod.uid)
             for claim in pod.claims:
                 self.members[claim.uid] = key
+                self.known.receivers[claim.uid] = pod.uid
 
     def forget(self, plan: plans.Plan) -> None:
         """Count them as foreign."""
@@ -114,6 +115,7 @@ class Executor(gang_reports.GangReports):
             self.known.replanned(pod.uid)
             for claim in pod.claims:
                 self.members.pop(claim.uid, None)
+                self.known.receivers.pop(claim.uid, None)
 
     def seen_pods(self, namespace: str, planned: plans.PlannedPod) -> Iterator[tuple[mirror.Key, pods.Pod]]:
         """Yield the pod of a plan, if it still is the same one, and those that share its claims."""

@@ -194,8 +194,12 @@ class GangView:
         gang = self.known.gangs.gang_of((pod.namespace, pod.name))
         if gang is not None and len(specs) > 1:  # one of them may be for devices of another driver, which come later
             self.known.gangs.by_node.add(gang.key)
-        for name in allocated_claims.counted_with_others(pod, self.known) if len(specs) > 1 else ():
-            specs.pop(name, None)
+        if len(specs) > 1:
+            for name in (
+                *allocated_claims.counted_with_others(pod, self.known),
+                *shared_claims.borrowed(pod, self.known),
+            ):
+                specs.pop(name, None)
         pod, *beside = map(self._counted, (pod, *shared_claims.followers(pod, self.known)))
         pod = shared_claims.together(spread_counts.narrowed(pod, self.known, compiled), beside)
         request = pod_requests.of(pod, specs, self.classes(), self.known.live)
@@ -262,10 +266,9 @@ class GangView:
             raise outlines.NotYet(f"claims of pod {pod.key}")
         if claim := shared_claims.given_up(pod, self.known):
             raise outlines.NotYet(f"ResourceClaim {claim}, whose pods have still to end")
-        if (holder := shared_claims.holder(pod, self.known)) is not None:
-            gang, other = (self.known.gangs.gang_of((each.namespace, each.name)) for each in (pod, holder))
-            if gang != other:
-                raise outlines.NotYet(f"pod {holder.key}, whose devices it shares")
+        if (first := shared_claims.awaited(pod, self.known)) is not None:
+            raise outlines.NotYet(f"pod {first.key}, whose devices it shares")
+        if shared_claims.holder(pod, self.known) is not None:
             return requests.PodRequest(cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib)
         wanted, levels = self.wanted(pod, compiled), kueue_domains.levels_of(pod, self.object)
         if self.fixed(pod):
@@ -402,13 +405,11 @@ class GangView:
         """Return the plan that a gang's allocated claims amount to."""
         planned = []
         for member in workload.members:
-            own = [self.known.claim(member.pod.namespace, ref.claim) for ref in member.pod.claims]
+            own = self.claims_of(member.pod).values()
             had = tuple(
-                plans.PlannedClaim(claim.name, claim.uid, claim.rows)
-                for claim in own
-                if claim and claim.rows is not None
+                plans.PlannedClaim(claim.name, claim.uid, claim.rows) for claim in own if claim.rows is not None
             )
-            node = member.pod.node or next((claim.node for claim in own if claim and claim.node), "")
+            node = member.pod.node or next((claim.node for claim in own if claim.node), "")
             planned.append(
                 plans.PlannedPod(member.written_rank, member.role, member.pod.name, member.pod.uid, node, had)
             )
@@ -480,9 +481,10 @@ class GangView:
         return {name: device_class for (_, name), device_class in self.known.store["classes"].items()}
 
     def claims_of(self, pod: pods.Pod) -> dict[str, claims.Claim]:
-        """Return the claims of a pod that exist, by their own names."""
+        """Return the claims of a pod that exist, by their own names; without those that it only borrows."""
+        lent = shared_claims.borrowed(pod, self.known)
         named = ((ref.claim, self.known.claim(pod.namespace, ref.claim)) for ref in pod.claims if ref.claim)
-        return {name: claim for name, claim in named if claim is not None}
+        return {name: claim for name, claim in named if claim is not None and name not in lent}
 
     def unmade_claims(self, workload: observed_gangs.ObservedGang) -> Iterator[claims.Spec]:
         """Yield what the claims ask for that the claim controller has still to make for the pods of a gang."""
@@ -500,8 +502,8 @@ class GangView:
         drivers = self.known.live.options.drivers
         held_rows = (row for claim in own.values() for row in claim.rows or () if row.driver in drivers)
         pools = foreign_usage.by_pool(held_rows)
-        planned = ownership.planned_claims(pod, self.known)
-        allocated = all(ref.claim in own and own[ref.claim].rows is not None for ref in planned)
+        planned = (self.known.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, self.known))
+        allocated = all(claim is not None and claim.rows is not None for claim in planned)
         node = pod.node or next(iter(pools), "")
         row, machine = compiled.topology.row.get(node), self.known.live.machine(node)
         if not allocated or row is None or machine is None or not pools:

@@ -4,7 +4,7 @@ import uuid
 from collections.abc import Collection, Iterable
 from dataclasses import replace
 
-from scheduler.kube.cluster import fleet, taken_accelerators
+from scheduler.kube.cluster import fleet, shared_claims, taken_accelerators
 from scheduler.kube.device_requests import device_assignment, pod_requests
 from scheduler.kube.gangs import plans
 from scheduler.kube.objects import pods
@@ -80,6 +80,8 @@ def _assigned(
     ids = tuple(str(uuid.uuid4()) for _ in range(len(grant.gpus)))
     try:
         specs = pod_requests.asked(pod, mirror["claims"], mirror["templates"])
+        for name in shared_claims.borrowed(pod, view.known):
+            del specs[name]
         granted = device_assignment.Granted(grant, ids, held)
         rows = device_assignment.assign(specs, view.classes(), view.known.live.catalog(), machine, granted)
     except ValueError as error:

@@ -286,35 +286,6 @@ async def test_pods_that_keep_off_each_other_can_not_share_a_claim(home: live.Cl
     await refused(home, "a", "GangInvalid: ResourceClaim default/common is used by pods a, b: it ties them to one node")
 
 
-async def test_pods_with_claims_of_their_own_can_not_share_one(home: live.Cluster) -> None:
-    await home.start()
-    await share(home)
-    pair = [sharing(name, gang="pair", size=2) for name in "ab"]
-    for pod in pair:
-        pod["spec"]["resourceClaims"].append({"name": "own", "resourceClaimTemplateName": "one"})
-    await home.create(*pair)
-    await refused(home, "a", "GangInvalid: ResourceClaim default/common is used by pods a, b: one of them has other")
-    item = await home.api.get(paths.of(paths.RESOURCE, "resourceclaims", "default", "common"))
-    assert not item.get("status", {}).get("allocation")
-
-
-async def test_a_later_pod_with_a_further_claim_hears_the_order_that_works(home: live.Cluster) -> None:
-    await home.start()
-    spec = live.template("x", 1)["spec"]["spec"]
-    await home.create(
-        {"apiVersion": paths.RESOURCE, "kind": "ResourceClaim", "metadata": {"name": "common"}, "spec": spec}
-    )
-    await home.create(sharing("a"))
-    await home.bound("a")
-    both = sharing("b")
-    both["spec"]["resourceClaims"].append({"name": "own", "resourceClaimTemplateName": "one"})
-    await home.create(both)
-    await refused(home, "b", "GangInvalid: ResourceClaim default/common is used by pods a, b: Muster plans all claims")
-    assert "b can start when the others have ended" in " ".join(await told(home, "b"))
-    await home.api.delete(paths.of("v1", "pods", "default", "a"), grace_s=0)
-    await home.bound("b")
-
-
 async def test_pods_that_name_a_claim_which_has_devices_go_to_its_node_without_a_plan(home: live.Cluster) -> None:
     await home.start()
     spec = live.template("x", 8)["spec"]["spec"]

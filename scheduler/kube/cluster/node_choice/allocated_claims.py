@@ -1,24 +1,28 @@
-"""What claims of other drivers mean to the pods that share them.
+"""What claims of other drivers mean to the pods that share them, and claims of ours to pods that have further ones.
 
-kube-scheduler allocates such a claim for the first pod that it binds, from any devices that this node can use. It binds the
-others only where these can be used, and gives them no further ones.
+kube-scheduler allocates a claim of another driver for the first pod that it binds, from any devices that this node can use.
+It binds the others only where these can be used, and gives them no further ones.
 """
 
+import itertools
 from collections import Counter
-from collections.abc import Hashable, Iterator, Mapping
+from collections.abc import Hashable, Iterable, Iterator, Mapping
 from dataclasses import replace
 
-from scheduler.kube.cluster import fleet, ownership, world
+from scheduler.kube.cluster import fleet, ownership, shared_claims, world
 from scheduler.kube.cluster.node_choice import shared_volumes
 from scheduler.kube.device_requests import claim_drivers, device_catalog
-from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.gangs import observed_gangs, roles
 from scheduler.kube.objects import claims, pods, volumes
-from scheduler.model import node_admission
+from scheduler.model import gangs, node_admission
 
 
 def narrowed(nodes: node_admission.Admission, pod: pods.Pod, known: world.World) -> node_admission.Admission:
     """Return what is left of the nodes of a pod where the devices of these claims have to be usable."""
     several = [_nodes(claim) for claim in _allocated(pod, known)]
+    own = known.holders.get(pod.uid)  # what its own plan allocates is no news to a pod
+    lent = shared_claims.borrowed(pod, known).values()
+    several += [_nodes(claim) for claim in lent if claim.node and not (own and own == known.holders.get(claim.uid))]
     for claim in _unallocated(pod, known):
         first = next((other for other in _others(claim, pod, known) if _is_placed(other, known)), None)
         reach = _reach(claim, known) if first is not None else {}
@@ -59,14 +63,48 @@ def confined(
     for name, members in sorted(users.items()):
         shared = known.claim(seen.identity.namespace, name) if len(members) > 1 else None
         if gang is not None and shared is not None:
-            roles = {member.role for member in members}
-            gpus = sum(role.count * role.request.gpus for role in gang.roles if role.name in roles)
+            using = {member.role for member in members}
+            gpus = sum(role.count * role.request.gpus for role in gang.roles if role.name in using)
             reach = _reach(shared, known)
             if level := _level(reach, gpus, compiled):
-                gang = shared_volumes.in_one_domain(gang, roles, level, compiled.topology.tree)
+                gang = shared_volumes.in_one_domain(gang, using, level, compiled.topology.tree)
             elif label := _label(reach, compiled):
-                gang = shared_volumes.on_one_value(gang, roles, label)
-    return replace(seen, gang=gang)
+                gang = shared_volumes.on_one_value(gang, using, label)
+    return _on_one_node(replace(seen, gang=gang), known, compiled)
+
+
+def _on_one_node(
+    seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
+) -> observed_gangs.ObservedGang:
+    """Return a gang whose pods with devices of their own share a node where they share a claim of ours."""
+    ranked = {member.pod.uid for member in seen.members}
+    circles = shared_claims.circles((member.pod for member in seen.members), known) if len(ranked) > 1 else []
+    circles = [circle for circle in circles if len(circle & ranked) > 1]
+    if seen.gang is None or not circles:
+        return seen
+    number = {uid: turn for turn, circle in enumerate(circles) for uid in circle}
+    parts = [part for role in seen.gang.roles for part in _parts(role, seen.members, number)]
+    gang = replace(seen.gang, roles=tuple(role for role, _ in parts))
+    members = tuple(sorted((member for _, own in parts for member in own), key=lambda member: member.rank))
+    for circle in circles:
+        using = {member.role for member in members if member.pod.uid in circle}
+        gang = shared_volumes.in_one_domain(gang, using, compiled.topology.tree.levels[-1], compiled.topology.tree)
+    return replace(seen, gang=gang, members=members)
+
+
+def _parts(
+    role: gangs.Role, members: Iterable[observed_gangs.Member], circle: Mapping[str, int]
+) -> Iterator[tuple[gangs.Role, list[observed_gangs.Member]]]:
+    """Yield a role with its pods for each run of pods that share the same claims; one with a topology stays whole."""
+    own = sorted((member for member in members if member.role == role.name), key=lambda member: member.rank)
+    if len(own) < role.count or role != gangs.Role(role.name, role.count, role.request):
+        yield role, own
+        return
+    for _, grouped in itertools.groupby(own, key=lambda member: circle.get(member.pod.uid)):
+        run = list(grouped)
+        name = f"{role.name}{roles.PARTED}{run[0].index}" if run[0].index else role.name
+        renamed = [replace(member, role=name, index=index) for index, member in enumerate(run)]
+        yield replace(role, name=name, count=len(run)), renamed
 
 
 def _level(reach: Mapping[str, Hashable], gpus: int, compiled: fleet.Compiled) -> str:
