@@ -14,6 +14,9 @@ SLICES = "resourceslices.resource.k8s.io"
 
 LACKING = ("InsufficientGPUs", "GPUsTooScattered", "NodesClosed")
 
+SILENT = r"; nodes (with GPUs that take nothing new|that are left out).*?(?=; GPUs that take nothing new|$)"
+"""A node that publishes nothing is closed for one scheduler and left out for the next. Tainted GPUs stand between the two."""
+
 Record = tuple[str, str, str]
 """Phase, reason and message."""
 
@@ -65,7 +68,7 @@ def records(town: towns.Town) -> dict[str, Record]:
         status = item.get("status") or {}
         phase, message = status.get("phase", ""), status.get("message", "")
         words = re.sub(r"lacks.*?(?=, even when empty|$)", "", message) if phase == "Rejected" else message
-        words = re.sub(r"; nodes (with GPUs that take nothing new|that are left out).*| at a loss of [^;]*", "", words)
+        words = re.sub(rf"{SILENT}| at a loss of [^;]*", "", words)
         words = re.sub(r"it would start in [^;]*", "it would start", words)
         statuses[item["metadata"]["name"]] = phase, status.get("reason", ""), words
     return statuses
