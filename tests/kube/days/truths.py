@@ -204,7 +204,7 @@ def faults(town: towns.Town) -> Iterator[str]:
         wait = [pod for pod in workers if gated(pod) or _is_displaced(town, pod)]
         unbound = [pod for pod in workers if pod not in wait and not pod["spec"].get("nodeName")]
         record = written.get(key)
-        if unbound:
+        if not all(_has_nowhere_to_go(town, pod) for pod in unbound):
             yield f"{gang.name}: released and not bound: {[pod['metadata']['name'] for pod in unbound]}; {record}"
         if key and len(wait) == len(workers) and (record is None or record[0] not in ("Waiting", "Rejected")):
             yield f"{gang.name}: waits, and its record says {record}"
@@ -234,6 +234,15 @@ def _is_displaced(town: towns.Town, pod: towns.Item) -> bool:
     """Return whether a pod without a pin waits again, which no gate can show any more."""
     placed = pod["spec"].get("nodeName") or "affinity" in pod["spec"]
     return not placed and pod["metadata"]["name"] not in given(town)
+
+
+def _has_nowhere_to_go(town: towns.Town, pod: towns.Item) -> bool:
+    """Return whether a pod without a pin was told that it is not bound, while no node is open.
+
+    kube-scheduler frees its claim only if another node would take it.
+    """
+    own = (event for event in town.of("events") if event["involvedObject"]["name"] == pod["metadata"]["name"])
+    return "affinity" not in pod["spec"] and not free(town) and any(event["reason"] == "GangNotBound" for event in own)
 
 
 def _halves(town: towns.Town) -> Iterator[str]:
