@@ -67,7 +67,7 @@ def awaited(pod: pods.Pod, known: world.World) -> pods.Pod | None:
 def _lent(pod: pods.Pod, known: world.World) -> list[claims.Claim]:
     """Return the claims of ours for which a pod gets no devices: another pod does, or they had some before it came.
 
-    A plan in force stays as it is, also when the pod has ended that got them.
+    A plan in force stays as it is when the pod has ended that got them, until its gang is adopted anew as the `heir`.
     """
     if not pod.group and all(ref.template for ref in pod.claims):
         return []
@@ -82,6 +82,22 @@ def _lent(pod: pods.Pod, known: world.World) -> list[claims.Claim]:
 
     named = (_common(pod, ref, known) for ref in ownership.planned_claims(pod, known))
     return [claim for claim in named if claim is not None and is_lent(claim)]
+
+
+def stays(pod: pods.Pod) -> bool:
+    """Return whether a pod has neither ended nor been told to."""
+    return not (pod.gone or pod.deleting or pod.evicted)
+
+
+def heir(claim: claims.Claim, known: world.World) -> pods.Pod | None:
+    """Return the pod with which an allocated claim of ours has to count, if no plan gives it to one that stays."""
+    staying = [user for user in _users(claim, known) if stays(user)]
+    if any(user.uid == known.receivers.get(claim.uid) for user in staying):
+        return None
+    placed = [user for user in staying if user.node or user.uid in known.planned or user.uid in claim.reserved]
+    if not placed or ownership.concerns(claim.spec, known) is not True:
+        return None
+    return min(placed, key=lambda user: _turn(user, claim, known))
 
 
 def circles(members: Iterable[pods.Pod], known: world.World) -> list[set[str]]:
@@ -229,8 +245,7 @@ def all_served(members: Iterable[pods.Pod], known: world.World) -> bool:
 
 def _inherits(pod: pods.Pod, known: world.World) -> bool:
     """Return whether a pod that runs is the first of its claim by now: its gang counts in the quota, and can be evicted."""
-    single = len(ownership.planned_claims(pod, known)) == 1
-    return single and bool(pod.node) and not pod.deleting and holder(pod, known) is None
+    return bool(pod.node) and not pod.deleting and holder(pod, known) is None
 
 
 def _served(pod: pods.Pod, known: world.World) -> bool:
@@ -277,12 +292,14 @@ def _first(claim: claims.Claim, known: world.World) -> pods.Pod | None:
     That is the one to which a plan gives them, or else one that runs, the first for which the claim was reserved. Of pods that
     wait it is the most important, then one with other claims, then the oldest.
     """
-
-    def order(pod: pods.Pod) -> tuple[tuple[bool, bool, bool, int], tuple[int, int, str, str]]:
-        planned, without = _planned(pod, known), pod.uid in known.planned
-        waits, own = not (pod.node or planned), len(ownership.planned_claims(pod, known))
-        turn = claim.reserved.index(pod.uid) if planned and pod.uid in claim.reserved else len(claim.reserved)
-        return (without, waits, not planned, turn), (-pod.priority if waits else 0, -own, pod.created, pod.name)
-
     users, receiver = _users(claim, known), known.receivers.get(claim.uid)
-    return next((user for user in users if user.uid == receiver), None) or min(users, key=order, default=None)
+    given = next((user for user in users if user.uid == receiver), None)
+    return given or min(users, key=lambda user: _turn(user, claim, known), default=None)
+
+
+def _turn(pod: pods.Pod, claim: claims.Claim, known: world.World) -> tuple[tuple[int, ...], int, str, str]:
+    """Return what orders the pods of a claim; the next leader finds the same order."""
+    planned = _planned(pod, known) or pod.uid in known.planned
+    waits, own = not (pod.node or planned), len(ownership.planned_claims(pod, known))
+    turn = claim.reserved.index(pod.uid) if not waits and pod.uid in claim.reserved else len(claim.reserved)
+    return (waits, not stays(pod), turn, not planned, -pod.priority if waits else 0), -own, pod.created, pod.name

@@ -6,6 +6,7 @@ from collections.abc import Container, Iterable
 from dataclasses import dataclass, field, replace
 
 from scheduler.gang import events
+from scheduler.kube.cluster import shared_claims
 from scheduler.kube.gangs import identities, observed_gangs, outlines
 from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.loop import (
@@ -26,6 +27,7 @@ from scheduler.kube.loop.gang_phases import (
     gang_ends,
     gated_members,
     incomplete_gangs,
+    inherited_claims,
     running_gangs,
     unplaced_members,
 )
@@ -68,11 +70,13 @@ class GangUpdates:
     _running: running_gangs.RunningGangs = field(init=False)
     _incomplete: incomplete_gangs.IncompleteGangs = field(init=False)
     _fellows: fellow_gangs.FellowGangs = field(init=False)
+    _inherited: inherited_claims.InheritedClaims = field(init=False)
 
     def __post_init__(self) -> None:
         self._missing = missing_pods.MissingPods(self.core, self.patience)
         self._fellows = fellow_gangs.FellowGangs(self.core)
-        self._ends = gang_ends.GangEnds(self.core, self.usage, self._missing, self.track)
+        self._inherited = inherited_claims.InheritedClaims(self.core, self.usage)
+        self._ends = gang_ends.GangEnds(self.core, self.usage, self._missing)
         self._running = running_gangs.RunningGangs(self.core, self._missing, self.refused, self.priorities)
         self._incomplete = incomplete_gangs.IncompleteGangs(
             self.core, self._missing, self.priorities, self._running, self._ends
@@ -106,6 +110,7 @@ class GangUpdates:
         """Look at the gangs to which something happened, or that are due."""
         self.core.registry.wake(now)
         self._incomplete.holders().forget(now)
+        self._inherited.count(now)
         changed, self.core.known.gangs.dirty = self.core.known.gangs.dirty, {}
         self._follow_starts(changed, now)
         held = self.core.machine.held
@@ -122,6 +127,10 @@ class GangUpdates:
         for identity in sorted(changed.values(), key=lambda identity: turn[identity.key]):
             self.budgets.update(now)  # the gang before may have made others leave
             self._look(identity, now)
+        self._inherited.count(now)
+        for gang in self._inherited.pass_on(now):
+            self._look(identities.base(gang.workload.identity), now)
+            self.core.registry.look_again(gang)  # for what protects it, as after any adoption
 
     def _only_grows(self, key: str) -> bool:
         """Return whether a gang has its minimum, all of its planned pods run on, and further ones wait."""
@@ -155,6 +164,7 @@ class GangUpdates:
         Its old pods may be gone, and Kueue may have evicted others for it.
         """
         dirty, own = self.core.known.gangs.dirty, identities.base(workload.identity).key
+        self._inherited.count(now)
         for key in [key for key in dirty if key == own or key in self.core.machine.held]:
             self._look(dirty.pop(key), now)
 
@@ -317,6 +327,7 @@ class GangUpdates:
             if gang.plan is not None:
                 self._running.grow_beside(gang, now)
         elif not workload.complete or workload.gang is None:
+            self._stand_back(gang, now)
             if not self.core.machine.knows(gang.key) and not workload.evicted:
                 self.adoptions.adopt(gang, now)
             if gang.key not in self.core.registry.hidden:
@@ -332,6 +343,15 @@ class GangUpdates:
             self._complete_again(gang)
         else:
             self._submit(gang, now)
+
+    def _stand_back(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Take a gang out of the queue that waits for another one to get a shared claim: it would keep that one's room."""
+        if gang.plan is not None or gang.reserver or not self.core.machine.knows(gang.key):
+            return
+        if any(shared_claims.awaited(member.pod, self.core.known) for member in gang.workload.members):
+            gang.reopen()
+            self.core.decide(events.GangCancelled(gang.key), now)
+            self.core.room_appeared = True
 
     def _take_over(self, workload: observed_gangs.ObservedGang, now: float) -> None:
         """Forget the gangs that had pods of this one: a Job was deleted without its pods, or a label was changed.

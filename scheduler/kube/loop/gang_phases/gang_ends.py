@@ -1,13 +1,11 @@
 """Ends gangs, and waits for those whose owners are about to make all their pods anew."""
 
-from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from scheduler.gang import events
 from scheduler.gang.forecasts import due_times
 from scheduler.gang.node_choice import short_gangs
-from scheduler.kube.cluster import shared_claims
-from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs, outlines
+from scheduler.kube.gangs import identities, marks, model_gangs, outlines
 from scheduler.kube.loop import decisions, missing_pods, patience, usage_updates
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.views import remade_gangs
@@ -20,7 +18,6 @@ class GangEnds:
     core: decisions.Decisions
     usage: usage_updates.UsageUpdates
     missing: missing_pods.MissingPods
-    track: Callable[[observed_gangs.ObservedGang], tracked_gangs.TrackedGang]
 
     def end(self, gang: tracked_gangs.TrackedGang, now: float, keep_record: bool = False) -> None:
         """Forget a gang, and its record unless that is to stay; what it holds in the API is foreign until given back.
@@ -34,7 +31,6 @@ class GangEnds:
         )
         suspended = remade_gangs.is_suspended(self.core.view, gang.workload.identity)
         untold = gang.plan is None or runs_on or serves or suspended or self._failed_early(gang, now)
-        self._pass_quota_on(gang, now)
         self.core.registry.forget(gang)
         self.core.executor.observer.ended(gang.key)
         self.core.drop_plan(gang)
@@ -72,31 +68,6 @@ class GangEnds:
         """Remember the place in the queue of an evicted gang whose owner takes its time to make the next pods."""
         if remade_gangs.comes_back(self.core.view, gang.workload.identity):
             self.core.places.keep(gang.key, now, now + patience.OWNER_S)
-
-    def _pass_quota_on(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
-        """Count those that inherit a gang's shared claims for their tenants, until they are adopted.
-
-        That can't be before the gang has ended, and by then a waiting one would have started on its quota.
-        """
-        view, compiled = self.core.view, self.core.compiled
-        for identity in dict.fromkeys(self._heirs(gang)):
-            for workload in view.see(identity, compiled):
-                running = None if self.core.machine.knows(workload.identity.key) else view.allocated(workload, compiled)
-                if running is not None and running.gang is not None and not workload.evicted:
-                    self.core.registry.look_again(self.track(workload))
-                    self.core.decide(events.GangHidden(running.gang), now)
-
-    def _heirs(self, gang: tracked_gangs.TrackedGang) -> Iterator[observed_gangs.Identity]:
-        """Yield the other gangs with a pod that stays, and is the first by now of a claim in a gang's plan."""
-        known, own = self.core.known, identities.base(gang.workload.identity)
-        for planned in gang.plan.pods if gang.plan else ():
-            for _, claim in self.core.executor.seen_claims(own.namespace, planned):
-                for key in known.gangs.users(claim):
-                    pod, identity = known.pod(key), known.gangs.gang_of(key)
-                    if pod is None or identity is None or identity == own or pod.gone or pod.deleting:
-                        continue
-                    if shared_claims.holder(pod, known) is None:
-                        yield identity
 
     def _comes_back(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
         """Return whether all pods are about to be made anew; their owner needs no more than a moment for that."""
