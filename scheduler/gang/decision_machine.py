@@ -149,9 +149,10 @@ class Machine(machine_state.MachineState):
             case events.Adopted(holders=holders):
                 left = [self.foreign.drop(self.snapshot, holder) for holder in holders]
                 return self._adopt(event, now) or any(left)
-            case events.GangHidden(gang):
+            case events.GangHidden(gang, held_as, ran_s):
                 counted = self.forget_hidden(gang.name)
                 self.hidden[gang.name] = gang
+                self.hidden_as[gang.name] = held_as, now - ran_s
                 self.ledger.charge(gang, +1)
                 return counted
             case events.GangChanged():
@@ -307,7 +308,7 @@ class Machine(machine_state.MachineState):
         """Follow a gang that has its devices already; it keeps its place in the queue when it is evicted later."""
         gang, grants = event.gang, event.grants
         if gang.name in self.held:
-            return False
+            return self.config.edition > 12 and self._adopt_again(event)
         counted = self.forget_hidden(gang.name)
         waiting = self.queue.remove(gang.name)
         _, _, number = self._resting.pop(gang.name, (0.0, gang, 0))
@@ -329,6 +330,27 @@ class Machine(machine_state.MachineState):
         if event.lasts_s is not None:
             self.lasts_s.setdefault(gang.name, event.lasts_s)
         return counted or waiting is not None
+
+    def _adopt_again(self, event: events.Adopted) -> bool:
+        """Let a gang hold what its pods have in truth. That is one step, so that no other gang gets any of it between."""
+        gang, grants, before = event.gang, event.grants, self.held[event.gang.name]
+        if (gang, grants) == (before.gang, before.placement.grants):
+            return False
+        placement = replacements.located(self.snapshot.topology, gang, grants, self.scoring, self.tiers)
+        nodes = self._nodes((*before.placement.grants, *grants))
+        self.forget_holding(gang.name)
+        bulk.release_all(self.snapshot, before.placement.grants)
+        for node in nodes:
+            self.foreign.leave(self.snapshot, node)  # a taint has taken what the holders of a returned pod have left
+        taken = replacements.hold_all(self.snapshot, grants)
+        for node in nodes:
+            self.foreign.enter(self.snapshot, node)
+        if taken:
+            self._out.append(effects.Conflict(gang, taken, self._because))
+        else:
+            self.keep(replace(before, gang=gang, placement=placement, crippled=event.crippled), event.confirmed)
+        self.settle(before.placement.grants)
+        return True
 
     def _change(self, event: events.GangChanged, now: float) -> bool:
         """Let a gang have other pods: at once while it waits, as far as there is room while it runs."""

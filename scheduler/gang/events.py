@@ -78,6 +78,8 @@ class Reconsidered:
 class Adopted:
     """A gang has its devices already: it was found running, or its plan was found written.
 
+    A gang that holds devices is adopted anew when a pod that it had lost is back with its node.
+
     Attributes
     ----------
     grants : tuple of Grant
@@ -107,7 +109,7 @@ class Adopted:
 
 @dataclass(frozen=True, slots=True)
 class GangHidden:
-    """A gang runs and can't be adopted yet: until it is or ends, it counts for its tenant's quota alone.
+    """A gang runs and can't be adopted yet: until it is or ends, it counts for its tenant's quota and holds nothing itself.
 
     Its devices are not published now, or are still those of a gang with which it shares a claim.
 
@@ -115,9 +117,15 @@ class GangHidden:
     ----------
     gang : Gang
         With the pods that have devices.
+    held_as : tuple of str
+        Under these names it counts as `Occupied` meanwhile. Nodes may be kept for a gang that has room once these are gone.
+    ran_s : float
+        For how long it has run already.
     """
 
     gang: gangs.Gang
+    held_as: tuple[str, ...] = ()
+    ran_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)

@@ -85,7 +85,9 @@ class MachineState:
     pressing : str
         The gang that is looked at, if less important pods without devices may have to leave for it: those `pressed`.
     hidden : dict of str to Gang
-        Gangs that run on devices which are not published now: they count for quotas alone.
+        Gangs that run on devices which are not published now: they count for quotas, and hold nothing themselves.
+    hidden_as : dict of str to (tuple of str, float)
+        For each of these the holders that stand for it, and when it started.
     kept_quotas : dict of str to Kept
         By the names of the gangs for which quota is kept.
     read_holdings : Memory
@@ -131,6 +133,7 @@ class MachineState:
     hidden: dict[str, gangs.Gang] = field(default_factory=dict)
     read_holdings: holding_tables.Memory = field(default_factory=holding_tables.Memory)
     lasts_s: dict[str, float] = field(default_factory=dict)
+    hidden_as: dict[str, tuple[tuple[str, ...], float]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.snapshot = snapshots.empty(self.scoring.topology)
@@ -275,8 +278,20 @@ class MachineState:
     def expected_end(self, holding: holdings.Holding, now: float = 0.0) -> float:
         """Return when a gang that holds devices is expected to end, by what is known of its likes; `now` as in `copy`."""
         now = max(self.now, now)
-        ran_s = holding.ran_s(now)
-        return now + due_times.left_s(self.runs.expected_s(holding.gang, ran_s), ran_s)
+        return now + self.left_s(holding.gang, holding.ran_s(now))
+
+    def left_s(self, gang: gangs.Gang, ran_s: float) -> float:
+        """Return for how much longer a gang is expected to run."""
+        return due_times.left_s(self.runs.expected_s(gang, ran_s), ran_s)
+
+    def hidden_grants(self) -> Iterator[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]:
+        """Yield the hidden gangs whose end gives something back, each with that."""
+        counted: set[str] = set()
+        for name, (holders, _) in self.hidden_as.items():
+            taken = [self.foreign.taken(holder) for holder in holders if holder not in counted]
+            counted.update(holders)
+            if grants := tuple(grant for grant in taken if grant is not None):
+                yield self.hidden[name], grants
 
     def keep_for_short(self, now: float) -> None:
         """Keep the nodes where pods that running gangs lack would fit now."""
@@ -631,6 +646,7 @@ class MachineState:
     def forget_hidden(self, name: str) -> bool:
         """Count a gang no more whose devices are not published; return whether it was one."""
         gang = self.hidden.pop(name, None)
+        self.hidden_as.pop(name, None)
         if gang is not None:
             self.ledger.charge(gang, -1)
         return gang is not None

@@ -108,7 +108,7 @@ class Service:
                 asked = state.ledger.startable(entry.gang)
                 asked = self._kept_for(entry) if state.config.edition > 4 else asked
                 allowed = replace(entry, gang=asked, key=state.standing(entry.gang, entry.key))
-                state.drain = closed_domains.drain(state.search, allowed, state.held)
+                state.drain = closed_domains.drain(state.search, allowed, state.held, state.hidden_grants())
                 if state.drain is not None:
                     return
 
@@ -137,6 +137,9 @@ class Service:
         """Yield when each gang that holds devices is expected to end, and what it gives back then."""
         for holding in self.state.held:
             yield self.state.expected_end(holding), holding.placement.grants
+        for gang, grants in self.state.hidden_grants():
+            _, started = self.state.hidden_as[gang.name]
+            yield self.now + self.state.left_s(gang, self.now - started), grants
 
     def _serve(self) -> None:
         """Look at the queue once, as the mode says."""

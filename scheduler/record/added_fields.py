@@ -47,6 +47,7 @@ ADDED: dict[type, tuple[str, ...]] = {
     events.BudgetsChanged: ("cover",),
     events.DeviceFailed: ("evict",),
     events.GangChanged: ("ending", "overdue", "evicts"),
+    events.GangHidden: ("held_as", "ran_s"),
     events.GangSubmitted: ("waited_s", "queued_us", "lasts_s"),
     events.NodeCordoned: ("entrance",),
     events.Occupied: ("device_taints", "waits", "yields", "profile"),

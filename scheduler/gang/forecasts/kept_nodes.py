@@ -84,4 +84,6 @@ def in_vain(state: machine_state.MachineState) -> bool:
         return True
     entry = state.queue.waiting.get(kept.gang)
     refused = entry is not None and entry.shape.blocked
-    return refused and not any(row is not None and state.held.on_node(row) for row in rows)
+    if not refused or any(row is not None and state.held.on_node(row) for row in rows):
+        return False
+    return not any(grant.node in rows for _, grants in state.hidden_grants() for grant in grants)

@@ -12,7 +12,7 @@ from scheduler.gang.node_choice import label_values
 from scheduler.model import gangs, node_admission, reasons
 from scheduler.placement import searches
 from scheduler.placement.evictions import preemption, victim_search
-from scheduler.snapshot import admissions, topologies, trees
+from scheduler.snapshot import admissions, snapshots, topologies, trees
 
 NAMED = 4
 """Nodes that are named; the others are counted."""
@@ -133,8 +133,18 @@ def _level_after(counts: Iterable[int], pods: int) -> int:
     return heap[0]
 
 
-def drain(search: searches.Search, entry: queues.Waiting, held: Iterable[holdings.Holding]) -> Drain | None:
+def drain(
+    search: searches.Search,
+    entry: queues.Waiting,
+    held: Iterable[holdings.Holding],
+    hidden: Iterable[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]] = (),
+) -> Drain | None:
     """Choose nodes for a gang as if the fewest GPUs' worth of gangs had ended that have to.
+
+    Parameters
+    ----------
+    hidden : iterable of (Gang, tuple of Grant)
+        Gangs that are not adopted yet, with what their end gives back.
 
     Returns
     -------
@@ -143,12 +153,8 @@ def drain(search: searches.Search, entry: queues.Waiting, held: Iterable[holding
     """
     weaker = entry.gang.priority - 1  # so that every gang may be thought away
     running = [
-        victim_search.Running(
-            replace(holding.gang, priority=weaker, preemptible=True),
-            holding.placement.grants,
-            max(1, holding.gang.gpus),
-        )
-        for holding in held
+        victim_search.Running(replace(gang, priority=weaker, preemptible=True), grants, max(1, gang.gpus))
+        for gang, grants in (*((holding.gang, holding.placement.grants) for holding in held), *hidden)
     ]
     plan = preemption.preempt(search.snapshot, entry.gang, search.score, running, search.tiers, TRIALS)
     if isinstance(plan, reasons.Rejection):

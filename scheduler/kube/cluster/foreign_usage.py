@@ -263,6 +263,12 @@ def _use(pod: pods.Pod) -> snapshots.Grant:
     return snapshots.Grant(0, cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib, resources=counted)
 
 
+def holders(running: Iterable[pods.Pod], own: Iterable[claims.Claim]) -> tuple[str, ...]:
+    """Return the names under which some pods and claims are reported while they are of no gang with a plan."""
+    allocated = {f"claim/{claim.uid}/{row.pool}" for claim in own for row in claim.rows or ()}
+    return tuple(sorted({f"pod/{pod.uid}" for pod in running} | allocated))
+
+
 def _stand_in(node: str, pod: pods.Pod) -> str:
     return f"daemon/{node}/{pod.owner.uid}"
 

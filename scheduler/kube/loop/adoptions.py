@@ -10,7 +10,7 @@ from scheduler.apiserver import timestamps
 from scheduler.gang import events
 from scheduler.kube.cluster import foreign_usage
 from scheduler.kube.gangs import observed_gangs, plans
-from scheduler.kube.loop import decisions
+from scheduler.kube.loop import decisions, patience
 from scheduler.kube.tracking import overdue_pods, tracked_gangs
 from scheduler.kube.views import running_parts
 from scheduler.model import names
@@ -33,6 +33,7 @@ class Adoptions:
         is left alone until they are.
         """
         workload, view, compiled = gang.workload, self.core.view, self.core.compiled
+        self._note_nodeless(gang)
         running = workload
         grants = view.grants(workload, compiled) if workload.complete else None
         if grants is None:
@@ -49,6 +50,10 @@ class Adoptions:
         assert running.gang is not None
         gated = self.leads and any(names.GATE in member.pod.gates for member in running.members)
         plan = view.standing(running, compiled)
+        if (before := gang.plan) is not None:
+            self.core.places.keep(gang.key, now, now + patience.LOOK_S)
+            self.core.executor.forget(before)
+            self.core.recount(before.identity.namespace, before.pods)
         gang.adopted(plan, now, gated)
         self.core.executor.remember(plan, gang.key)
         holders = tuple(name for pod in plan.pods for name in self._vacated(workload.identity.namespace, pod))
@@ -67,6 +72,28 @@ class Adoptions:
             self.core.registry.look_at(gang, now)  # from then on it is watched whether they are bound
         return True
 
+    def adopt_returned(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Adopt a gang anew if a pod that it had lost with a node is back, and still has its devices."""
+        self._note_nodeless(gang)
+        workload, view, compiled = gang.workload, self.core.view, self.core.compiled
+        if not gang.nodeless or gang.plan is None or not gang.settled or workload.evicted:
+            return
+        running = None if view.hidden(workload, compiled) else view.remaining(workload, compiled)
+        if running is not None and any(member.pod.uid in gang.nodeless for member in running.members):
+            self.adopt(gang, now)
+
+    def _note_nodeless(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Remember the pods whose nodes have left, until they are in the plan again or leave too.
+
+        Other pods outside the plan may have devices as well, but those may be promised to another gang.
+        """
+        there = (member.pod for member in gang.workload.members)
+        bound = [pod for pod in there if pod.node and not (pod.gone or pod.deleting)]
+        lost = {pod.uid for pod in bound if self.core.view.unplugged(pod, self.core.compiled)}
+        if lost or gang.nodeless:
+            planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
+            gang.loses_nodes(frozenset(lost | (gang.nodeless - planned) & {pod.uid for pod in bound}))
+
     def _has_left(self, running: observed_gangs.ObservedGang) -> bool:
         """Return whether all pods count as ending already: others may have been given their devices."""
         if not all(member.pod.deleting for member in running.members):
@@ -81,10 +108,14 @@ class Adoptions:
             self.core.decide(events.GangCancelled(gang.key), now)
 
     def _wait_for(self, gang: tracked_gangs.TrackedGang, node: str, now: float) -> None:
-        """Have a gang count for its tenant's quota alone until a node publishes its devices again."""
+        """Have a gang count for its tenant's quota, and its end for kept nodes, until a node publishes its devices again."""
         running = self.core.view.allocated(gang.workload, self.core.compiled)
-        if running is not None and running.gang is not None and self.core.machine.hidden.get(gang.key) != running.gang:
-            self.core.decide(events.GangHidden(running.gang), now)
+        if running is not None and running.gang is not None:
+            machine, pods = self.core.machine, [member.pod for member in running.members]
+            own = (claim for pod in pods for claim in self.core.view.claims_of(pod).values())
+            held_as = foreign_usage.holders(pods, own)
+            if machine.hidden.get(gang.key) != running.gang or machine.hidden_as[gang.key][0] != held_as:
+                self.core.decide(events.GangHidden(running.gang, held_as, _ran_s(running)), now)
         if gang.key not in self.core.registry.hidden:
             log.warning("a gang is not adopted yet: devices of it are not published", gang=gang.key, node=node)
         self.core.registry.hidden.add(gang.key)

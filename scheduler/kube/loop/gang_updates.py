@@ -307,6 +307,7 @@ class GangUpdates:
             self.core.registry.look_at(gang, self.refused.opens_at(workload))
         workload = self._fellows.awaited(gang, unplaced_members.awaited(self.core, gang, workload, now), now)
         gang.see(workload)
+        self.adoptions.adopt_returned(gang, now)
         gang.avoids(*self.refused.avoided(workload, now))
         if renewed:
             self.core.executor.record_again(gang)

@@ -123,13 +123,13 @@ class GangRegistry:
             self.look_at(self.gangs[key], due)
 
     def fleet_changed(self) -> None:
-        """Reconsider what could never run, and what was hidden."""
+        """Reconsider what could never run, what was hidden, and what has lost a node."""
         hidden, self.hidden = self.hidden, set()
         for gang in self.gangs.values():
             if gang.state is tracked_gangs.State.REJECTED:
                 gang.reopen()
                 self.look_again(gang)
-            elif gang.key in hidden:
+            elif gang.key in hidden or gang.nodeless:
                 self.look_again(gang)
 
     def plans_but(self, gang: tracked_gangs.TrackedGang) -> Iterator[plans.Plan]:

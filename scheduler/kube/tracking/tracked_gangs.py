@@ -118,6 +118,8 @@ class TrackedGang:
         Since when bound pods of it wait for the driver of their node; infinite while none does.
     stranded_since : dict of UID to float
         Since when the nodes are closed to which released pods of it are pinned.
+    nodeless : frozenset of str
+        UIDs of the pods that it has lost with their nodes, and that may come back with these.
     reason, offer
         What the status of its record has beside the last message.
     """
@@ -161,6 +163,7 @@ class TrackedGang:
     promised: str = ""
     unexplained_since: float = -math.inf
     driverless_since: float = math.inf
+    nodeless: frozenset[str] = field(default=frozenset(), kw_only=True)
     stranded_since: dict[str, float] = field(default_factory=dict)
 
     @property
@@ -479,6 +482,10 @@ class TrackedGang:
     def ranks(self, uids: tuple[str, ...]) -> None:
         """Take the ranks that the pods have in the machine's holding by now."""
         self.ranked = uids
+
+    def loses_nodes(self, uids: frozenset[str]) -> None:
+        """Take the pods that may come back with their nodes."""
+        self.nodeless = uids
 
     def adopted(self, plan: plans.Plan, now: float, gated: bool) -> None:
         """Take over what an earlier leader, or kube-scheduler, wrote; `gated` if a pod was not released yet."""

@@ -306,3 +306,51 @@ async def test_a_new_scheduler_lets_no_gang_grow_into_kept_nodes(
         await town.restart()
         await asyncio.sleep(30)
         assert truths.seen(town) == before
+
+
+@pytest.mark.parametrize("tainted", [False, True], ids=["healthy", "with-a-tainted-gpu"])
+@clocks.virtual
+async def test_a_pod_that_comes_back_with_its_node_is_adopted_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tainted: bool
+) -> None:
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=3", {"quotas": True}) as town:
+        town.taint(N2, towns.CORDONED, True)
+        town.submit(Gang("job", "job", 2, 8, tenant="a"))
+        await asyncio.sleep(30)
+        if tainted:
+            town.taint_device(N1, True)
+        pods, places = truths.seen(town), truths.places(town)
+        town.remove(N1)
+        await town.restart()
+        await asyncio.sleep(5)
+        town.bring_back(N1)
+        await asyncio.sleep(30)
+        assert (truths.seen(town), truths.places(town)) == (pods, places)
+        assert "waits" not in truths.records(town)["job-job"][2]
+        town.taint(N2, towns.CORDONED, False)
+        town.submit(Gang("more", "job", 1, 8, tenant="a"))
+        await asyncio.sleep(30)
+        phase, _, message = truths.records(town)["job-more"]
+        assert phase == "Waiting" and "quota" in message
+
+
+@pytest.mark.parametrize("queue", ["quick", "skip"])
+@clocks.virtual
+async def test_a_new_scheduler_keeps_the_nodes_of_a_gang_that_it_cannot_adopt_yet(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, queue: str
+) -> None:
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=3", {"queue": queue, "patience_s": 60.0}) as town:
+        for gang in (Gang("hidden", "job", 2, 8), Gang("wide", "job", 2, 8)):
+            town.submit(gang)
+            await asyncio.sleep(100)
+        town.withdraw(truths.seen(town)["hidden-0"].node)
+        await town.restart()
+        await asyncio.sleep(30)
+        town.submit(Gang("small", "job", 1, 8))
+        await asyncio.sleep(30)
+        assert "nodes are kept for gang default/job-wide" in truths.records(town)["job-small"][2]
+        town.end("hidden")
+        await asyncio.sleep(60)
+        assert truths.records(town)["job-wide"][0] == "Running"
