@@ -79,6 +79,18 @@ def test_a_gang_on_devices_that_are_not_published_counts_until_it_is_adopted_or_
         machine.check_invariants()
 
 
+def test_a_gang_that_is_adopted_anew_holds_all_its_devices_or_none() -> None:
+    for taken in (False, True):
+        machine, first, second = core(), gpus(0b1111), replace(gpus(0b1111), node=1)
+        machine.handle(events.Adopted(gang("g", 1), (first,)), 0)
+        if taken:
+            machine.handle(events.Adopted(gang("other", 1), (second,)), 0)
+        follows = machine.handle(events.Adopted(gang("g", 2), (first, second)), 1)
+        assert [type(effect) for effect in follows] == [effects.Conflict] * taken
+        assert [holding.placement.grants for holding in machine.held] == [(second,) if taken else (first, second)]
+        machine.check_invariants()
+
+
 def test_what_runs_stays_on_a_node_that_offers_less_than_it_has() -> None:
     """As for the time in which a kubelet restarts, and knows no resources of device plugins."""
     paths = {name: ("b0", name[:2]) for name in NAMES}
