@@ -17,7 +17,7 @@ from dra_driver.containers import driver_libraries, gpudirect_files, host_files
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import host, roots, sysfs
 from scheduler.apiserver import access, client, errors, paths
-from scheduler.model import nodes
+from scheduler.model import nodes, reasons
 from scheduler.model.resource_slices import extended_resources, nvidia_reader
 
 ANSWER_S = 5.0
@@ -106,7 +106,8 @@ def _hardware(config: config.Config) -> Iterator[Finding]:
         return
     machine = discovered.topology
     versions = f", driver {discovered.driver_release}, CUDA {machine.cuda_version}" if machine.gpus else ""
-    there = f"{len(machine.gpus)} GPUs, {len(machine.accelerators)} accelerators, {len(machine.nics)} NICs{versions}"
+    kinds = {"GPU": machine.gpus, "accelerator": machine.accelerators, "NIC": machine.nics}
+    there = ", ".join(reasons.counted(len(some), kind) for kind, some in kinds.items()) + versions
     yield Finding("hardware", Verdict.OK, f"{machine.machine}: {there}")
     for problem in discovered.problems:
         remedy = discovered.remedies.get(problem, "reset the device, or drain the node and reboot it")
@@ -328,7 +329,9 @@ def _checkpoint(config: config.Config) -> Finding:
     if not store.path.exists():
         return Finding("checkpoint", Verdict.OK, "none yet: nothing was ever prepared")
     try:
-        return Finding("checkpoint", Verdict.OK, f"{len(store.read().claims)} claims in {store.path}")
+        return Finding(
+            "checkpoint", Verdict.OK, f"{reasons.counted(len(store.read().claims), 'claim')} in {store.path}"
+        )
     except (checkpoints.CheckpointError, OSError) as error:
         return Finding(
             "checkpoint", Verdict.FAIL, str(error), "start the driver: it sets the file aside and rebuilds it"

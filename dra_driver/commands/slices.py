@@ -11,7 +11,7 @@ import click
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import host, probes, roots
 from dra_driver.publish import server
-from scheduler.model import claims
+from scheduler.model import claims, reasons
 from scheduler.model.resource_slices import node_slices
 
 
@@ -61,7 +61,8 @@ def lines(items: list[dict[str, Any]]) -> list[str]:
         spec = item["spec"]
         devices = spec.get("devices") or []
         counters = len(spec.get("sharedCounters") or [])
-        rows.append(f"slice {number} of {len(items)}: {len(devices)} devices, {counters} counter sets")
+        has = f"{reasons.counted(len(devices), 'device')}, {reasons.counted(counters, 'counter set')}"
+        rows.append(f"slice {number} of {len(items)}: {has}")
         rows += [f"  {device['name']}: {_facts(device)}" for device in devices]
     return rows
 

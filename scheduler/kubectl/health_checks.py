@@ -192,7 +192,7 @@ async def _fleet(examined: Examined) -> AsyncIterator[Finding]:
     if not devices["gpus"]:
         yield Finding("fleet", "warn", "the scheduler knows no GPUs", "see the findings about driver and nodes")
     elif not left_out and not devices["failed"]:
-        yield Finding("fleet", "ok", f"{devices['gpus']} GPUs, {devices['free']} free")
+        yield Finding("fleet", "ok", f"{reasons.counted(devices['gpus'], 'GPU')}, {devices['free']} free")
 
 
 async def _gangs(examined: Examined) -> AsyncIterator[Finding]:

@@ -78,7 +78,9 @@ def pod(paper: tables.Paper, answer: Answer) -> None:
     if answer["nodes"]:
         paper.line()
         best = f"; the best are {', '.join(answer['best'])}" if answer["best"] else ""
-        paper.line(f"The extender lets it go to {answer['feasible']} of {answer['nodes']} nodes{best}.")
+        paper.line(
+            f"The extender lets it go to {answer['feasible']} of {reasons.counted(answer['nodes'], 'node')}{best}."
+        )
     if answer["refused"]:
         rows = [[group["nodes"], ", ".join(group["examples"]), group["reason"]] for group in answer["refused"]]
         paper.table(["NODES", "SUCH AS", "REASON"], rows)
@@ -128,7 +130,9 @@ def top(paper: tables.Paper, answer: Answer) -> None:
         heads = ["NODE", "DOMAIN", "GPUS", "FREE", "WHOLE", "SHARED", "PARTITIONED", "FAILED", "CPU", "MEMORY", "GANGS"]
         paper.table(heads, [_node(node) for node in answer["nodes"]])
     if answer["totalNodes"] > len(answer["nodes"]):
-        paper.line(f"{answer['totalNodes'] - len(answer['nodes'])} more nodes, less busy; list them with --limit.")
+        paper.line(
+            f"{reasons.counted(answer['totalNodes'] - len(answer['nodes']), 'more node')}, less busy; list them with --limit."
+        )
     _left_out(paper, answer)
 
 

@@ -127,7 +127,7 @@ def _lacks(
         if room < role.count:
             who = f" of role {role.name}" if len(gang.roles) > 1 else ""
             who += " with their first alternative" * bool(role.request.alternatives)
-            return f"holds {room} of {role.count} pods{who}: {_allowances(snapshot, pod, capacity, vertex)}"
+            return f"holds {room} of {reasons.counted(role.count, 'pod')}{who}: {_allowances(snapshot, pod, capacity, vertex)}"
     return ""
 
 
@@ -164,7 +164,7 @@ def _lines(story: Explanation) -> Iterator[str]:
     yield f"gang {story.gang} under policy {story.policy}"
     if isinstance(story.decision, placements.Placement):
         answer = story.decision
-        pods = f"{len(answer.grants)} of {answer.gang.size} pods"
+        pods = f"{len(answer.grants)} of {reasons.counted(answer.gang.size, 'pod')}"
         yield f"placed: {pods} on {reasons.counted(len(answer.nodes), 'node')} of {answer.where}"
         if answer.bandwidth_mb_s:
             yield f"predicted bandwidth: {answer.bandwidth_mb_s} MB/s"

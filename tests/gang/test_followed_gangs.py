@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from scheduler.gang import effects, events, queue_config, serving
+from scheduler.kube.reports import true_reasons
 from scheduler.model import gangs, node_admission
 from tests.gang.test_even_domains import where
 from tests.gang.test_machine_live import NAMES, core, gang, gpus
@@ -167,6 +168,18 @@ def test_pods_that_end_are_enough_for_a_leader_only_with_room_for_its_followers(
         machine.handle(events.Ending(f"claim/r0n{number}"), 1)
     machine.handle(events.GangSubmitted(led("first", 1)), 2)
     assert (serving.ENDING in str(machine.why("first"))) is (ending == 2)
+
+
+def test_pods_that_end_are_still_enough_when_other_room_is_taken() -> None:
+    machine = core()
+    for node in ("r0n0", "r0n1", "r1n0"):
+        machine.handle(events.Occupied(f"claim/{node}", node, gpus(0b1111, pods=0)), 0)
+    for node in ("r0n0", "r0n1"):
+        machine.handle(events.Ending(f"claim/{node}"), 1)
+    machine.handle(events.GangSubmitted(led("first", 1)), 2)
+    machine.handle(events.Occupied("claim/r1n1", "r1n1", gpus(0b1, pods=0)), 3)
+    assert serving.ENDING not in str(machine.why("first"))
+    assert serving.ENDING in str(true_reasons.why(machine, "first"))
 
 
 def test_pods_that_end_are_not_enough_for_roles_that_lack_domains() -> None:

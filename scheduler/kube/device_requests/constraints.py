@@ -11,7 +11,7 @@ from typing import Any
 
 from scheduler.kube.device_requests import cel_device, device_catalog, needs
 from scheduler.kube.objects import claims, node_devices, resource_slices
-from scheduler.model import requests
+from scheduler.model import reasons, requests
 
 Values = list[Any]
 
@@ -55,7 +55,8 @@ def of(
         if (some_gpus and some_gpus * count != gpus) or (some_nics and some_nics * count != nics):
             raise needs.RequestError(
                 f"claims {', '.join(specs)}: constraints on {attribute}",
-                f"are for {some_gpus * count} of the pod's {gpus} GPUs and {some_nics * count} of its {nics} NICs: Muster "
+                f"are for {some_gpus * count} of the pod's {gpus} GPUs and {some_nics * count} of its "
+                f"{reasons.counted(nics, 'NIC')}: Muster "
                 "plans equal groups of all of them; write the constraint for every device, or use two pods",
             )
         if distinct and count > 1:

@@ -18,7 +18,7 @@ from scheduler.kube.device_requests import (
     request_policies,
 )
 from scheduler.kube.objects import node_devices
-from scheduler.model import claims, devices, nodes
+from scheduler.model import claims, devices, nodes, reasons
 
 
 @dataclass(slots=True, eq=False)
@@ -50,7 +50,7 @@ class _Deal:
         pile = {"gpu": self.gpus, "mig": self.partitions, "nic": self.nics}.get(need.kind)
         pile = self.accelerators.get(need.sort, []) if pile is None else pile
         if len(pile) < need.count:
-            problem = f"{need.count} devices of type {need.kind} are needed, and the plan has {len(pile)} left"
+            problem = f"it needs {reasons.counted(need.count, 'device')} of type {need.kind}, and the plan has {len(pile)} left"
             raise needs.RequestError(need.where, problem, passing=True)
         return pile
 

@@ -149,7 +149,7 @@ class Explain:
         asks, problem = self._asks(pod)
         verdict = self._verdict(pod, member) if asks else NodeVerdicts((), {})
         nodes = len(verdict.feasible) + len(verdict.refused)
-        open_to = f"the extender lets it go to {len(verdict.feasible)} of {nodes} nodes"
+        open_to = f"the extender lets it go to {len(verdict.feasible)} of {reasons.counted(nodes, 'node')}"
         return answer_types.Pod(
             by=self.by(),
             namespace=namespace,

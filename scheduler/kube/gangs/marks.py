@@ -37,6 +37,7 @@ JOBSET_NAME = names.JOBSET_NAME
 JOBSET_UID = "jobset.sigs.k8s.io/jobset-uid"
 JOBSET_ROLE = "jobset.sigs.k8s.io/replicatedjob-name"
 JOBSET_JOB = "jobset.sigs.k8s.io/job-index"
+JOBSET_JOB_KEY = "jobset.sigs.k8s.io/job-key"
 JOBSET_ATTEMPT = "jobset.sigs.k8s.io/restart-attempt"
 JOBSET_JOB_ATTEMPT = "jobset.sigs.k8s.io/job-restart-attempt"
 JOBSET_EXCLUSIVE = "alpha.jobset.sigs.k8s.io/exclusive-topology"

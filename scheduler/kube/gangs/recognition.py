@@ -35,7 +35,7 @@ from scheduler.kube.gangs.owners import (
     shared_groups,
 )
 from scheduler.kube.objects import pods
-from scheduler.model import names, requests
+from scheduler.model import names, reasons, requests
 
 RequestOf = Callable[[pods.Pod], requests.PodRequest]
 """Says what a pod asks for; raises `NotYet` while its claims are not there, ValueError for what can't be read."""
@@ -245,7 +245,7 @@ def _waiting(
 ) -> Iterator[str]:
     """Yield what the gang waits for; `short` is what its roles lack for their own minimums."""
     if present < size:
-        yield (outline.lacks or f"{size - present} of {size} pods") + _in_turn(outline, gang_roles)
+        yield (outline.lacks or f"{size - present} of {reasons.counted(size, 'pod')}") + _in_turn(outline, gang_roles)
     for role in gang_roles:
         if role.unread:
             yield role.unread

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from scheduler import bad_input
 from scheduler.kube.gangs import observed_gangs, outlines, ranks, topology_requests
 from scheduler.kube.objects import pod_spreading, pods
-from scheduler.model import annotations, gangs, names, node_admission, requests
+from scheduler.model import annotations, gangs, names, node_admission, reasons, requests
 
 PARTED = "-from-"
 """Stands between the name of a role and the first index of its later part."""
@@ -180,7 +180,7 @@ def below_minimums(several: Sequence[Role]) -> Iterator[str]:
         pod = role.seats[min(role.seats)]
         name, least = pod.annotations.get(names.ROLE, ""), _minimum_on(pod)
         if has[name] < least:
-            yield f"{least - has[name]} of {least} pods of role {name or role.name} ({names.MIN_MEMBER})"
+            yield f"{least - has[name]} of {reasons.counted(least, 'pod')} of role {name or role.name} ({names.MIN_MEMBER})"
 
 
 def _left_out(several: Sequence[Role], outline: outlines.GangOutline, hopeless: Hopeless | None) -> dict[str, Role]:

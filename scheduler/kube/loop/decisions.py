@@ -301,7 +301,7 @@ class Decisions:
         overdue = self.overdue.in_the_way(asked, self.compiled.topology) if asked else self.overdue.text()
         closed = "" if refusal.reason in NOT_FOR_ROOM else messages.closed(self.compiled, asked)
         kept = true_reasons.kept_nodes(self.machine, refusal)
-        staying = eviction_advice.text(self.machine, gang.workload, refusal)
+        staying = eviction_advice.text(self.machine, gang.workload, refusal, self.view.object)
         return f"{holders}{empty}{kept}{staying}{closed}{overdue}{self._advice(gang, refusal)}"
 
     def _advice(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> str:

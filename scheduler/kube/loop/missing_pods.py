@@ -6,7 +6,7 @@ From then on pods that are there do not wait for missing ones: an autoscaler may
 from dataclasses import dataclass, replace
 
 from scheduler.gang import events
-from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs, recognition
+from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs, outlines, recognition
 from scheduler.kube.gangs.owners import marked_groups, pod_groups
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import kueue
@@ -25,6 +25,8 @@ class MissingPods:
     def check(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Say which pods are missing, and give their devices back when their time is over."""
         if gang.plan is None or gang.incomplete_since is None or not gang.settled:
+            return
+        if self._frees_succeeded(gang, now):
             return
         there = {member.pod.uid for member in gang.workload.members}
         lost = [pod.name for pod in gang.plan.pods if pod.uid not in there]
@@ -62,11 +64,32 @@ class MissingPods:
             text = self._end(gang) if ends else messages.short(gang, lost, kept_s, self._nodeless(gang))
             full = "" if ends or gang.growth else used_quotas.in_the_way(self.core.view, gang.workload)
             quota = f"; {full}; raise it, or wait until others end" if full else ""
-            self.core.executor.say_short(gang, text + quota + overdue)
+            self.core.executor.say_short(gang, text + quota + overdue + self.blocked_names(gang))
         else:
             self.core.registry.look_at(gang, said_at)
         if (keeps or waits) and kept_s and not over:
             self.core.registry.look_at(gang, kept_until)
+
+    def _frees_succeeded(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
+        """Give back the devices of pods that succeeded while their PodGroup is gone; return whether it did.
+
+        Such pods get no successors. The gang can't be read without its PodGroup, so nothing else makes it smaller.
+        """
+        identity = gang.workload.identity
+        if identity.kind not in pod_groups.KINDS or gang.plan is None or gang.workload.gang is not None:
+            return False
+        if self.core.view.object(identity.kind, identity.namespace, identity.owner) is not None:
+            return False
+        planned = (self.core.known.pod_of(pod.uid) for pod in gang.plan.pods)
+        ended = [pod for pod in planned if pod is None or pod.gone]
+        if not ended or not all(pod is not None and outlines.has_succeeded(pod) for pod in ended):
+            return False
+        return self.hold_only(gang, self.core.view.remaining(_planned(gang), self.core.compiled), now)
+
+    def blocked_names(self, gang: tracked_gangs.TrackedGang) -> str:
+        """Say after a semicolon which ended pods keep the names that missing ones need; "" for none."""
+        everyone = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
+        return messages.blocked_names(everyone) if gang.workload.missing else ""
 
     def check_places(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Give the devices of lost pods back when their successors could not have them for long.

@@ -13,7 +13,7 @@ from scheduler.gang import events
 from scheduler.kube.cluster import double_allocation, foreign_usage, ownership, world
 from scheduler.kube.objects import claims
 from scheduler.kube.writer import kubernetes_events
-from scheduler.model import devices
+from scheduler.model import devices, reasons
 from scheduler.model.claims import Partition, partitions_of
 from scheduler.snapshot import snapshots
 
@@ -86,7 +86,8 @@ class Verifier:
         for node in fresh[:NODES_NAMED] if not before else ():
             own = self.unowned[node]
             text = (
-                f"{len(own)} devices ({own[0]}, ...) lack the taint {ownership.TAINT}: any pod may take them; {REMEDY}"
+                f"{reasons.counted(len(own), 'device')} ({reasons.first(own, 1)}) {'lack' if own[1:] else 'lacks'} "
+                f"the taint {ownership.TAINT}: any pod may take them; {REMEDY}"
             )
             self.record(
                 kubernetes_events.Subject("v1", "Node", "", node, node), kubernetes_events.Reason.DEVICE_NOT_OWNED, text

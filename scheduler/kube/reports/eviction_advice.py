@@ -1,7 +1,8 @@
 """Why a gang waits beside less important ones although Muster evicts for others."""
 
 from scheduler.gang import decision_machine
-from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.gangs import observed_gangs, outlines
+from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.reports import true_reasons
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine
@@ -11,12 +12,18 @@ NAMED = 3
 """Gangs that are named."""
 
 
-def text(machine: decision_machine.Machine, workload: observed_gangs.ObservedGang, refusal: reasons.Rejection) -> str:
+def text(
+    machine: decision_machine.Machine,
+    workload: observed_gangs.ObservedGang,
+    refusal: reasons.Rejection,
+    objects: outlines.Objects,
+) -> str:
     """Name the less important gangs on the nodes of a gang that may not leave for it; "" where it would wait anyway."""
     gang, lacks_room = workload.gang, refusal.reason in true_reasons.SHORTAGES | {reasons.Reason.DOMAIN}
     if gang is None or not (machine.config.preempt and lacks_room):
         return ""
-    never = not all(member.pod.preempts for member in workload.members)
+    own = not all(member.pod.preempts for member in workload.members)
+    never = own or not batch_pod_groups.preempts((member.pod for member in workload.members), objects)
     leaving = [each for each in machine.held if each.gang.as_victim < gang.priority or each.ending]
     staying = [
         each
@@ -29,7 +36,8 @@ def text(machine: decision_machine.Machine, workload: observed_gangs.ObservedGan
     names = sorted(each.gang.name for each in staying if any(usable[grant.node] for grant in each.placement.grants))
     if not names or not _fits_without(machine, gang, {each.gang.name for each in leaving}):
         return ""
-    why = "it has preemptionPolicy: Never" if never else "they are not preemptible"
+    who = "it" if own else "the priority class of its PodGroup"
+    why = f"{who} has preemptionPolicy: Never" if never else "they are not preemptible"
     return f"; less important gangs stay ({why}): {reasons.some(names, NAMED)}"
 
 

@@ -9,8 +9,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler.gang import decision_machine, effects, events, queues, replacements
-from scheduler.gang.node_choice import closed_domains, followed_gangs, short_gangs
+from scheduler.gang import decision_machine, effects, events, queues, replacements, serving
+from scheduler.gang.node_choice import closed_domains, followed_gangs, separate_roles, short_gangs
 from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.placement import alternatives, engine
 from scheduler.placement.feasibility import blocks, node_capacity, refusals, role_pools, short_resources
@@ -30,7 +30,23 @@ BY_LEADERS = frozenset({Reason.SEGMENT, Reason.SPREAD})
 def why(machine: decision_machine.Machine, name: str) -> reasons.Rejection | None:
     """Return why a gang waits as of now, None when it does not wait."""
     refusal = machine.why(name)
-    return None if refusal is None else restated(machine, refusal)
+    return None if refusal is None else restated(machine, _with_ending_pods(machine, refusal))
+
+
+def _with_ending_pods(machine: decision_machine.Machine, refusal: reasons.Rejection) -> reasons.Rejection:
+    """Return a lack of room with whether pods that end leave enough: the machine says so only in a pass over the queue."""
+    if refusal.reason in (Reason.QUOTA, Reason.QUEUED, Reason.SLOW) or serving.ENDING in refusal.detail:
+        return refusal
+    if not machine.foreign.ending:
+        return refusal
+    gang = machine.asked_whole(machine.queue.waiting[refusal.gang])
+    room = machine.open_soon(gang)
+    if not engine.fits(room, gang, machine.scoring, machine.tiers):
+        return refusal
+    ruled = gang.roles_apart or gang.balances or gang.label_rules
+    if ruled and isinstance(separate_roles.place(machine.search.on(room), gang, machine.held), reasons.Rejection):
+        return refusal
+    return replace(refusal, detail="; ".join(filter(None, (refusal.detail, serving.ENDING))))
 
 
 def of_effect(
@@ -38,7 +54,8 @@ def of_effect(
 ) -> effects.Effect:
     """Return an effect as it is reported; the `event` that it follows says which pods of a gang run."""
     if isinstance(effect, effects.Reject):
-        return replace(effect, rejection=_of_leaders(machine, effect.gang, effect.rejection))
+        refusal = _of_places(machine, effect.gang, effect.rejection)
+        return replace(effect, rejection=_of_leaders(machine, effect.gang, refusal))
     if not isinstance(effect, effects.Wait):
         return effect
     if isinstance(event, events.GangChanged) and event.gang == effect.gang and event.gang.name in machine.held:
@@ -59,6 +76,8 @@ def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> r
         return replace(refusal, reason=Reason.RESOURCE, level=entry.gang.constraint.required if entry else "")
     if entry is None:
         return refusal
+    if (astray := _of_places(machine, entry.gang, refusal)) is not refusal:
+        return astray
     if refusal.reason in BY_LEADERS:
         return _of_spread(
             entry.gang, _of_leaders(machine, entry.gang, _with_usable_domain(machine, entry.gang, refusal))
@@ -96,6 +115,27 @@ def _selects_any(machine: decision_machine.Machine, gang: gangs.Gang, nodes: fro
     fleet = machine.scoring.topology
     rows = [fleet.row[name] for name in nodes if name in fleet.row]
     return bool(admissions.of_any_pod(fleet, gang).lasting[rows].any())
+
+
+def _of_places(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> reasons.Rejection:
+    """Return selectors or taints as the reason where pods may use no node of their assigned place, however empty it is."""
+    if refusal.reason not in SHORTAGES | {Reason.DOMAIN, Reason.TOO_LARGE} or gang.minimum < gang.size:
+        return refusal
+    fleet = machine.scoring.topology
+    for role in gang.roles:
+        for name in [place.domain for place in role.places] or [gang.within]:
+            vertex = trees.vertices(fleet.tree).get(name) if name else None
+            if vertex is None:
+                continue
+            own = admissions.admitted(fleet, role.request.nodes)
+            there = slice(fleet.tree.first_node[vertex], fleet.tree.last_node[vertex])
+            if own.lasting.any() and not own.lasting[there].any():
+                reason, verb = (
+                    (Reason.TAINTS, "tolerate") if own.selected[there].any() else (Reason.NO_SUCH_NODE, "select")
+                )
+                detail = f"the pods of role {role.name} {verb} no node in {name}"
+                return replace(refusal, reason=reason, nearest="", detail=detail, confined=True)
+    return refusal
 
 
 def _of_leaders(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> reasons.Rejection:

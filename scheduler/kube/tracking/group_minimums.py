@@ -44,6 +44,9 @@ def remedy(gang: tracked_gangs.TrackedGang) -> str:
     """Say after a semicolon what helps where the minimum is out of date; "" for gangs of other kinds."""
     identity = gang.workload.identity
     if identity.kind == marks.MARKED_GROUP and gang.workload.owner.kind == "PodGroup":
-        return f"; if no more pods will come, lower the minimums of PodGroup {identity.namespace}/{identity.owner}"
-    field = FIELDS.get(identity.kind)
-    return f"; if no more pods will come, lower {field} of {identity.where}" if field else ""
+        what = f"the minimums of PodGroup {identity.namespace}/{identity.owner}"
+    elif identity.kind in FIELDS:
+        what = f"{FIELDS[identity.kind]} of {identity.where}"
+    else:
+        return ""
+    return f"; if no more pods will come, lower {what} (an operator that made it may undo that: then change its job)"

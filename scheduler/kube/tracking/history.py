@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from scheduler.gang import effects, events
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.tracking import messages, observers, timelines
+from scheduler.model import reasons
 from scheduler.placement import placements
 
 GANGS = 2000
@@ -126,4 +127,4 @@ def text(effect: effects.Effect) -> str:
 
 
 def _held(placement: placements.Placement) -> str:
-    return f"{len(placement.grants)} pods' devices in {placement.where}"
+    return f"the devices of {reasons.counted(len(placement.grants), 'pod')} in {placement.where}"

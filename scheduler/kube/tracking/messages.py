@@ -101,7 +101,7 @@ def incomplete(gang: tracked_gangs.TrackedGang, why: str = "") -> str:
         ends = f"the pod ends, and {ONE_NOT_REMADE}" if _is_one_pod(gang) else f"its pods end, and {NOT_REMADE}"
         return f"evicted: {ends}{f'; {why}' if why else ''}"
     workload = gang.workload
-    what = workload.waiting_for or f"{workload.missing} more pods"
+    what = workload.waiting_for or reasons.counted(workload.missing, "more pod")
     return f"not planned yet: waiting for {what}{f'; {why}' if why else ''}"
 
 
@@ -314,7 +314,8 @@ def short(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float, nodel
     workload = gang.workload
     planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
     run = [member.pod.uid in planned and not (member.pod.gone or member.pod.deleting) for member in workload.members]
-    text = f"the gang {'runs, and ' if any(run) else ''}waits for {workload.waiting_for or f'{workload.missing} more pods'}"
+    what = workload.waiting_for or reasons.counted(workload.missing, "more pod")
+    text = f"the gang {'runs, and ' if any(run) else ''}waits for {what}"
     beside = [
         runs or (bool(member.pod.node) and not (member.pod.claims or member.pod.deleting))
         for runs, member in zip(run, workload.members, strict=True)
@@ -337,6 +338,15 @@ def unmade(gang: tracked_gangs.TrackedGang) -> str:
         return ""
     of_jobs = " or JobCreationFailed" if gang.workload.identity.kind == marks.JOBSET else ""
     return f"if no more pods come, look for Events FailedCreate{of_jobs} in the namespace"
+
+
+def blocked_names(members: list[pods.Pod]) -> str:
+    """Name after a semicolon the deleted pods of StatefulSets that have ended and stay; "" for none."""
+    stay = sorted(pod.name for pod in members if pod.finished and pod.deleting and pod.owner.kind == "StatefulSet")
+    if not stay:
+        return ""
+    ended = reasons.counted(len(stay), "deleted pod has ended and stays", "deleted pods have ended and stay")
+    return f"; {ended}, and a StatefulSet makes no successor meanwhile: look at the finalizers of {_some(stay)}"
 
 
 def kept(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float) -> str:

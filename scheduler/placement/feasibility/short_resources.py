@@ -61,7 +61,7 @@ def short(
         np.minimum.reduce([each.pods for each in free_limits])[inside(snapshot, domain) > 0].sum(dtype=np.int64)
     )
     if held is not None:
-        more = f"for one more pod, and {need - together} pods lack room"
+        more = f"for one more pod, and {reasons.counted(need - together, 'pod lacks', 'pods lack')} room"
         return replace(held, detail=more) if need - together > 1 else held
     if enough:
         others = ", ".join(other.unit for other in free_limits if (other.pods < limit.pods).any())

@@ -19,18 +19,24 @@ def refused(fleet: topologies.Topology, pod: demands.Demand, level: str, need: i
     if not suits.any():
         return blocks.Block(reasons.Reason.NO_SUCH_DEVICE, level, missing=need * pod.gpus, resource=_device(pod))
     admitted = pod.admitted or admissions.admitted(fleet, pod.request.nodes)
-    what = "nodes with such devices" if pod.gpus else "nodes"
+    such = " with such devices" if pod.gpus else ""
     chosen = suits & admitted.selected
     if not chosen.any():
-        detail = f"none of {int(suits.sum())} {what} has {pod.request.nodes}"
+        none = f"the only node{such} does not have" if suits.sum() == 1 else f"none of {suits.sum()} nodes{such} has"
+        detail = f"{none} {pod.request.nodes}"
         return blocks.Block(reasons.Reason.NO_SUCH_NODE, level, missing=need, detail=detail)
     if not (chosen & admitted.tolerated).any() or admitted.open is None:
-        detail = f"all {int(chosen.sum())} {what} have taints that it does not tolerate: {_taints(fleet, pod, chosen)}"
+        every = f"the only node{such} has" if chosen.sum() == 1 else f"all {chosen.sum()} nodes{such} have"
+        detail = f"{every} taints that it does not tolerate: {_taints(fleet, pod, chosen)}"
         return blocks.Block(reasons.Reason.TAINTS, level, missing=need, detail=detail)
     able = chosen & admitted.tolerated
-    which = f"have {pod.request.nodes}" if int(chosen.sum()) < int(suits.sum()) else "suit"
+    is_single = able.sum() == 1
+    every, have, suit, are = (
+        ("the only node", "has", "suits", "is") if is_single else (f"all {able.sum()} nodes", "have", "suit", "are")
+    )
+    which = f"{have} {pod.request.nodes}" if int(chosen.sum()) < int(suits.sum()) else suit
     which += " and whose taints it tolerates" if int(able.sum()) < int(chosen.sum()) else ""
-    detail = f"all {int(able.sum())} {what} that {which} are closed to it: {_closed(fleet, pod, able)}"
+    detail = f"{every}{such} that {which} {are} closed to it: {_closed(fleet, pod, able)}"
     return blocks.Block(reasons.Reason.CLOSED, level, missing=need, detail=detail)
 
 
@@ -82,7 +88,9 @@ def crowded(tree: trees.CompiledTree, gang: gangs.Gang, pod: demands.Demand) -> 
 def _in_words(rule: gangs.Balance) -> str:
     if rule.group.startswith(gangs.DISKS):
         return f"they lack {rule.group}"
-    return f"it has to be spread over {rule.level}" if rule.skew else f"one {rule.level} takes {rule.most} of its like"
+    if rule.skew and not rule.most:  # with both it is the limit that a pin adds to a spread, maybe over another level
+        return f"it has to be spread over {rule.level}"
+    return f"one {rule.level} takes {rule.most} of its like"
 
 
 def _suits(fleet: topologies.Topology, pod: demands.Demand) -> admissions.Mask:

@@ -8,10 +8,13 @@ from typing import Any
 
 import pytest
 
-from scheduler.model import levels
+from scheduler.kube.gangs import marks
+from scheduler.kube.gangs.owners import batch_pod_groups
+from scheduler.model import levels, names
 from tests.kube import live
 from tests.kube.days import clocks, days, test_later_runs, towns, truths
 from tests.kube.days.towns import Gang, Town
+from tests.kube.loop import test_kinds_live
 from tests.testbed.embedded import controllers
 
 Play = Callable[[Town], Awaitable[None]]
@@ -273,5 +276,67 @@ def test_a_gang_that_grows_pod_by_pod_gets_few_events_and_a_true_last_one(lived)
         await asyncio.sleep(60)
         waiting = (event for event in town.of("events") if event["reason"] == "GangWaiting")
         assert sorted({event["message"][:10] for event in waiting}) == ["1 pod runs", "5 pods run"]
+
+    lived(play)
+
+
+def test_a_gang_learns_that_the_class_of_its_pod_group_evicts_nobody(lived):
+    async def play(town: Town) -> None:
+        await test_kinds_live.install(town.home, batch_pod_groups.VERSIONS[marks.VOLCANO_POD_GROUP], "PodGroup")
+        await town.restart()
+        await submit(town, Gang("a", "bare", 3, 8))
+        polite = {"metadata": {"name": "polite"}, "value": 9, "preemptionPolicy": "Never"}
+        town.create("priorityclasses.scheduling.k8s.io", polite)
+        spec = {"minMember": 1, "priorityClassName": "polite"}
+        town.create("podgroups.scheduling.volcano.sh", {"metadata": {"name": "w"}, "spec": spec})
+        pod = live.pod("w-0", claim="gpus-8")
+        pod["metadata"]["labels"] = {"gang": "w"}
+        pod["metadata"]["annotations"][names.VOLCANO_GROUPS[0]] = "w"
+        town.create("pods", pod)
+        await asyncio.sleep(20)
+        assert "the priority class of its PodGroup has preemptionPolicy: Never" in events(town, "GangWaiting")[-1]
+
+    lived(play, preempt="execute")
+
+
+@pytest.mark.parametrize(
+    ("label", "annotation", "kind"),
+    [
+        (marks.LWS_GROUP_KEY, marks.LWS_EXCLUSIVE, marks.LWS),
+        (marks.JOBSET_JOB_KEY, marks.JOBSET_EXCLUSIVE, marks.JOBSET),
+    ],
+)
+def test_exclusive_placement_is_called_as_users_wrote_it(lived, label, annotation, kind):
+    async def play(town: Town) -> None:
+        for name, key in (("a-0", "8289a2"), ("w-0", "c045d7")):
+            pod = live.pod(name, claim="gpus-1")
+            pod["metadata"]["labels"] = {label: key}
+            pod["metadata"]["annotations"][annotation] = levels.HOSTNAME
+            others = [{"key": label, "operator": "Exists"}, {"key": label, "operator": "NotIn", "values": [key]}]
+            term = {"topologyKey": levels.HOSTNAME, "labelSelector": {"matchExpressions": others}}
+            pod["spec"]["affinity"] = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+            pod["spec"]["nodeSelector"] = {levels.HOSTNAME: N0}
+            town.create("pods", pod)
+            await asyncio.sleep(10)
+        text = events(town, "GangWaiting")[-1]
+        assert f"exclusive-topology of a {kind}" in text and "c045d7" not in text and "podAntiAffinity" not in text
+        assert "the only node with such devices that has" in text
+
+    lived(play)
+
+
+def test_an_ended_pod_is_named_whose_finalizer_blocks_its_successor(lived):
+    async def play(town: Town) -> None:
+        town.create("statefulsets.apps", {"metadata": {"name": "w"}})
+        uid = town.of("statefulsets.apps")[0]["metadata"]["uid"]
+        owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "w", "uid": uid, "controller": True}
+        for number in range(2):
+            pod = live.pod(f"w-{number}", "w", 3, "gpus-8")
+            pod["metadata"] |= {"labels": {"gang": "w"}, "ownerReferences": [owner], "finalizers": ["example.com/keep"]}
+            town.create("pods", pod)
+        town.patch("pods", "w-1", {"status": {"phase": "Failed"}}, "status")
+        town.delete("pods", "w-1")
+        await asyncio.sleep(60)
+        assert "look at the finalizers of w-1" in await status(town)
 
     lived(play)

@@ -282,7 +282,7 @@ REFUSALS: list[tuple[Spec, str, bool]] = [
     ),
     (
         spec(exactly("a", GPU), exactly("b", GPU), exactly("n", NIC), constraints=[PAIR]),
-        "constraints on pcie_root: are for 1 of the pod's 2 GPUs and 1 of its 1 NICs",
+        "constraints on pcie_root: are for 1 of the pod's 2 GPUs and 1 of its 1 NIC",
         False,
     ),
     (
@@ -548,7 +548,7 @@ WRONG: list[tuple[Spec, snapshots.Grant, str]] = [
     (
         spec(exactly("g", GPU, 2)),
         snapshots.Grant(0, 1, 1000),
-        "2 devices of type gpu are needed, and the plan has 1 left",
+        "it needs 2 devices of type gpu, and the plan has 1 left",
     ),
     (spec(exactly("g", GPU, 1)), snapshots.Grant(0, 3, 1000), "the plan has gpu-1, which no request asks for"),
     (spec(exactly("g", GPU, 1)), snapshots.Grant(0, 1, 1000, nic_mask=2), "the plan has nic-1, which no request"),

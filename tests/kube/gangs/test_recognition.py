@@ -52,7 +52,7 @@ EXPECTED = {
         "jobset-train.workers.0: workers x1",
         "  beside node-1 in example.com/rack",
         "  0 workers train-workers-0-1",
-        "jobset-train.workers.1: waits for 1 of 1 pods; a node for the leader",
+        "jobset-train.workers.1: waits for 1 of 1 pod; a node for the leader",
     ],
 }
 

@@ -159,7 +159,7 @@ async def test_a_refusal_is_not_told_as_news_while_kueue_does_not_ask(
 
 
 async def test_an_important_workload_without_room_is_told_who_would_have_to_leave(home: live.Cluster) -> None:
-    """Kueue preempts only for quota, and the gang is in the queue for no longer than the question."""
+    """Kueue preempts for quota and topology, not for devices, and the gang is queued for no longer than the question."""
     await home.start(preempt="offer")
     await home.create(live.pod("other"))
     await home.bound("other")

@@ -514,6 +514,7 @@ async def test_a_host_that_only_the_other_role_may_use_is_not_blamed_on_uncounte
     message = (await state(home, "ring", "Retry"))["message"]
     assert f"free GPUs do not help: Kueue has assigned {hosts[0]} to role leader" in message
     assert "in proportion" not in message
+    assert message.startswith("NoNodeMatchesSelector: the assigned places cannot hold") and "lacks" not in message
 
 
 @pytest.mark.parametrize("hosts", [1, 2])

@@ -77,6 +77,7 @@ def test_pods_that_wait_for_a_stale_minimum_are_told_so(tmp_path: Path, monkeypa
         await asyncio.sleep(60)
         text = truths.records(town)["sigs-podgroup-group"][2]
         assert "waiting for 2 of 3 pods" in text and "lower spec.minMember of PodGroup default/group" in text
+        assert "an operator that made it may undo that" in text
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
 
@@ -103,6 +104,7 @@ def test_nothing_is_kept_for_a_pod_that_is_not_needed(
         (marks.VOLCANO_POD_GROUP, "Failed", False),
         (marks.VOLCANO_POD_GROUP, "Succeeded", False),
         (marks.SIGS_POD_GROUP, "Failed", True),
+        (marks.SIGS_POD_GROUP, "Succeeded", False),
     ],
 )
 def test_devices_are_kept_while_an_operator_makes_the_pod_group_anew(

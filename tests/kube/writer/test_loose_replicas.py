@@ -70,6 +70,7 @@ async def test_replicas_share_nodes_where_there_are_enough_domains(
         assert [nodes.count(node) for node in set(nodes)] == [each, each]
         await asyncio.sleep(10)
         assert ("drop minDomains" in await test_pins.told(home, "w-5")) == (not owned)
+        assert owned or "spread over node" not in await test_pins.told(home, "w-5")
 
 
 @clocks.virtual

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler.kube.cluster import mirror, world
+from scheduler.kube.gangs import marks
 from scheduler.kube.objects import pod_spreading, pods
 from scheduler.model import gangs, levels, node_admission, requests
 
@@ -15,6 +16,16 @@ Requirement = node_admission.Requirement
 
 DRAWN = "its podAffinity"
 """Begins the reason of a requirement to run beside other pods."""
+
+EXCLUSIVE = {
+    marks.LWS_GROUP_KEY: (marks.LWS_EXCLUSIVE, marks.LWS, "group"),
+    marks.LWS_SUBGROUP: (marks.LWS_SUBGROUP_EXCLUSIVE, marks.LWS, "subgroup"),
+    marks.JOBSET_JOB_KEY: (marks.JOBSET_EXCLUSIVE, marks.JOBSET, "Job"),
+}
+"""By the label that a controller selects for exclusive placement: the annotation that asks for it, its kind, and the unit.
+
+The label's value is a hash, and users have written only the annotation.
+"""
 
 
 def requirements(pod: pods.Pod, known: world.World) -> tuple[Requirement, ...]:
@@ -50,7 +61,9 @@ def _own(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
     for term in (term for term in pod.affinity if term.apart):
         there = _values(term.topology, (other for other in others if selected(term, other, known)), known)
         if there:
-            yield _apart(term.topology, there, f"its podAntiAffinity to pods with {_labels(term)}")
+            rule, unit = _exclusive(term, pod)
+            why = f"the {rule} keeps it from the pods of any other {unit}"
+            yield _apart(term.topology, there, why if rule else f"its podAntiAffinity to pods with {_labels(term)}")
     near = [term for term in pod.affinity if not term.apart]
     if near:
         yield from _near(pod, near, others, known)
@@ -74,7 +87,18 @@ def _near(
     wanted = " and ".join(dict.fromkeys(map(_labels, terms)))
     absent = "" if meant else f", of which none runs in {' and in '.join(dict.fromkeys(map(_namespaces, terms)))}"
     for term, values in zip(terms, there, strict=True):
-        yield _requirement(term.topology, "In", tuple(values), f"{DRAWN} to pods with {wanted}{absent}")
+        rule, unit = _exclusive(term, pod)
+        whom = f"the pods of its {unit} by the {rule}" if rule and len(terms) == 1 else f"pods with {wanted}"
+        yield _requirement(term.topology, "In", tuple(values), f"{DRAWN} to {whom}{absent}")
+
+
+def _exclusive(term: pod_spreading.AffinityTerm, pod: pods.Pod | None) -> tuple[str, str]:
+    """Name the exclusive placement that a term of a pod stands for, and what gets a domain; "" for other terms."""
+    keys = {each.key for each in term.pods.labels}
+    for key, (annotation, kind, unit) in EXCLUSIVE.items():
+        if keys == {key} and pod is not None and annotation in pod.annotations:
+            return f"{annotation.rpartition('/')[2]} of a {kind}", unit
+    return "", ""
 
 
 def _labels(term: pod_spreading.AffinityTerm) -> str:
@@ -91,14 +115,17 @@ def _namespaces(term: pod_spreading.AffinityTerm) -> str:
 
 def _of_others(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
     """Yield what the anti-affinity of pods that are there already asks."""
-    apart: dict[str, set[mirror.Key]] = {}
+    apart: dict[tuple[str, str], set[mirror.Key]] = {}
     for term, keys in known.repelling.items():
         if selected(term, pod, known):
-            apart.setdefault(term.topology, set()).update(keys)
-    for topology, keys in apart.items():
+            rule, _ = _exclusive(term, known.pod(min(keys)) if keys else None)
+            apart.setdefault((term.topology, rule), set()).update(keys)
+    for (topology, rule), keys in apart.items():
         there = _values(topology, _placed(keys, pod, known), known)
         if there:
-            yield _apart(topology, there, "the podAntiAffinity of pods that run there")
+            yield _apart(
+                topology, there, f"the {rule} that runs there" if rule else "the podAntiAffinity of pods that run there"
+            )
 
 
 def _placed(keys: Iterable[mirror.Key], pod: pods.Pod, known: world.World) -> Iterator[pods.Pod]:

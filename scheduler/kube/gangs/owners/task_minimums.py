@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from scheduler.kube.gangs import marks, outlines, ranks, topology_requests
 from scheduler.kube.objects import pods
-from scheduler.model import names
+from scheduler.model import names, reasons
 
 OF_ROLES = (names.ROLE, names.RANK, names.SEGMENT_SIZE, names.SPREAD_LEVEL, *topology_requests.KUEUE)
 """Annotations that speak of a role as the user has made it. They would mean something else if tasks parted it."""
@@ -48,7 +48,8 @@ def applied(whole: outlines.GangOutline, tasks: Tasks | None, beside: Iterable[p
     part = replace(part, seated=seated, task_minimums={name: needs[name] for name in tasks.minimums})
     lacks = needs - Counter(map(tasks.of, living))
     words = ", ".join(
-        tasks.awaited.get(name) or f"{lacks[name]} of {tasks.minimums[name]} pods of {tasks.noun} {name}"
+        tasks.awaited.get(name)
+        or f"{lacks[name]} of {reasons.counted(tasks.minimums[name], 'pod')} of {tasks.noun} {name}"
         for name in sorted(lacks)
     )
     if any(pod.released for pod in living):

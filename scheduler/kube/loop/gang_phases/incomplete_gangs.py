@@ -60,7 +60,7 @@ class IncompleteGangs:
         if now >= overdue_at:
             why = self._lacks_quota(gang) or overdue.removeprefix("; ")
             if gang.workload.missing and not why:
-                why = group_minimums.remedy(gang).removeprefix("; ")
+                why = (self.missing.blocked_names(gang) or group_minimums.remedy(gang)).removeprefix("; ")
                 why = why or marked_groups.disagreement(gang.workload, self.core.view.object)
                 why = why or messages.unmade(gang)
             kept = "devices are kept for it meanwhile" if gang.reserver and gang.placement is not None else ""
