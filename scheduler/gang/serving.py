@@ -277,7 +277,7 @@ class Service:
         if answer.permanent:
             state.drop(entry, answer)
         else:
-            if self._starts_soon(entry):
+            if starts_soon(self.state, entry):
                 answer = replace(answer, detail="; ".join(filter(None, (answer.detail, ENDING))))
             entry.shape.block(answer, state.snapshot.version)
             state.say(entry, answer)
@@ -518,21 +518,6 @@ class Service:
         names = {victim.gang.name for victim in leaving}
         return [holding for holding in self.state.held if holding.gang.name not in names]
 
-    def _starts_soon(self, entry: queues.Waiting) -> bool:
-        """Return whether a gang has a place, with its followers and by all of its rules, when the pods are gone that end now."""
-        state = self.state
-        if not state.foreign.ending:
-            return False
-        if state.config.edition <= 9:
-            return self._fits_soon(state.asked(entry.gang, entry.key))
-        gang = state.asked_whole(entry)
-        if not self._fits_soon(gang):
-            return False
-        if not (gang.roles_apart or gang.balances or gang.label_rules):
-            return True
-        answer = separate_roles.place(state.search.on(state.open_soon(gang)), gang, state.held)
-        return isinstance(answer, placements.Placement)
-
     def _fits_soon(self, gang: gangs.Gang, held_back: bool = False) -> bool:
         """Return whether a gang fits as soon as pods are gone that end now: no other gang has to leave for it.
 
@@ -574,3 +559,17 @@ class Service:
             moved = state.queue.waiting[move.running.gang.name]
             state.start(moved, replace(move.placement, gang=moved.gang), now)
         return True
+
+
+def starts_soon(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
+    """Return whether a gang has a place, with its followers and by all of its rules, when the pods are gone that end now."""
+    if not state.foreign.ending:
+        return False
+    whole = state.config.edition > 9
+    gang = state.asked_whole(entry) if whole else state.asked(entry.gang, entry.key)
+    room = state.open_soon(gang)
+    if not engine.fits(room, gang, state.scoring, state.tiers):
+        return False
+    if not (whole and (gang.roles_apart or gang.balances or gang.label_rules)):
+        return True
+    return isinstance(separate_roles.place(state.search.on(room), gang, state.held), placements.Placement)

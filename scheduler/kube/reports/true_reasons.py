@@ -10,7 +10,7 @@ from dataclasses import replace
 import numpy as np
 
 from scheduler.gang import decision_machine, effects, events, queues, replacements, serving
-from scheduler.gang.node_choice import closed_domains, followed_gangs, separate_roles, short_gangs
+from scheduler.gang.node_choice import closed_domains, followed_gangs, short_gangs
 from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.placement import alternatives, engine
 from scheduler.placement.feasibility import blocks, node_capacity, refusals, role_pools, short_resources
@@ -37,14 +37,7 @@ def _with_ending_pods(machine: decision_machine.Machine, refusal: reasons.Reject
     """Return a lack of room with whether pods that end leave enough: the machine says so only in a pass over the queue."""
     if refusal.reason in (Reason.QUOTA, Reason.QUEUED, Reason.SLOW) or serving.ENDING in refusal.detail:
         return refusal
-    if not machine.foreign.ending:
-        return refusal
-    gang = machine.asked_whole(machine.queue.waiting[refusal.gang])
-    room = machine.open_soon(gang)
-    if not engine.fits(room, gang, machine.scoring, machine.tiers):
-        return refusal
-    ruled = gang.roles_apart or gang.balances or gang.label_rules
-    if ruled and isinstance(separate_roles.place(machine.search.on(room), gang, machine.held), reasons.Rejection):
+    if not serving.starts_soon(machine, machine.queue.waiting[refusal.gang]):
         return refusal
     return replace(refusal, detail="; ".join(filter(None, (refusal.detail, serving.ENDING))))
 
