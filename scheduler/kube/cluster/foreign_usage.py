@@ -87,9 +87,14 @@ class ForeignUsage:
             yield from self._gone(stand_in)
 
     def expect(self, node: str, like: pods.Pod, until: float) -> Iterator[events.Event]:
-        """Yield that room is left on a node for a pod that a DaemonSet is about to make."""
-        self.coming[_stand_in(node, like)] = until
-        yield from self._there(_stand_in(node, like), node, _use(like), waits=like.priority)
+        """Yield that room is left on a node for a pod that a DaemonSet is about to make.
+
+        That pod is a guess, so the room counts as about to be free: a gang that lacks only that waits, and evicts nobody.
+        """
+        holder = _stand_in(node, like)
+        self.coming[holder] = until
+        yield from self._there(holder, node, _use(like), waits=like.priority)
+        yield events.Ending(holder)
 
     def not_coming(self, now: float) -> Iterator[events.Event]:
         """Yield the end of the room that was left for pods which have not come in time."""

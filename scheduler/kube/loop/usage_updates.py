@@ -36,12 +36,14 @@ class UsageUpdates:
     next_due: float = math.inf
     _closed: dict[str, tuple[node_admission.Taint, ...]] = field(default_factory=dict)
     _returned: dict[str, float] = field(default_factory=dict)
+    _nodes: coming_daemons.Nodes = field(default_factory=dict)
 
     def begin(self, now: float) -> None:
         """Report what is closed before any gang is looked at: nodes, and tainted devices that no pod holds.
 
         A gang that runs on a tainted device is adopted first and keeps it; `update_taints` reports that device afterwards.
         """
+        self._note_nodes()
         self.update_closed_nodes(now)
         held = {
             (row.pool, row.device)
@@ -61,7 +63,8 @@ class UsageUpdates:
         if compiled.scoring is not before.scoring:
             for event in self.foreign.uncounted(self._returned_in_use(before.topology, compiled.topology)):
                 self.core.decide(event, now)
-            self._expect_daemons(_opened(before.topology, compiled.topology), now)
+            self._expect_daemons(_opened(before.topology, compiled.topology), self._nodes, now)
+            self._note_nodes()
             self.core.decide(events.TopologyChanged(compiled.scoring), now)
             self.core.registry.fleet_changed()
             self._recount(_changed(before.topology, compiled.topology))
@@ -81,14 +84,18 @@ class UsageUpdates:
         if now < self.next_due:
             return
         self.next_due = math.inf
-        self._expect_daemons(self._returned, now)
+        self._expect_daemons(self._returned, {}, now)
         for node in self._returned:
             del self._closed[node]
             self.core.decide(events.NodeUncordoned(node), now)
 
-    def _expect_daemons(self, opened: Collection[str], now: float) -> None:
+    def _note_nodes(self) -> None:
+        """Remember all labels and taints: a topology has those that pods ask about, so it changes with a new question too."""
+        self._nodes = {name: self.known.live.node(name) for name in self.core.compiled.topology.row}
+
+    def _expect_daemons(self, opened: Collection[str], before: coming_daemons.Nodes, now: float) -> None:
         """Leave room on some nodes for the pods of DaemonSets, before gangs that wait get there."""
-        for node, like in coming_daemons.expected(opened, self.known):
+        for node, like in coming_daemons.expected(opened, self.known, before):
             for event in self.foreign.expect(node, like, now + coming_daemons.WAIT_S):
                 self.core.decide(event, now)
 

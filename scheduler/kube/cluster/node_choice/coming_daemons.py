@@ -4,7 +4,7 @@ Their controller sees the node when Muster does, so pods that have waited for it
 Muster reads no DaemonSets: what one will ask for is taken from its pod on another node with GPUs.
 """
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 
 from scheduler.kube.cluster import world
 from scheduler.kube.objects import nodes, pods
@@ -12,9 +12,14 @@ from scheduler.kube.objects import nodes, pods
 WAIT_S = 3.0
 """A DaemonSet that has made no pod for a node after so long is taken not to run there."""
 
+Nodes = Mapping[str, nodes.Node | None]
 
-def expected(names: Collection[str], known: world.World) -> Iterator[tuple[str, pods.Pod]]:
-    """Yield for some nodes a pod of each DaemonSet that may run there and has none for it yet."""
+
+def expected(names: Collection[str], known: world.World, before: Nodes) -> Iterator[tuple[str, pods.Pod]]:
+    """Yield for some nodes a pod of each DaemonSet that may run there and has none for it yet.
+
+    One that had no pod on a node as it was `before`, though it might have, is kept away by its affinity.
+    """
     samples: dict[str, pods.Pod] = {}
     served: set[tuple[str, str]] = set()
     for pod in known.store["pods"].values() if names else ():
@@ -24,7 +29,8 @@ def expected(names: Collection[str], known: world.World) -> Iterator[tuple[str, 
                 samples[pod.owner.uid] = pod
     for node in filter(None, map(known.live.node, sorted(names))):
         lacking = (pod for uid, pod in sorted(samples.items()) if (node.name, uid) not in served)
-        yield from ((node.name, pod) for pod in lacking if _may_run(pod, node))
+        was = before.get(node.name)
+        yield from ((node.name, pod) for pod in lacking if _may_run(pod, node) and not (was and _may_run(pod, was)))
 
 
 def _may_run(pod: pods.Pod, node: nodes.Node) -> bool:

@@ -90,6 +90,43 @@ async def test_room_is_left_for_a_pod_that_a_daemon_set_is_about_to_make(
         assert bool(await home.claims()) is not comes
 
 
+@pytest.mark.parametrize("cause", ["a new selector", "another label", "its label", "its label and its pod"])
+@clocks.virtual
+async def test_others_are_evicted_only_when_a_daemon_set_has_taken_the_room(cause: str, tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=2") as home:
+        first, second = await nodes(home)
+
+        async def label(node: str, **labels: str) -> None:
+            await home.api.patch(paths.of("v1", "nodes", "", node), {"metadata": {"labels": labels}}, client.MERGE)
+
+        async def run(name: str, node: str, kind: str = "DaemonSet") -> None:
+            pod["metadata"]["name"], pod["metadata"]["ownerReferences"][0]["kind"] = name, kind
+            pod["spec"] |= {"nodeName": node, "affinity": {}, "priority": 2000, "nodeSelector": {"pool": "a"}}
+            await home.create(pod)
+
+        pod, its_label = await daemon(home, first), cause.startswith("its label")
+        await label(first, pool="a", shelf="top", make="x")
+        # With that label from the start, only the affinity of the DaemonSet can have kept it away.
+        await label(second, pool="b" if its_label else "a", make="x")
+        await run("daemon", first)
+        await run("other", second, "Job")
+        await home.start(preempt="execute")
+        low, high = live.pod("low"), with_cpus(live.pod("high"), 218)
+        low["spec"]["nodeSelector"] = {"pool": "a", "shelf": "top"}
+        await home.create(low)
+        await home.bound("low")
+        await asyncio.sleep(10)
+        high["spec"] |= {"priority": 1000, "nodeSelector": {"make": "x"} if cause == "a new selector" else {}}
+        await label(second, **{"pool": "a"} if its_label else {"shelf": "bottom"} if cause == "another label" else {})
+        await home.create(high)
+        await asyncio.sleep(1)
+        assert set(await home.claims()) == ({"low"} if its_label else {"low", "high"})
+        if comes := cause.endswith("its pod"):
+            await run("next", second)
+        assert await home.bound("high") == {"high": first if comes else second}
+        assert ("low" in await home.pods()) is not comes
+
+
 async def test_a_pod_of_a_daemon_set_is_not_in_its_own_way(home: live.Cluster) -> None:
     _, second = await nodes(home)
     pod = with_cpus(await daemon(home, second), 200)
