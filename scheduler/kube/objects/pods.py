@@ -16,8 +16,16 @@ FINISHED = ("Succeeded", "Failed")
 PROGRESS = ("phase", "started", "ready", "prepared")
 """Fields of a `Pod` that change while its containers start."""
 
-UNPULLED = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
-"""Why a container waits whose image the kubelet can't get; it takes turns between the first two."""
+UNPULLED = (
+    "ImagePullBackOff",
+    "ErrImagePull",
+    "RegistryUnavailable",
+    "SignatureValidationFailed",
+    "ImageInspectError",
+    "ErrImageNeverPull",
+    "InvalidImageName",
+)
+"""Why a container waits whose image the kubelet can't get; the first takes turns with the cause of a failed pull."""
 
 RULES = ("nodeSelector", "tolerations", "affinity", "topologySpreadConstraints")
 """Fields of a pod's spec that say where it may run."""

@@ -126,3 +126,11 @@ def test_volumes_of_claims_and_of_templates() -> None:
         ("c", None),
         ("p-scratch", "fast"),
     ]
+
+
+@pytest.mark.parametrize("reason", ["RegistryUnavailable", "SignatureValidationFailed", "ImageInspectError"])
+def test_a_pod_is_stalled_whatever_keeps_its_image_away(reason: str) -> None:
+    containers = [{"name": "c", "image": "model", "state": {"waiting": {"reason": reason}}}]
+    claims = [{"name": "gpus", "resourceClaimTemplateName": "one"}]
+    pod = read({"phase": "Pending", "containerStatuses": containers}, resourceClaims=claims)
+    assert pod.stalled == "image model can't be pulled"
