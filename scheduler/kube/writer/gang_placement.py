@@ -175,9 +175,9 @@ def read_queued(items: Iterable[Mapping[str, Any]]) -> dict[str, Queued]:
         owners = frozenset(owner["uid"] for owner in metadata.get("ownerReferences") or ())
         with contextlib.suppress(ValueError):
             at_s = timestamps.seconds(item["spec"].get("queuedAt") or "")
-            queued[f"{metadata['namespace']}/{metadata['name']}"] = Queued(
-                at_s, owners, item["spec"].get("expectedSeconds")
-            )
+            written = item["spec"].get("expectedSeconds")
+            lasts_s = None if written is None else float(written)  # the API server makes 3 of 3.0, and a log must not
+            queued[f"{metadata['namespace']}/{metadata['name']}"] = Queued(at_s, owners, lasts_s)
     return queued
 
 
