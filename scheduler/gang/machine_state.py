@@ -43,6 +43,8 @@ KNOWN = 1000
 AFTER_OWNERS_S = 1e12
 """Who borrows counts as due so much later, which is after everybody else."""
 
+QUOTA_KEPT = "; what gets free of it is kept for this gang"
+
 
 @dataclass(slots=True, eq=False)
 class MachineState:
@@ -473,7 +475,7 @@ class MachineState:
     def _detailed(self, entry: queues.Waiting, refused: reasons.Rejection) -> reasons.Rejection:
         """Return the refusal of a shape as that of one gang, with what its place in the queue rests on."""
         if refused.reason is reasons.Reason.QUOTA and entry.gang.name in self.kept_quotas:
-            refused = replace(refused, detail=f"{refused.detail}; what gets free of it is kept for this gang")
+            refused = replace(refused, detail=refused.detail + QUOTA_KEPT)
         refused = self._confined(entry.gang, refused)
         if self.config.mode != "quick":
             return replace(refused, gang=entry.gang.name)

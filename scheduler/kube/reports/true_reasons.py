@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler.gang import decision_machine, effects, events, queues, replacements, serving
+from scheduler.gang import decision_machine, effects, events, machine_state, queues, replacements, serving
 from scheduler.gang.node_choice import closed_domains, followed_gangs, short_gangs
 from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.placement import alternatives, engine
@@ -69,6 +69,8 @@ def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> r
         return replace(refusal, reason=Reason.RESOURCE, level=entry.gang.constraint.required if entry else "")
     if entry is None:
         return refusal
+    if refusal.reason is Reason.QUOTA:
+        return _with_closed_nodes(machine, entry, refusal)
     if (astray := _of_places(machine, entry.gang, refusal)) is not refusal:
         return astray
     if refusal.reason in BY_LEADERS:
@@ -293,6 +295,22 @@ def _by_closed_nodes(
     return replace(refusal, reason=reason, detail=blocks.join(IN_VAIN, refusal.detail))
 
 
+def _with_closed_nodes(
+    machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection
+) -> reasons.Rejection:
+    """Return a lack of quota with the nodes that are closed to a gang too. Its quota would then go to later gangs."""
+    asked = machine.asked_whole(entry)
+    if refusal.permanent or alternatives.exist(asked):
+        return refusal
+    idle = machine.idle_for(entry.gang) or node_capacity.empty_fleet(machine.scoring.topology)
+    answer = refusals.refuse(idle, asked, [machine.scoring.demand(role.request) for role in asked.roles])
+    if answer.reason is Reason.SEARCH_LIMIT:
+        return refusal
+    closed = blocks.join("too few nodes are open to it now", answer.detail)
+    quota = refusal.detail.replace(machine_state.QUOTA_KEPT, "")
+    return replace(refusal, detail=f"{quota}; quota alone would not help: {closed}")
+
+
 def _tolerating(role: gangs.Role, own: node_admission.Admission) -> gangs.Role:
     """Return a role that tolerates only what its pods do."""
     nodes = replace(role.request.nodes, tolerations=own.tolerations)
@@ -308,10 +326,12 @@ def _of_growth(
     refusal = refusal if kept else _with_usable_domain(machine, event.gang, refusal)
     if refusal.reason is Reason.QUOTA:
         refusal = _with_oversized_pods(machine, event.gang, refusal)
-    if refusal.reason not in SHORTAGES:
+    if refusal.reason not in SHORTAGES and not (kept and refusal.reason is Reason.TOO_LARGE):
         return restated(machine, refusal)
     asked = machine.asked(event.gang)
     room = machine.open_to(event.gang, [grant for old, grant in enumerate(grants) if old not in event.stays])
+    if refusal.reason is Reason.TOO_LARGE:
+        return machine.never(event.gang) or _of_too_many(machine, room, _new_pods(asked, kept), refusal)
     refusal = _of_all_new_pods(machine, room, asked, kept, refusal) if kept else refusal
     opened = _without_rules(asked, event.gang)
     if opened == asked:
@@ -341,16 +361,33 @@ def _of_all_new_pods(
     tree = machine.scoring.topology.tree
     vertex = trees.vertices(tree).get(refusal.nearest)
     binds_all = vertex == 0 or (vertex and tree.level_index(asked.constraint.required) == tree.level[vertex])
-    counts = Counter(role.request for rank, role, _ in asked.ranks() if rank not in kept)
-    if vertex is None or not binds_all or counts.total() < 2 or alternatives.exist(asked):
+    new = _new_pods(asked, kept) if len(kept) < asked.size - 1 else None
+    if vertex is None or not binds_all or new is None or alternatives.exist(asked):
         return refusal
-    roles = (
-        gangs.Role(f"new-{turn}", count, replace(pod, caps=())) for turn, (pod, count) in enumerate(counts.items())
-    )
-    new = gangs.Gang(asked.name, tuple(roles))
     summed = refusals.refuse(room, new, [machine.scoring.demand(role.request) for role in new.roles], vertex)
     alike = (summed.reason, summed.nearest, summed.resource) == (refusal.reason, refusal.nearest, refusal.resource)
     return replace(refusal, missing=summed.missing) if alike and summed.missing > refusal.missing else refusal
+
+
+def _new_pods(asked: gangs.Gang, kept: replacements.Kept) -> gangs.Gang:
+    """Return the pods of a gang that have no devices, without its rules."""
+    counts = Counter(role.request for rank, role, _ in asked.ranks() if rank not in kept)
+    roles = (
+        gangs.Role(f"new-{turn}", count, replace(pod, caps=())) for turn, (pod, count) in enumerate(counts.items())
+    )
+    return gangs.Gang(asked.name, tuple(roles))
+
+
+def _of_too_many(
+    machine: decision_machine.Machine, room: snapshots.Snapshot, new: gangs.Gang, refusal: reasons.Rejection
+) -> reasons.Rejection:
+    """Return what new pods lack now that the fleet could not hold all at once: they join as room gets free."""
+    if any(machine.never(replace(new, roles=(replace(role, count=1),))) for role in new.roles):
+        return refusal
+    block = role_pools.short(room, new, [role_pools.least(role.request, machine.scoring.demand) for role in new.roles])
+    if block is None:
+        return refusal
+    return replace(block, detail=blocks.join("there is never room for all of them at once", refusal.detail)).of(new)
 
 
 def _with_oversized_pods(

@@ -493,3 +493,33 @@ def test_new_pods_that_lack_quota_are_told_if_no_node_could_hold_them(gpus: int,
     reported = true_reasons.of_effect(machine, effect, event)
     assert isinstance(reported, effects.Wait) and reported.rejection.reason is reasons.Reason.QUOTA
     assert ("one pod asks for 32 GPUs" in str(reported.rejection)) == in_vain
+
+
+@pytest.mark.parametrize(("least", "reason"), [(1, reasons.Reason.GPUS), (0, reasons.Reason.TOO_LARGE)])
+def test_more_new_pods_than_the_fleet_holds_are_counted_beside_those_that_run(
+    least: int, reason: reasons.Reason
+) -> None:
+    """Only a gang that needs them all is too large."""
+    machine = core()
+    small = gangs.Gang("g", (gangs.Role("w", 1, requests.PodRequest(gpus=1)),))
+    machine.handle(events.GangSubmitted(small), 0)
+    machine.handle(events.Bound("g"), 0)
+    count = int(machine.scoring.topology.gpus.sum()) + 5
+    grown = replace(small, roles=(replace(small.roles[0], count=count),), min_member=least)
+    event = events.GangChanged(grown, (0, *[-1] * (count - 1)))
+    reported = true_reasons.of_effect(machine, machine.handle(event, 1)[0], event)
+    assert isinstance(reported, effects.Wait | effects.Reject)
+    refusal = reported.rejection
+    assert (refusal.reason, refusal.missing, refusal.permanent) == (reason, 5, not least)
+
+
+def test_no_quota_is_promised_to_a_gang_that_no_node_would_take() -> None:
+    machine = core(mode="quick", quotas=(queue_config.Quota("t", 4),), patience_s=10.0)
+    runs = gang("runs", 1, tenant="t")
+    machine.handle(events.GangSubmitted(runs), 0)
+    machine.handle(events.GangSubmitted(gangs.closed_to(replace(runs, name="waits"), NAMES, runs.roles[0].name)), 0)
+    machine.handle(events.GangSubmitted(replace(runs, name="late")), 20)
+    refusal = true_reasons.why(machine, "waits")
+    assert refusal and refusal.reason is reasons.Reason.QUOTA and "waits" in machine.kept_quotas
+    assert "quota alone would not help" in refusal.detail and "is kept" not in refusal.detail
+    assert "would not help" not in str(true_reasons.why(machine, "late"))
