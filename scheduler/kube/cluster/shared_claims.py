@@ -13,6 +13,7 @@ from dataclasses import replace
 from scheduler.kube.cluster import ownership, world
 from scheduler.kube.cluster.node_choice import pod_affinity
 from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.objects import claims, pods, volumes
 from scheduler.model import names, node_admission, reasons
 
@@ -202,7 +203,7 @@ def _leaves_with(seen: observed_gangs.ObservedGang, other: pods.Pod, known: worl
 def _may_leave(other: pods.Pod, least: int, known: world.World) -> bool:
     """Return whether a pod is alone, preemptible, and of no higher priority than `least`."""
     gang = known.gangs.gang_of((other.namespace, other.name))
-    stays = other.annotations.get(names.PREEMPTIBLE, "true") != "true"
+    stays = other.annotations.get(names.PREEMPTIBLE, "true") != "true" or batch_pod_groups.protects(other)
     return gang is not None and gang.kind == "Pod" and not stays and other.priority <= least
 
 

@@ -112,6 +112,8 @@ POD_GROUP_KEYS = {
 """The kind of object that a mark names if the pod carries no minimum."""
 VOLCANO_TASK = "volcano.sh/task-spec"
 """Annotation or label of pods."""
+PROTECTIONS = {"volcano.sh/preemptable": "false", "kai.scheduler/preemptibility": "non-preemptible"}
+"""Annotations or labels of pods and PodGroups, each with the value that forbids their eviction."""
 KAI_SUBGROUP = "kai.scheduler/subgroup-name"
 """Label of pods."""
 OTHER_GANGS = (*UNREAD_GROUPS, names.TASK_GROUP, *names.COUNTED_GROUPS)

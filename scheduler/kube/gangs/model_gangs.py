@@ -54,7 +54,8 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         top_priority=most if most > least else None,
         constraint=constraint,
         min_member=_minimum(outline, everyone, gang_roles, latest is not None),
-        preemptible=all(each.preemptible is not False for each in everyone),
+        preemptible=all(each.preemptible is not False for each in everyone)
+        and not _is_protected(above, members, objects),
         apart=outline.apart,
         preempts=_may_preempt(outline.item)
         and all(pod.preempts for pod in members)
@@ -97,12 +98,19 @@ def with_standing(
         priority=gang.priority if own is None else own,
         pod_priority=None if own in (None, gang.priority) else gang.priority,
         top_priority=most if most > gang.priority else None,
-        preemptible=gang.preemptible and above.preemptible is not False,
+        preemptible=gang.preemptible
+        and above.preemptible is not False
+        and not _is_protected(above, with_devices, objects),
         preempts=_may_preempt(owner)
         and all(pod.preempts for pod in with_devices)
         and batch_pod_groups.preempts(with_devices, objects),
         resident=_is_resident(living),
     )
+
+
+def _is_protected(above: annotations.GangAnnotations, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
+    """Return whether the marks of another scheduler forbid the eviction of a gang whose owner does not allow it."""
+    return not above.preemptible and any(batch_pod_groups.protects(pod, objects) for pod in members)
 
 
 def _is_resident(members: Sequence[pods.Pod]) -> bool:

@@ -91,7 +91,7 @@ def test_pods_without_devices_count_for_their_task() -> None:
         (VOLCANO, {"queue": "default", "minTaskMember": {"a": 2}}, "read spec.minTaskMember (its sum is above"),
         (KAI, {"topologyConstraint": {"topology": "t", "preferredTopologyLevel": "rack"}}, ".preferredTopologyLevel"),
         (KAI, {"subGroups": [{"name": "a", "topologyConstraint": {"topology": "t"}}]}, "subGroups[].topologyCon"),
-        (KAI, {"preemptibility": "non-preemptible", "ofTomorrow": 1}, "spec.ofTomorrow, spec.preemptibility"),
+        (KAI, {"preemptibility": "sometimes", "ofTomorrow": 1}, "spec.ofTomorrow, spec.preemptibility"),
     ],
 )
 def test_fields_without_effect_are_named(kind: str, spec: JsonDict, words: str) -> None:
@@ -358,6 +358,27 @@ def test_queue_and_priority_hold_whatever_the_pods_are_planned_as(owner: str) ->
     assert seen.identity.name.startswith(owner) and seen.gang
     assert (seen.gang.tenant, seen.gang.priority, seen.gang.in_pods, seen.gang.preempts) == ("q", 9, 0, False)
     assert not any(marked_groups.unread(seen, cluster.find))
+
+
+@pytest.mark.parametrize(
+    ("kind", "on_pod", "on_group", "spec", "leaves"),
+    [
+        (VOLCANO, {}, {}, {}, True),
+        (VOLCANO, {"annotations": {"volcano.sh/preemptable": "true"}}, {}, {}, True),
+        (VOLCANO, {"annotations": {"volcano.sh/preemptable": "false"}}, {}, {}, False),
+        (VOLCANO, {"labels": {"volcano.sh/preemptable": "False"}}, {}, {}, False),
+        (VOLCANO, {}, {"annotations": {"volcano.sh/preemptable": "false"}}, {}, False),
+        (VOLCANO, {"annotations": {"volcano.sh/preemptable": "false", names.PREEMPTIBLE: "true"}}, {}, {}, True),
+        (KAI, {"labels": {"kai.scheduler/preemptibility": "non-preemptible"}}, {}, {}, False),
+        (KAI, {}, {}, {"preemptibility": "non-preemptible"}, False),
+    ],
+)
+def test_a_gang_stays_if_it_says_so_in_the_words_of_its_scheduler(
+    kind: str, on_pod: JsonDict, on_group: JsonDict, spec: JsonDict, leaves: bool
+) -> None:
+    cluster = bodies.Cluster(group(kind, spec, **on_group))
+    seen = cluster.gang(bodies.pod("a-0", **{key: own | on_pod.get(key, {}) for key, own in marked(kind).items()}))
+    assert seen.gang and seen.gang.preemptible == leaves and not any(marked_groups.unread(seen, cluster.find))
 
 
 def test_the_label_of_a_job_comes_before_its_queue() -> None:

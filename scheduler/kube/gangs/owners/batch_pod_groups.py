@@ -27,6 +27,9 @@ WITHOUT_WISH = (("queue", "default"), ("queue", "default-queue"), ("preemptibili
 BOOKKEEPING = ("parallelism", "completions", "backoffLimit", "markUnschedulable", "schedulingBackoff")
 """Fields of KAI that say nothing about where and when pods start."""
 
+PROTECTION = ("preemptibility", "non-preemptible")
+"""The field of KAI that forbids evictions, with that value."""
+
 LEVEL = "requiredTopologyLevel"
 
 SYSTEM_CLASSES = "system-"
@@ -116,7 +119,7 @@ class Group:
         BadInput
         """
         for key, value in sorted(self.spec.items()):
-            if not value or key == "minMember" or key in BOOKKEEPING or (key, value) in WITHOUT_WISH:
+            if not value or key == "minMember" or key in BOOKKEEPING or (key, value) in (*WITHOUT_WISH, PROTECTION):
                 continue
             if key == "topologyConstraint":
                 read = ("topology", LEVEL) if planned and self.level else ("topology",)
@@ -166,6 +169,17 @@ def priority(members: Sequence[pods.Pod], objects: outlines.Objects) -> int | No
 def preempts(members: Iterable[pods.Pod], objects: outlines.Objects) -> bool:
     """Return whether the classes of the PodGroups of some pods let others be evicted for them."""
     return all((_priority_class(pod, objects) or {}).get("preemptionPolicy") != "Never" for pod in members)
+
+
+def protects(pod: pods.Pod, objects: outlines.Objects = lambda *_: None) -> bool:
+    """Return whether a pod or its PodGroup forbids its eviction in the words of another scheduler; Muster's come first."""
+    group = of(pod, objects)
+    item = (group and group.item) or {}
+    written = pod.annotations, pod.labels, outlines.annotations(item), outlines.labels(item)
+    if any(names.PREEMPTIBLE in notes for notes in (pod.annotations, outlines.annotations(item))):
+        return False
+    marked = (each.get(key, "").lower() == value for each in written for key, value in marks.PROTECTIONS.items())
+    return any(marked) or (group is not None and PROTECTION in group.spec.items())
 
 
 def _priority_class(pod: pods.Pod, objects: outlines.Objects) -> JsonObject | None:
