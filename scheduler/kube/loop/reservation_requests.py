@@ -10,6 +10,7 @@ from scheduler.kube.loop import decisions, gang_updates, patience, room_search
 from scheduler.kube.objects import kueue, pods
 from scheduler.kube.reports import reservation_answer, true_reasons
 from scheduler.kube.tracking import messages, tracked_gangs
+from scheduler.kube.views import remade_gangs
 from scheduler.model import gangs, names, reasons
 
 ASKS_AGAIN_S = 60.0
@@ -139,7 +140,8 @@ class ReservationRequests:
             elif gang.placement is not None:
                 workloads = workloads or {each.uid: each for each in self.core.known.store[kueue.WORKLOADS].values()}
                 members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
-                obstacle = _held_by(members, workloads.get(gang.reserver))
+                suspended = remade_gangs.is_suspended(self.core.view, gang.workload.identity)
+                obstacle = _held_by(members, workloads.get(gang.reserver), suspended)
                 if obstacle != self._obstacles.get(key):
                     self._obstacles[key] = obstacle
                     self.core.executor.say_reserved(gang, obstacle)
@@ -253,7 +255,7 @@ def _demands(gang: gangs.Gang) -> tuple[object, ...]:
     return gang.within, *((role.count, role.places, role.request.nodes) for role in gang.roles)
 
 
-def _held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None) -> str:
+def _held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None, suspended: bool) -> str:
     """Say who keeps the pods from their devices: Kueue removes only its own gates, and makes no pods."""
     living = [pod for pod in members if not (pod.deleting or pod.finished)]
     for pod in living:
@@ -263,7 +265,8 @@ def _held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None) -> st
     if not living and workload is not None and workload.admitted:
         if "WaitingForReplacementPods" in workload.true:
             return "its pods have to be made anew, by their owner or by hand: Kueue makes none"
-        return "its pods have still to be made"
+        why = ": Kueue has admitted the job and not resumed it yet; if that lasts, see Kueue's log" if suspended else ""
+        return f"its pods have still to be made{why}"
     if living and all(gate == names.GATE for pod in living for gate in pod.gates):
         return "some of its pods or their claims have still to be made"
     return "its pods have still to be started by Kueue"

@@ -130,6 +130,8 @@ class Pod:
         What its `shared_rules` are if it gets no pin; () where a pin changes nothing.
     stalled : str
         Why its kubelet can't make a container of it, "" without such a cause; read of pods with claims only.
+    retained : bool
+        Whether it is being deleted and has finalizers.
     """
 
     namespace: str
@@ -177,6 +179,7 @@ class Pod:
     prepared: bool = False
     loose_rules: tuple[gangs.Balance, ...] = ()
     stalled: str = ""
+    retained: bool = False
 
     @property
     def key(self) -> str:
@@ -259,6 +262,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         pinned=_pinned(spec) or _loose_node(metadata, spec),
         phase=status.get("phase") or "Pending",
         deleting="deletionTimestamp" in metadata,
+        retained="deletionTimestamp" in metadata and bool(metadata.get("finalizers")),
         priority=spec.get("priority") or 0,
         scheduler=spec.get("schedulerName") or "default-scheduler",
         group=(spec.get("schedulingGroup") or {}).get("podGroupName") or "",

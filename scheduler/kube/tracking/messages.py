@@ -342,11 +342,15 @@ def unmade(gang: tracked_gangs.TrackedGang) -> str:
 
 def blocked_names(members: list[pods.Pod]) -> str:
     """Name after a semicolon the deleted pods of StatefulSets that have ended and stay; "" for none."""
-    stay = sorted(pod.name for pod in members if pod.finished and pod.deleting and pod.owner.kind == "StatefulSet")
+    stay = [pod for pod in members if pod.finished and pod.deleting and pod.owner.kind == "StatefulSet"]
     if not stay:
         return ""
     ended = reasons.counted(len(stay), "deleted pod has ended and stays", "deleted pods have ended and stay")
-    return f"; {ended}, and a StatefulSet makes no successor meanwhile: look at the finalizers of {_some(stay)}"
+    if retained := sorted(pod.name for pod in stay if pod.retained):
+        cause = f"look at the finalizers of {_some(retained)}"
+    else:
+        cause = f"the kubelet has still to remove {_some(sorted(pod.name for pod in stay))}"
+    return f"; {ended}, and a StatefulSet makes no successor meanwhile: {cause}"
 
 
 def kept(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float) -> str:

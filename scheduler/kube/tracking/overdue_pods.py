@@ -134,7 +134,8 @@ class OverduePods:
         node = self.known.live.node(pod.node)
         keeps = f"pod {pod.key} should have ended at {pod.ends} and keeps its devices"
         if node is not None and node.ready:
-            return f"{keeps}: look at its finalizers, and at what its containers do on node {pod.node}"
+            finalizers = "at its finalizers, and " if pod.retained else ""
+            return f"{keeps}: look {finalizers}at what its containers do on node {pod.node}"
         return (
             f"{keeps}, since node {pod.node} does not answer: once that machine is certainly off, "
             f"kubectl delete pod --force ends it, or the taint {OUT_OF_SERVICE} on the node"

@@ -10,6 +10,8 @@ import pytest
 
 from scheduler.kube.gangs import marks
 from scheduler.kube.gangs.owners import batch_pod_groups
+from scheduler.kube.objects import pods
+from scheduler.kube.tracking import messages
 from scheduler.model import levels, names
 from tests.kube import live
 from tests.kube.days import clocks, days, test_later_runs, towns, truths
@@ -323,6 +325,13 @@ def test_exclusive_placement_is_called_as_users_wrote_it(lived, label, annotatio
         assert "the only node with such devices that has" in text
 
     lived(play)
+
+
+def test_no_finalizer_is_blamed_while_a_kubelet_removes_an_ended_pod():
+    owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "w", "uid": "w", "controller": True}
+    item = live.pod("w-1") | {"status": {"phase": "Failed"}}
+    item["metadata"] |= {"ownerReferences": [owner], "deletionTimestamp": "2026-01-01T00:00:00Z"}
+    assert messages.blocked_names([pods.read(item)]).endswith(": the kubelet has still to remove w-1")
 
 
 def test_an_ended_pod_is_named_whose_finalizer_blocks_its_successor(lived):

@@ -89,7 +89,7 @@ async def test_kueue_is_not_blamed_once_it_has_started_the_job(
 @pytest.mark.parametrize(
     ("conditions", "said"),
     [
-        (["Admitted"], "but its pods have still to be made"),
+        (["Admitted"], "but its pods have still to be made: Kueue has admitted the job and not resumed it yet"),
         (
             ["Admitted", "WaitingForReplacementPods"],
             "its pods have to be made anew, by their owner or by hand: Kueue makes none",
@@ -107,6 +107,12 @@ async def test_nor_is_it_when_nobody_makes_the_pods_of_an_admitted_workload(
     true = [{"type": condition, "status": "True"} for condition in ("QuotaReserved", *conditions)]
     await home.api.patch(workload_path("ring", "status"), {"status": {"conditions": true}}, client.MERGE)
     await home.until(status(home, "job-ring", said))
+    await home.api.patch(paths.of("batch/v1", "jobs", "default", "ring"), {"spec": {"suspend": False}}, client.MERGE)
+
+    async def resumed() -> bool:
+        return not await status(home, "job-ring", "not resumed")()
+
+    await home.until(resumed)
 
 
 @pytest.mark.parametrize("end", ["deleted", "deactivated", "finished"])

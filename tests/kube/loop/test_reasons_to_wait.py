@@ -105,7 +105,7 @@ async def test_pods_that_do_not_end_are_named_with_the_way_out(
     await home.create(live.pod("waits"))
     assert "stays" not in await told(home, "waits", "lacks 8 GPUs")
     await home.api.delete(f"{PODS}/stays", grace_s=900)
-    await told(home, "waits", "pod default/stays should have ended", "look at its finalizers")
+    await told(home, "waits", "pod default/stays should have ended", "devices: look at what its containers do")
     away = {"conditions": [{"type": "Ready", "status": "Unknown"}]}
     await home.api.patch(f"/api/v1/nodes/{node}/status", {"status": away})
     await told(home, "waits", f"node {node} does not answer", "kubectl delete pod --force", overdue_pods.OUT_OF_SERVICE)
