@@ -28,8 +28,8 @@ AGAIN_S = 5.0
 QUIET_S = 60.0
 """Pause between two Events about the pods that a gang lacks, or that wait beside running ones: each pod changes that."""
 
-NUMBERS = re.compile(r"\d+( \w+)?")
-"""A number with the word that it counts, which may be a singular or a plural."""
+NUMBERS = re.compile(r"the only node|(none of |all )?\d+( \w+)?|\b(does not have|has|have|is|are|suits?)\b")
+"""A number with the word that it counts, and the other words that differ between a singular and a plural."""
 
 INCOMPLETE = "Incomplete"
 
