@@ -12,7 +12,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
 from scheduler.gang import effects, events, holdings, machine_state, replacements, room_search, serving
-from scheduler.gang.node_choice import followed_gangs, growing_gangs, label_values, short_gangs
+from scheduler.gang.node_choice import followed_gangs, growing_gangs, label_values, short_gangs, wished_nodes
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, scorings
 from scheduler.placement.evictions import victim_search
@@ -496,8 +496,7 @@ class Machine(machine_state.MachineState):
         room = self.open_to(event.gang).copy() if busy else self.snapshot
         if not busy or replacements.hold_all(room, busy):
             return None
-        asked, chosen = self.asked(event.gang), replacements.choices(before, kept)
-        answer = self._fill_in(room, asked, kept, chosen)
+        answer = self._fill_as_wished(room, event.gang, kept, replacements.choices(before, kept))
         levels = self.scoring.topology.tree.levels
         if isinstance(answer, reasons.Rejection):
             return None
@@ -552,8 +551,23 @@ class Machine(machine_state.MachineState):
         self, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], chosen: Mapping[int, int]
     ) -> placements.Placement | reasons.Rejection:
         """Ask the engine for the pods of a gang that have lost their devices, or never had any."""
-        answer = self._fill_in(self.open_to(gang), self.asked(gang), kept, chosen)
+        answer = self._fill_as_wished(self.open_to(gang), gang, kept, chosen)
         return replace(answer, gang=gang) if isinstance(answer, placements.Placement) else answer
+
+    def _fill_as_wished(
+        self, room: snapshots.Snapshot, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], chosen: Mapping[int, int]
+    ) -> placements.Placement | reasons.Rejection:
+        """Ask the engine for missing pods; where no pod stays, the wishes of the gang decide as at its start."""
+        asked = self.asked(gang)
+        answer = self._fill_in(room, asked, kept, chosen)
+        if kept or self.config.edition <= 12 or isinstance(answer, reasons.Rejection):
+            return answer
+        others = [holding for holding in self.held if holding.gang.name != gang.name] if gang.balances else []
+        for wished in wished_nodes.kept_off(asked, gang, others, self.scoring.topology, self.config.edition):
+            better = self._fill_in(room, wished, kept, chosen)
+            if isinstance(better, placements.Placement) and len(better.grants) == len(answer.grants):
+                return better
+        return answer
 
     def _fill_in(
         self,

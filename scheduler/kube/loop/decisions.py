@@ -341,7 +341,7 @@ class Decisions:
             case effects.Evict() if gang.plan is None:
                 gang.waits()  # its pods have nothing yet, and go on waiting
                 self.registry.look_again(gang)
-            case effects.Evict() if self._ends_anyway(gang):
+            case effects.Evict() if self._ends_anyway(gang) or _only_successors(gang):
                 self._dropped(gang.evicted(now))
                 self.executor.reword(gang.promised, reservation_answer.EVICTED)
                 self.registry.look_again(gang)
@@ -460,6 +460,12 @@ class Decisions:
         if plan is not None:
             self.executor.forget(plan)
             self.recount(plan.identity.namespace, plan.pods)
+
+
+def _only_successors(gang: tracked_gangs.TrackedGang) -> bool:
+    """Return whether all pods of a gang came after its plan and have no place: deleting them would free nothing."""
+    members = [member.pod for member in gang.workload.members]
+    return bool(members) and not any(pod.place or pod.uid in gang.ranked for pod in members)
 
 
 def _is_part(plan: plans.Plan, uids: tuple[str, ...]) -> bool:

@@ -1,6 +1,7 @@
 """Pods that would wait for good beside idle nodes, or be waited for in vain."""
 
 import asyncio
+import copy
 from pathlib import Path
 from typing import Any
 
@@ -213,3 +214,62 @@ def test_the_pod_of_a_statefulset_counts_as_ending_if_no_other_follows(
 
     monkeypatch.setattr(towns, "END_S", 28.0)
     test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+def _of_set(town: towns.Town, name: str, claim: str, nodes: list[str]) -> dict[str, Any]:
+    """Make a StatefulSet, and return its pod, which may use only some nodes."""
+    made = town.create("statefulsets.apps", {"metadata": {"name": name}, "spec": {"replicas": 1}})
+    owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": name, "uid": made["metadata"]["uid"]}
+    pod = _drawn(live.pod(f"{name}-0", claim=claim), "near")
+    pod["metadata"]["ownerReferences"] = [owner | {"controller": True}]
+    pod["spec"]["nodeSelector"] = {name: "yes"}
+    for node in nodes:
+        town.patch("nodes", node, {"metadata": {"labels": {name: "yes"}}})
+    return pod
+
+
+@pytest.mark.parametrize("closed", [True, False])
+def test_lone_pods_that_are_made_anew_meet_where_each_may_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, closed: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        home, other, last = sorted(node["metadata"]["name"] for node in town.of("nodes"))
+        both = _of_set(town, "any", "gpus-2", [home, other, last]), _of_set(town, "picky", "gpus-4", [home, last])
+        await asyncio.sleep(5)
+        for pod in both:
+            town.create("pods", copy.deepcopy(pod))
+        await asyncio.sleep(10)
+        assert _nodes(town, "near") == [home, home]
+        town.taint(home, towns.CORDONED, closed)
+        for pod in both:
+            town.delete("pods", pod["metadata"]["name"], grace_s=0)
+        await asyncio.sleep(1)
+        for pod in both:
+            town.create("pods", copy.deepcopy(pod))
+        await asyncio.sleep(30)
+        assert _nodes(town, "near") == [last if closed else home] * 2
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+def test_a_successor_that_waits_stays_when_the_node_of_its_predecessor_goes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        home = min(node["metadata"]["name"] for node in town.of("nodes"))
+        pod = _of_set(town, "web", "gpus-2", [home])
+        town.create("pods", copy.deepcopy(pod))
+        await asyncio.sleep(10)
+        town.taint(home, towns.CORDONED, True)
+        town.delete("pods", "web-0", grace_s=0)
+        await asyncio.sleep(1)
+        uid = town.create("pods", pod)["metadata"]["uid"]
+        await asyncio.sleep(1)
+        town.remove(home)
+        await asyncio.sleep(60)
+        assert [each["metadata"]["uid"] for each in town.pods("near")] == [uid]
+        town.bring_back(home)
+        await asyncio.sleep(60)
+        assert _nodes(town, "near") == [home]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")

@@ -1,6 +1,8 @@
 """Pods with a required affinity to their own kind: the first chooses the domain for all, and those that run tie the rest."""
 
 import bisect
+from collections import Counter
+from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import replace
 
 from scheduler.gang import effects, events
@@ -10,8 +12,9 @@ from scheduler.kube.loop import decisions
 from scheduler.kube.objects import pods
 from scheduler.kube.reports import true_reasons
 from scheduler.kube.tracking import tracked_gangs
-from scheduler.model import gangs, node_admission
+from scheduler.model import gangs, node_admission, requests
 from scheduler.placement import engine, placements
+from scheduler.snapshot import snapshots
 
 FELLOWS = 64
 """Pods for which the first one looks for room at most."""
@@ -74,11 +77,13 @@ def with_room_for_fellows(
     pod = workload.members[0].pod
     if not pod.drawn or known.node_of(pod) or not pod_affinity.beside(pod, pod, known):
         return workload
-    if gang.name in core.machine.held or pod_affinity.is_drawn(pod, known):
+    tracked = core.registry.gangs.get(gang.name)
+    succeeds = tracked is not None and tracked.plan is not None and pod.uid not in tracked.ranked
+    if (gang.name in core.machine.held and not succeeds) or pod_affinity.is_drawn(pod, known):
         return workload
     waiting = (other for other in known.store["pods"].values() if other.drawn and not (other.node or other.gone))
-    count = min(FELLOWS, sum(pod_affinity.beside(other, pod, known) for other in waiting))
-    nodes = _roomiest(core, gang, pod, count)
+    fellows = [other for other in waiting if other.uid != pod.uid and pod_affinity.beside(other, pod, known)]
+    nodes = _roomiest(core, gang, pod, fellows[: FELLOWS - 1])
     if not nodes:
         return workload
     [role] = gang.roles
@@ -89,8 +94,34 @@ def with_room_for_fellows(
     return replace(workload, gang=replace(gang, roles=(replace(role, request=request),)))
 
 
-def _roomiest(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod, count: int) -> tuple[str, ...]:
-    """Return the nodes on which the most copies of a lone pod would run together; none where that is only one."""
+def _requests(
+    core: decisions.Decisions, first: pods.Pod, own: requests.PodRequest, fellows: Iterable[pods.Pod]
+) -> Iterator[requests.PodRequest]:
+    """Yield what each fellow asks for. One that can't be read yet, or has no claims, counts as a copy of the first pod."""
+
+    def kind(pod: pods.Pod) -> Hashable:
+        claims = tuple(ref.template or ref.claim for ref in pod.claims)
+        return pod.namespace, pod.nodes, pod.volumes, claims, pod.cpu_milli, pod.memory_mib
+
+    read = {kind(first): own}  # reading compares a pod with all others, so replicas are read once
+    for pod in fellows:
+        if kind(pod) not in read:
+            try:
+                read[kind(pod)] = core.view.wanted(pod, core.compiled) if pod.claims else own
+            except ValueError:
+                read[kind(pod)] = own
+        yield read[kind(pod)]
+
+
+def _kept_for(core: decisions.Decisions, waiting: Iterable[pods.Pod]) -> list[snapshots.Grant]:
+    """Return the devices that are kept for some lone pods, as those of their predecessors are."""
+    own = {gang.key for pod in waiting if (gang := core.known.gangs.gang_of((pod.namespace, pod.name))) is not None}
+    held = (core.machine.held[key].placement.grants for key in sorted(own) if key in core.machine.held)
+    return [grants[0] for grants in held if len(grants) == 1]
+
+
+def _roomiest(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod, fellows: list[pods.Pod]) -> tuple[str, ...]:
+    """Return the nodes on which a lone pod would run together with the most of its fellows; none where that is with none."""
     machine, fleet = core.machine, core.compiled.topology
     asked = (
         assigned_domains.level_of(term.topology, core.compiled.spellings) for term in pod.affinity if not term.apart
@@ -98,15 +129,26 @@ def _roomiest(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod, count:
     depths = {level: depth for level in asked if (depth := fleet.tree.level_index(level)) is not None}
     if not depths:
         return ()
-    together, room = gangs.TopologyConstraint(max(depths, key=depths.__getitem__)), machine.open_to(gang)
+    together = gangs.TopologyConstraint(max(depths, key=depths.__getitem__))
+    room = machine.open_to(gang, _kept_for(core, [pod, *fellows]))
 
-    def copies(size: int) -> gangs.Gang:
-        return machine.asked(replace(gang, roles=(replace(gang.roles[0], count=size),), constraint=together))
+    [first] = gang.roles
 
-    def are_too_many(size: int) -> bool:
-        return not engine.fits(room, copies(size), machine.scoring, machine.tiers)
+    def beside(some: list[requests.PodRequest]) -> gangs.Gang:
+        counts = enumerate(Counter([first.request, *some]).items())
+        roles = tuple(replace(first, name=f"pod-{n}", request=request, count=count) for n, (request, count) in counts)
+        return machine.asked(pod_affinity.undrawn(replace(gang, roles=roles, constraint=together)))
 
-    most = 1 + bisect.bisect(range(2, count + 1), False, key=are_too_many)
-    answer = engine.place(room, copies(most), machine.scoring, machine.tiers) if most > 1 else None
-    rows = answer.nodes if isinstance(answer, placements.Placement) else ()
+    def fit(some: list[requests.PodRequest]) -> bool:
+        return engine.fits(room, beside(some), machine.scoring, machine.tiers)
+
+    wanted = list(_requests(core, pod, first.request, fellows))
+    possible = {request for request in set(wanted) if fit([request])}
+    able = [request for request in wanted if request in possible]
+    most = bisect.bisect(range(1, len(able) + 1), False, key=lambda count: not fit(able[:count]))
+    if not most:
+        return ()
+    asking = beside(able[:most])
+    answer = engine.place(room, asking, machine.scoring, machine.tiers)
+    rows = answer.nodes[: asking.roles[0].count] if isinstance(answer, placements.Placement) else ()
     return tuple(sorted({fleet.nodes[row].name for row in rows}))
