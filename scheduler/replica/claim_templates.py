@@ -17,6 +17,11 @@ RETRY_S = 0.5
 USUAL = (1, 2, 4, 8)
 """Numbers of GPUs that most pods ask for; of MIG partitions it is one."""
 
+NO_RIGHT = "cannot create resource"
+"""How the API server says that RBAC forbids it; a quota or a namespace that ends gives status 403 too."""
+
+GRANT = "an administrator has to apply deploy/scheduler/extended-resources.yaml"
+
 log = structlog.get_logger()
 
 
@@ -50,7 +55,7 @@ async def _supply_usual(api: client.Client, known: world.World) -> None:
         namespace = await namespaces.get()
         for name in sorted(usual):
             if known.managed(namespace) and (namespace, name) not in known.store["templates"]:
-                await _made(api, namespace, name)
+                await _made(api, known, namespace, name)
 
 
 async def _supply_named(api: client.Client, known: world.World) -> None:
@@ -73,12 +78,12 @@ async def _supply_named(api: client.Client, known: world.World) -> None:
         look(pod)
     while True:
         key = await named.get()
-        if key not in known.store["templates"] and not await _made(api, *key):
+        if key not in known.store["templates"] and not await _made(api, known, *key):
             named.put_nowait(key)
             await asyncio.sleep(RETRY_S)
 
 
-async def _made(api: client.Client, namespace: str, name: str) -> bool:
+async def _made(api: client.Client, known: world.World, namespace: str, name: str) -> bool:
     """Make a template; return whether it is there now, or can't be because its namespace is gone."""
     path = paths.of(paths.RESOURCE, "resourceclaimtemplates", namespace)
     try:
@@ -87,6 +92,8 @@ async def _made(api: client.Client, namespace: str, name: str) -> bool:
         if isinstance(error, errors.ApiError) and (error.exists or error.missing):
             return True
         log.warning("claim template not made", template=f"{namespace}/{name}", problem=str(error))
+        if isinstance(error, errors.ApiError) and not error.passing:
+            known.refuse_template((namespace, name), f"{error}; {GRANT}" if NO_RIGHT in error.message else str(error))
         return False
     log.info("claim template made", template=f"{namespace}/{name}")
     return True

@@ -191,6 +191,8 @@ class World:
         Pods of which a container can't be made, by their controller.
     with_quota : frozenset of str
         The tenants that the quotas name.
+    unmade : dict of key to str
+        Why the API server refuses claim templates that the leader has to make.
     """
 
     api: client.Client
@@ -228,6 +230,7 @@ class World:
     with_quota: frozenset[str] = frozenset()
     receivers: dict[str, str] = field(default_factory=dict)
     stalled: dict[str, set[mirror.Key]] = field(default_factory=dict)
+    unmade: dict[mirror.Key, str] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.live = fleet.Fleet(self.options, self.gangs.mark_waiting, allocated=self._devices_in_use)
@@ -271,6 +274,7 @@ class World:
             self._ask(*(claim and claim.spec for claim in (change.before, change.after)))
         elif change.kind == "templates":
             self._ask(change.before, change.after)
+            self.unmade.pop(change.key, None)
         elif change.kind == "classes":
             self._fleet(change)
             self.gangs.mark_all()
@@ -497,6 +501,13 @@ class World:
         """Return the templates of a pod's claims that the leader has still to make."""
         ours = (ref.template for ref in pod.claims if names.CLAIM_TEMPLATE.fullmatch(ref.template))
         return [template for template in ours if (pod.namespace, template) not in self.store["templates"]]
+
+    def refuse_template(self, key: mirror.Key, why: str) -> None:
+        """Note why the leader can't make a template, and have the gangs looked at again that wait for it."""
+        if key not in self.store["templates"] and self.unmade.get(key) != why:
+            self.unmade[key] = why
+            self.gangs.change(mirror.Change("templates", key, None, None))
+            self.wake.set()
 
     def claim(self, namespace: str, name: str) -> claims.Claim | None:
         """Return a claim that exists."""

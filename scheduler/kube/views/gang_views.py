@@ -261,7 +261,9 @@ class GangView:
         expected = not pod.node or self.fixed(pod)
         if expected and any(self.known.claim(pod.namespace, ref.claim) is None for ref in pod.claims):
             if awaited := self.known.awaited_templates(pod):
-                raise outlines.NotYet(f"ResourceClaimTemplate {pod.namespace}/{awaited[0]}")
+                why = self.known.unmade.get((pod.namespace, awaited[0]))
+                refused = f", which Muster can't make: {why}" if why else ""
+                raise outlines.NotYet(f"ResourceClaimTemplate {pod.namespace}/{awaited[0]}{refused}")
             self.wanted(pod, compiled)  # a claim that can't be planned is reported before it is waited for
             raise outlines.NotYet(f"claims of pod {pod.key}")
         if claim := shared_claims.given_up(pod, self.known):

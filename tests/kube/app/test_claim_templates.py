@@ -6,9 +6,10 @@ from typing import Any
 
 import pytest
 
-from scheduler.apiserver import backoffs, client, paths
+from scheduler.apiserver import backoffs, client, errors, paths
 from scheduler.replica import claim_templates, missed_pods
 from tests.kube import live
+from tests.kube.cluster.test_pods_beside_others import notes
 from tests.kube.days import clocks
 from tests.kube.loop import test_members_and_bindings
 from tests.kube.loop.test_verifier import told
@@ -31,6 +32,32 @@ async def test_a_pod_runs_though_nobody_made_its_template(tmp_path: Path, monkey
         await home.bound("worker")
         assert len((await home.claims())["worker"]) == 4
         assert not await told(home, "GangInvalid")
+
+
+@pytest.mark.parametrize("said", ['User "muster" cannot create resource "resourceclaimtemplates"', "exceeded quota"])
+@clocks.virtual
+async def test_a_pod_hears_why_its_template_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, said: str
+) -> None:
+    create = client.Client.create
+
+    async def forbidden(api: client.Client, path: str, *more: Any, **named: Any) -> Any:
+        if path == TEMPLATES:
+            await asyncio.sleep(2)  # the pod has been looked at by then
+            raise errors.ApiError(403, "Forbidden", said)
+        return await create(api, path, *more, **named)
+
+    async with live.cluster(tmp_path) as home:
+        await home.start(extended_resources="nvidia.com/gpu=gpu.muster.dev")
+        with monkeypatch.context() as without_rights:
+            without_rights.setattr(client.Client, "create", forbidden)
+            await home.create(live.pod("worker", claim="muster-4-gpu.muster.dev"))
+            await asyncio.sleep(30)
+            heard = " ".join(await notes(home, "worker"))
+        assert f"muster-4-gpu.muster.dev, which Muster can't make: 403 Forbidden: {said}" in heard
+        assert ("extended-resources.yaml" in heard) is ("cannot create" in said)
+        await home.bound("worker")
+        assert home.scheduler and home.scheduler.loop and not home.scheduler.loop.known.unmade
 
 
 async def test_templates_of_users_are_not_made(tmp_path: Path) -> None:
