@@ -24,7 +24,8 @@ def _one_by_one(workload: observed_gangs.ObservedGang, refusal: reasons.Rejectio
         return ""
     return (
         "; pods that are no gang are placed one by one, and the first keeps no room for the others: "
-        f"make them all anew with the annotations {names.GANG_NAME} and {names.GANG_SIZE}"
+        "delete those that run, so that successors with the same podAffinity go where this pod can run too, "
+        f"or make them all anew with the annotations {names.GANG_NAME} and {names.GANG_SIZE}"
     )
 
 

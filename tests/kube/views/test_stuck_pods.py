@@ -12,6 +12,8 @@ from scheduler.kube.gangs.owners import jobsets
 from scheduler.model import levels
 from tests.demo import jobset
 from tests.kube import live
+from tests.kube.cluster.node_choice import test_joint_reasons
+from tests.kube.cluster.test_pods_beside_others import notes
 from tests.kube.days import test_later_runs, towns, truths
 from tests.kube.days.towns import Gang
 from tests.kube.loop import test_owners_that_go
@@ -271,5 +273,35 @@ def test_a_successor_that_waits_stays_when_the_node_of_its_predecessor_goes(
         town.bring_back(home)
         await asyncio.sleep(60)
         assert _nodes(town, "near") == [home]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize("label", [levels.HOSTNAME, "topology.kubernetes.io/zone", "pool"])
+def test_a_pod_whose_fellow_came_first_and_runs_far_from_its_volume_hears_what_helps(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, label: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        names = sorted(node["metadata"]["name"] for node in town.of("nodes"))
+        for number, name in enumerate(names):
+            value = name if label == levels.HOSTNAME else f"part-{number}"
+            town.patch("nodes", name, {"metadata": {"labels": {label: value}}})
+        first, late = _of_set(town, "first", "gpus-2", names), _of_set(town, "late", "gpus-2", names)
+        for pod in (first, late):
+            pod["spec"]["affinity"]["podAffinity"][test_joint_reasons.REQUIRED][0]["topologyKey"] = label
+        await asyncio.sleep(5)
+        town.create("pods", copy.deepcopy(first))
+        await asyncio.sleep(10)
+        [other] = set(names) - set(_nodes(town, "near"))
+        late["spec"] |= await test_joint_reasons.volume(town.home, [], [other])
+        town.create("pods", late)
+        await asyncio.sleep(30)
+        said = (await notes(town.home, "late-0"))[-1]
+        assert all(words in said for words in ("the nodes of its volume", "its podAffinity", "delete those that run"))
+        town.delete("pods", "first-0", grace_s=0)
+        await asyncio.sleep(1)
+        town.create("pods", first)
+        await asyncio.sleep(60)
+        assert _nodes(town, "near") == [other, other]
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
