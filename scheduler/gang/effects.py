@@ -65,6 +65,7 @@ class Evict:
     `lost_gpu_s` are the GPU-seconds since its last checkpoint where it was chosen by them, else 0. `spared` says why it left
     and not one that would lose less, "" where none would: those are more important (``priority``), a disruption budget
     protects one (``budget``), one can't start elsewhere (``resident``), or they have no devices that would do (``place``).
+    Gangs that have neither quota for the other gang nor a node that it may use are not compared.
     """
 
     gang: gangs.Gang

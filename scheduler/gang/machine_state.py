@@ -4,7 +4,7 @@ Every step keeps snapshot, holdings, ledger and queue in agreement and adds the 
 """
 
 import math
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence, Set
 from dataclasses import dataclass, field, fields, replace
 from typing import Self
 
@@ -373,9 +373,11 @@ class MachineState:
         """Return what the engine needs to look for places for one gang now."""
         return self.search.on(self.open_to(gang))
 
-    def open_soon(self, gang: gangs.Gang, given_back: Sequence[snapshots.Grant] = ()) -> snapshots.Snapshot:
-        """Return what is free for a gang as soon as the pods are gone that are being deleted; `given_back` as in `open_to`."""
-        gone = self.foreign.ending | self._yielding(gang)
+    def open_soon(
+        self, gang: gangs.Gang, given_back: Sequence[snapshots.Grant] = (), but: Set[str] = frozenset()
+    ) -> snapshots.Snapshot:
+        """Return what is free for a gang as soon as the holders are gone that end, `but` some; `given_back` as in `open_to`."""
+        gone = (self.foreign.ending - but) | self._yielding(gang)
         return self._entered(gang, self.foreign.without(self.snapshot, gone, given_back))
 
     def take(self, gang: gangs.Gang, grants: Sequence[snapshots.Grant]) -> None:

@@ -11,7 +11,7 @@ from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import defragmentation, least_loss, preemption, spare_pods, victim_search
 from scheduler.placement.feasibility import refusals
-from scheduler.snapshot import bulk, snapshots
+from scheduler.snapshot import admissions, bulk, snapshots, topologies
 
 MOST_MOVED = 16
 """No more gangs than that move for one."""
@@ -370,6 +370,14 @@ def _is_free(search: searches.Search, gone: Sequence[victim_search.Running], pla
     except snapshots.InvariantError:
         return False
     return True
+
+
+def in_the_way(
+    fleet: topologies.Topology, gang: gangs.Gang, weaker: Sequence[victim_search.Running]
+) -> list[victim_search.Running]:
+    """Return those of some possible victims that have quota for a gang, or a node which its pods select and tolerate."""
+    usable = admissions.of_any_pod(fleet, gang).lasting
+    return [other for other in weaker if other.quota or any(usable[grant.node] for grant in other.grants)]
 
 
 def spared(victim: str, leaving: Collection[str], weaker: Sequence[victim_search.Running], holders: Holders) -> str:

@@ -11,7 +11,7 @@ appears that could matter, which changes no decision.
 import heapq
 import itertools
 import math
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence, Set
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -437,7 +437,8 @@ class Service:
         left = {
             each.gang.name: len(state.held[each.gang.name].placement.grants) - len(each.grants) for each in plan.victims
         }
-        why = {name: room_search.spared(name, left, weaker, holders) for name in left}
+        rivals = room_search.in_the_way(state.snapshot.topology, gang, weaker) if state.config.edition > 12 else weaker
+        why = {name: room_search.spared(name, left, rivals, holders) for name in left}
         for name, pods in left.items():
             holding = state.held[name]
             cause = reason.between(holding.gang, gang)
@@ -561,13 +562,16 @@ class Service:
         return True
 
 
-def starts_soon(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
-    """Return whether a gang has a place, with its followers and by all of its rules, when the pods are gone that end now."""
+def starts_soon(state: machine_state.MachineState, entry: queues.Waiting, but: Set[str] = frozenset()) -> bool:
+    """Return whether a gang has a place, with its followers and by all of its rules, when the pods are gone that end now.
+
+    The holders in `but` count as if they stayed.
+    """
     if not state.foreign.ending:
         return False
     whole = state.config.edition > 9
     gang = state.asked_whole(entry) if whole else state.asked(entry.gang, entry.key)
-    room = state.open_soon(gang)
+    room = state.open_soon(gang, but=but)
     if not engine.fits(room, gang, state.scoring, state.tiers):
         return False
     if not (whole and (gang.roles_apart or gang.balances or gang.label_rules)):

@@ -2,12 +2,15 @@
 
 import itertools
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang import decision_machine, effects, events, queue_config, serving
+from scheduler.kube.cluster import foreign_usage
+from scheduler.kube.reports import reservation_answer, true_reasons
 from scheduler.model import gangs, node_admission, requests
 from tests.gang import test_machine_live
 from tests.gang.test_machine_live import NAMES, core, gang, nodes_of, only
@@ -56,6 +59,19 @@ def test_who_leaves_is_told_what_spared_those_that_would_lose_less(why: str) -> 
     assert (leaves.gang.name, leaves.spared) == ("b4" if why else "b5", why)
 
 
+@pytest.mark.parametrize("edition", [12, queue_config.EDITION])
+def test_who_leaves_hears_nothing_of_gangs_on_nodes_that_the_other_does_not_select(edition: int) -> None:
+    machine = core(preempt=True, edition=edition)
+    for number in range(6):
+        machine.handle(events.GangSubmitted(gang(f"b{number}", 1)), 100 * number)
+    high, theirs = gang("high", 1, priority=5), tuple(nodes_of(machine.held["b5"].placement, machine))
+    [role] = high.roles
+    elsewhere = node_admission.Admission((node_admission.Requirement(node_admission.NAME, "NotIn", theirs, True),))
+    high = replace(high, roles=(replace(role, request=replace(role.request, nodes=elsewhere)),))
+    [leaves] = [each for each in machine.handle(events.GangSubmitted(high), 700) if isinstance(each, effects.Evict)]
+    assert (leaves.gang.name, leaves.spared) == ("b4", "place" if edition == 12 else "")
+
+
 def test_a_resident_that_was_spared_is_named_beside_gangs_in_other_places() -> None:
     machine = core(preempt=True)
     for number in range(6):
@@ -73,6 +89,33 @@ def test_a_gang_leaves_for_none_that_is_less_important_than_one_of_its_pods() ->
         ours = {"tenant": "ours"} if fields else {}
         assert not evicted(machine.handle(events.GangSubmitted(gang("less", 2, priority=500, **ours)), 1))
         assert evicted(machine.handle(events.GangSubmitted(gang("more", 2, priority=1001, **ours)), 2)) == ["ray"]
+
+
+@pytest.mark.parametrize(
+    ("kinds", "pods", "named"),
+    [
+        ((foreign_usage.COMING,), 1, foreign_usage.COMING),
+        ((foreign_usage.DETACHING,), 1, foreign_usage.DETACHING),
+        ((foreign_usage.COMING, "pod"), 1, "pod"),
+        ((foreign_usage.COMING, "pod"), 2, foreign_usage.COMING),
+        ((foreign_usage.COMING, foreign_usage.DETACHING), 1, foreign_usage.DETACHING),
+    ],
+)
+def test_a_gang_is_told_of_deleted_pods_only_if_they_leave_enough(
+    kinds: tuple[str, ...], pods: int, named: str
+) -> None:
+    machine = core()
+    for kind, node in itertools.zip_longest(kinds, NAMES):
+        machine.handle(events.Occupied(f"{kind}/{node}", node, test_machine_live.gpus(0b1111, pods=0)), 0)
+        if kind:
+            machine.handle(events.Ending(f"{kind}/{node}"), 0)
+    [waits] = machine.handle(events.GangSubmitted(gang("late", pods)), 1)
+    report = true_reasons.of_effect(machine, waits)
+    assert isinstance(report, effects.Wait)
+    for text in map(str, (report.rejection, true_reasons.why(machine, "late"))):
+        assert true_reasons.WITHOUT_PODS.get(named, serving.ENDING) in text
+        assert (serving.ENDING in text) is (named == "pod")
+        assert reservation_answer.Wait(text).soon
 
 
 def test_nobody_has_to_leave_for_a_gang_that_fits_when_pods_are_gone_that_end_now() -> None:

@@ -32,6 +32,9 @@ PARTITION = "-mig-"
 DETACHING = "detaching"
 """Kind of the holders that are volumes which no pod of their node uses any more."""
 
+COMING = "daemon"
+"""Kind of the holders that stand in for pods which DaemonSets are about to make."""
+
 NO_ROOM = ("Insufficient ", "Too many pods")
 """How kube-scheduler says that a node has too little of a resource for a pod."""
 
@@ -275,7 +278,7 @@ def holders(running: Iterable[pods.Pod], own: Iterable[claims.Claim]) -> tuple[s
 
 
 def _stand_in(node: str, pod: pods.Pod) -> str:
-    return f"daemon/{node}/{pod.owner.uid}"
+    return f"{COMING}/{node}/{pod.owner.uid}"
 
 
 def _awaiting(pod: pods.Pod) -> str:

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from scheduler.apiserver import timestamps
-from scheduler.gang import serving
 from scheduler.kube.objects import kueue
+from scheduler.kube.reports import true_reasons
 from scheduler.model import names
 
 RETRY_S = (5, 600)
@@ -64,7 +64,7 @@ class Wait:
     @property
     def soon(self) -> bool:
         """Return whether pods that end now leave enough room: Kueue may have evicted them for this Workload."""
-        return serving.ENDING in self.message
+        return true_reasons.says_soon(self.message)
 
     @property
     def delay_s(self) -> int:

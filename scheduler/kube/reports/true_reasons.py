@@ -11,6 +11,7 @@ import numpy as np
 
 from scheduler.gang import decision_machine, effects, events, machine_state, queues, replacements, serving
 from scheduler.gang.node_choice import closed_domains, followed_gangs, short_gangs
+from scheduler.kube.cluster import foreign_usage
 from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.placement import alternatives, engine
 from scheduler.placement.feasibility import blocks, node_capacity, refusals, role_pools, short_resources
@@ -26,6 +27,12 @@ IN_VAIN = "they could not hold it even if nothing ran"
 BY_LEADERS = frozenset({Reason.SEGMENT, Reason.SPREAD})
 """The rules as which the engine is told that a leader needs a domain for itself and its followers."""
 
+WITHOUT_PODS = {
+    foreign_usage.COMING: "room is kept for a few seconds for pods that DaemonSets may make; it starts if they make none",
+    foreign_usage.DETACHING: "there is enough for it once volumes are detached that no pod uses any more",
+}
+"""What is said for `serving.ENDING` where a gang needs the room of holders that are no pods, by their kind."""
+
 
 def why(machine: decision_machine.Machine, name: str) -> reasons.Rejection | None:
     """Return why a gang waits as of now, None when it does not wait."""
@@ -40,6 +47,24 @@ def _with_ending_pods(machine: decision_machine.Machine, refusal: reasons.Reject
     if not serving.starts_soon(machine, machine.queue.waiting[refusal.gang]):
         return refusal
     return replace(refusal, detail="; ".join(filter(None, (refusal.detail, serving.ENDING))))
+
+
+def _by_kind_of_holder(
+    machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection
+) -> reasons.Rejection:
+    """Return a refusal that says what is about to be free: the machine takes all of that for pods that are being deleted."""
+    staying: set[str] = set()
+    for kind, words in WITHOUT_PODS.items() if serving.ENDING in refusal.detail else ():
+        own = {holder for holder in machine.foreign.ending if holder.startswith(f"{kind}/")}
+        staying |= own
+        if own and not serving.starts_soon(machine, entry, staying):
+            return replace(refusal, detail=refusal.detail.replace(serving.ENDING, words))
+    return refusal
+
+
+def says_soon(text: str) -> bool:
+    """Return whether the words of a refusal say that enough is about to be free."""
+    return any(words in text for words in (serving.ENDING, *WITHOUT_PODS.values()))
 
 
 def of_effect(
@@ -65,6 +90,7 @@ def of_effect(
 def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> reasons.Rejection:
     """Return a refusal with the constraint that blocks."""
     entry = machine.queue.waiting.get(refusal.gang)
+    refusal = refusal if entry is None else _by_kind_of_holder(machine, entry, refusal)
     if refusal.reason is Reason.SPREAD and gangs.DISKS in refusal.detail:
         return replace(refusal, reason=Reason.RESOURCE, level=entry.gang.constraint.required if entry else "")
     if entry is None:

@@ -9,6 +9,7 @@ import pytest
 
 from scheduler.apiserver import client, paths
 from scheduler.kube.loop import control_loop
+from scheduler.kube.reports import true_reasons
 from tests.kube import live
 from tests.kube.cluster.node_choice import growth
 from tests.kube.cluster.test_pods_beside_others import disks, nodes, notes, storage
@@ -82,6 +83,8 @@ async def test_room_is_left_for_a_pod_that_a_daemon_set_is_about_to_make(
             await home.api.patch(paths.of("v1", "nodes", "", new), {"spec": dict.fromkeys(closed)}, client.MERGE)
         await asyncio.sleep(1)
         assert not await home.claims()
+        assert home.scheduler and home.scheduler.loop
+        assert "DaemonSets may make" in str(true_reasons.why(home.scheduler.loop.machine, "default/pod-a"))
         if comes:
             running["metadata"]["name"], running["spec"]["nodeName"] = "next", new
             del running["spec"]["affinity"]
