@@ -76,7 +76,8 @@ def checked(turn: Callable[[control_loop.ControlLoop], None]) -> Callable[[contr
         turn(loop)
         loop.check()
         moments.append((id(loop), loop.clock()))
-        assert len(moments) < SPIN or moments[0] != moments[-1], "the control loop spins"
+        # All count, not only the oldest: that may be of an earlier test, whose loop had the same address and time.
+        assert moments.count(moments[-1]) < SPIN, "the control loop spins"
 
     return both
 
