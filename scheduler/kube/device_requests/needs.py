@@ -367,6 +367,41 @@ def _rivals(
             yield name, device
 
 
+def united(wanted: Sequence[Need], catalog: device_catalog.Catalog) -> Sequence[Need]:
+    """Return needs for different GPUs of a node as needs for the same ones, where none of them leaves a choice.
+
+    A plan has one set of GPUs for a pod. Where each request takes all that suit it, that set is the sum of theirs.
+    """
+    gpus = [need for need in wanted if need.kind == "gpu"]
+    unsuited = [_unsuited(need) for need in gpus] if len(gpus) > 1 else []
+    if all(each == unsuited[0] for each in unsuited):
+        return wanted
+    closed = {name for need in gpus for name in need.closed if "/" not in name}
+    matches, possible = [catalog.match(need.wanted) for need in gpus], False
+    for shape, machines in enumerate(catalog.machines):
+        for node in sorted({machine.topology.name for machine in machines} - closed):
+            suiting = [match.own.get(node, match.devices[shape]) for match in matches]
+            spare = [len(names) - need.count for names, need in zip(suiting, gpus, strict=True)]
+            if min(spare) < 0 or len(frozenset().union(*suiting)) < sum(need.count for need in gpus):
+                closed.add(node)
+            elif any(spare):
+                return wanted
+            else:
+                possible = True
+                if others := set.intersection(*(each.get(node, set()) for each in unsuited)):
+                    closed.add(node_admission.gpus_of(node, others))
+    same = tuple(sorted(closed))
+    return [replace(need, closed=same) if need.kind == "gpu" else need for need in wanted] if possible else wanted
+
+
+def _unsuited(need: Need) -> dict[str, set[str]]:
+    """Return the single devices that are closed to a need, by node."""
+    by_node: dict[str, set[str]] = {}
+    for node, _, names in (name.partition("/") for name in need.closed if "/" in name):
+        by_node.setdefault(node, set()).update(names.split(","))
+    return by_node
+
+
 def narrowed(needs: Sequence[Need]) -> tuple[str, ...] | None:
     """Return the GPU models that suit several needs at once, None for any.
 

@@ -82,7 +82,7 @@ def of(
         try:
             rules = constraints.of(planned, wanted, catalog)
             together = _together(wanted) if constraints.on_one_gpu(planned, wanted) else wanted
-            merged.append(_merged(pod, [*together, *plugged], rules))
+            merged.append(_merged(pod, [*needs.united(together, catalog), *plugged], rules))
         except RequestError:
             if not merged:
                 raise

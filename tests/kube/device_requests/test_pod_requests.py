@@ -213,6 +213,14 @@ def test_all_devices_of_a_node_are_those_that_a_selector_leaves() -> None:
     assert [(other.gpus, other.nodes.closed) for other in wanted.alternatives] == [(7, ("h0/gpu-1", "h1"))]
 
 
+def test_requests_that_each_take_all_that_suit_them_may_select_different_gpus() -> None:
+    low = exactly("low", GPU, 1, f"{MODEL} == '{H100}' && {OURS}.index < 2", allocationMode="All")
+    high = exactly("high", GPU, 4, f"{MODEL} == '{H100}' && {OURS}.index >= 4")
+    for wanted in (asks(spec(low, high)), asks(spec(high), spec(low))):
+        assert (wanted.gpus, wanted.gpu_models) == (6, (H100,))
+        assert wanted.nodes.closed == ("a0", "h0/gpu-2,gpu-3", "h1/gpu-2,gpu-3", "v0")
+
+
 REFUSALS: list[tuple[Spec, str, bool]] = [
     (spec(exactly("g", "nobody")), "claim c0: request g: there is no DeviceClass nobody; create it, or", True),
     (spec(exactly("g", GPU, 1, f"{MODEL} == 'B200'")), "request g: no device of the cluster suits", True),
