@@ -112,6 +112,18 @@ def circles(members: Iterable[pods.Pod], known: world.World) -> list[set[str]]:
     return apart
 
 
+def advice(members: Sequence[pods.Pod], known: world.World) -> str:
+    """Say that several pods of a gang count as one, whose sum a refusal names; "" for none."""
+    for pod in members:
+        if beside := followers(pod, known):
+            claim = next(claim.key for claim, _ in _shared([pod], known))
+            return (
+                f"; {len(beside) + 1} pods share ResourceClaim {claim} and so need one node: they count as one pod with "
+                "the requests and node selectors of all of them; for several nodes give each pod a claim of its own"
+            )
+    return ""
+
+
 def sharing(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
     """Return the other living pods of a pod's gang that name a claim of it."""
     gang = known.gangs.gang_of((pod.namespace, pod.name))

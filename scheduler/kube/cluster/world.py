@@ -334,6 +334,8 @@ class World:
             self.look_for(node_admission.Admission((node_admission.Requirement(term.topology, "Exists"),)))
             if term.apart:
                 self.repelling.setdefault(term, set()).add(change.key)
+        for _, term in after.wishes if after is not None and after.claims and not after.node else ():
+            self.look_for(node_admission.Admission((node_admission.Requirement(term.topology, "Exists"),)))
         counted = [pod and (pod.node or pod.pinned, pod.gone, pod.deleting, pod.labels) for pod in (before, after)]
         if counted[0] != counted[1]:
             self.matching.clear()

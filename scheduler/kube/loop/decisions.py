@@ -310,6 +310,8 @@ class Decisions:
         if refusal.reason is reasons.Reason.QUOTA and asked and asked.tenant not in self.machine.ledger.quotas:
             return f"; --quotas names no tenant {asked.tenant}: add it there, or choose one by the label {names.TENANT}"
         rules = pod_rule_advice.text(self.compiled.topology, gang.workload, refusal)
+        if refusal.permanent or refusal.reason in (reasons.Reason.CPU, reasons.Reason.MEMORY):
+            rules += shared_claims.advice([member.pod for member in gang.workload.members], self.known)
         silent = silent_nodes.text(self.known.live, self.compiled.topology, asked, refusal) if asked else ""
         astray = assigned_domains.advice(gang.workload, self.compiled.topology, self.compiled.spellings)
         roles = asked.roles if asked else ()

@@ -38,7 +38,7 @@ class PodSelector:
 
 @dataclass(frozen=True, slots=True, order=True)
 class AffinityTerm:
-    """A required term: the pod runs beside a selected pod, or, where `apart` is true, beside none.
+    """A term of an affinity: the pod runs beside a selected pod, or, where `apart` is true, beside none.
 
     "Beside" means on a node with the same value of the label `topology`.
     """
@@ -125,13 +125,28 @@ def group(selector: PodSelector) -> str:
 
 def _wished_apart(metadata: JsonObject, spec: JsonObject) -> Iterator[AffinityTerm]:
     """Yield the preferred anti-affinity of a pod to its like."""
+    return (term for _, term in _preferred(metadata, spec) if _is_apart_from_like(metadata, term))
+
+
+def wishes(metadata: JsonObject, spec: JsonObject) -> tuple[tuple[int, AffinityTerm], ...]:
+    """Return the preferred affinity of a pod to others with its weights, without what `shared_rules` has."""
+    return tuple(
+        (weight, term) for weight, term in _preferred(metadata, spec) if not _is_apart_from_like(metadata, term)
+    )
+
+
+def _is_apart_from_like(metadata: JsonObject, term: AffinityTerm) -> bool:
     namespace, labels = metadata.get("namespace", ""), metadata.get("labels") or {}
-    field = (spec.get("affinity") or {}).get("podAntiAffinity") or {}
-    for weighted in field.get("preferredDuringSchedulingIgnoredDuringExecution") or ():
-        term = weighted["podAffinityTerm"]
-        selector = _selector(metadata, term)
-        if selector is not None and namespace in selector.namespaces and _holds(selector.labels, labels):
-            yield AffinityTerm(term["topologyKey"], selector, apart=True)
+    return term.apart and namespace in term.pods.namespaces and _holds(term.pods.labels, labels)
+
+
+def _preferred(metadata: JsonObject, spec: JsonObject) -> Iterator[tuple[int, AffinityTerm]]:
+    affinity = spec.get("affinity") or {}
+    for field, apart in (("podAffinity", False), ("podAntiAffinity", True)):
+        for weighted in (affinity.get(field) or {}).get("preferredDuringSchedulingIgnoredDuringExecution") or ():
+            term = weighted["podAffinityTerm"]
+            if (selector := _selector(metadata, term)) is not None:
+                yield int(weighted.get("weight") or 1), AffinityTerm(term["topologyKey"], selector, apart)
 
 
 def _spreads(

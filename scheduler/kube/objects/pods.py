@@ -132,6 +132,8 @@ class Pod:
         Why its kubelet can't make a container of it, "" without such a cause; read of pods with claims only.
     retained : bool
         Whether it is being deleted and has finalizers.
+    wishes : tuple of (int, AffinityTerm)
+        Its preferred affinity to other pods with the weights, without what `shared_rules` has.
     """
 
     namespace: str
@@ -180,6 +182,7 @@ class Pod:
     loose_rules: tuple[gangs.Balance, ...] = ()
     stalled: str = ""
     retained: bool = False
+    wishes: tuple[tuple[int, pod_spreading.AffinityTerm], ...] = ()
 
     @property
     def key(self) -> str:
@@ -311,6 +314,7 @@ def _read_rules(trimmed: bytes, planned: bool) -> Mapping[str, Any]:
         "loose_rules": () if loose == shared else loose,
         "spread": pod_spreading.spread_terms(metadata, spec),
         "affinity": pod_spreading.terms(metadata, spec),
+        "wishes": pod_spreading.wishes(metadata, spec),
         "spreads_of_others": pod_spreading.spreads_of_others(metadata, spec),
         "nodes": _nodes(metadata, spec, planned),
     }

@@ -229,7 +229,8 @@ class GangView:
             return pod
         nodes = allocated_claims.narrowed(volume_nodes.admission(pod, self.known), pod, self.known)
         beside = (*pod_affinity.requirements(pod, self.known), *declared_features.requirements(pod, self.known))
-        if pod.volumes or pod.affinity or beside:
+        nodes = pod_affinity.as_wished(nodes, pod, self.known)
+        if pod.volumes or pod.affinity or pod.wishes or beside:
             gang = self.known.gangs.gang_of((pod.namespace, pod.name))
             if gang is not None:
                 self.known.gangs.sensitive.add(gang.key)

@@ -1,4 +1,4 @@
-"""Required affinity between pods, as node labels that a waiting pod may or may not find.
+"""Affinity between pods, as node labels that a waiting pod may or may not find.
 
 kube-scheduler compares a pod with all others, and asks the others' anti-affinity too. LeaderWorkerSet and JobSet build their
 exclusive placement of such terms. Pods that are pinned count as if they ran on their node.
@@ -31,6 +31,19 @@ The label's value is a hash, and users have written only the annotation.
 def requirements(pod: pods.Pod, known: world.World) -> tuple[Requirement, ...]:
     """Return what the affinity between a pod and the pods of other gangs leaves of the nodes, sorted."""
     return tuple(sorted({*_own(pod, known), *_of_others(pod, known)}))
+
+
+def as_wished(nodes: node_admission.Admission, pod: pods.Pod, known: world.World) -> node_admission.Admission:
+    """Return the nodes of a pod with a wish for each of its preferred terms that selects placed pods of other gangs."""
+    if not pod.wishes:
+        return nodes
+    others, preferred = list(_placed(known.store["pods"], pod, known)), list(nodes.preferred)
+    for weight, term in pod.wishes:
+        if there := _values(term.topology, (other for other in others if selected(term, other, known)), known):
+            preferred.append(
+                (weight, (_requirement(term.topology, "NotIn" if term.apart else "In", tuple(there), ""),))
+            )
+    return replace(nodes, preferred=tuple(sorted(preferred)))
 
 
 def beside(pod: pods.Pod, other: pods.Pod, known: world.World) -> bool:
