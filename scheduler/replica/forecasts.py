@@ -12,7 +12,7 @@ from scheduler.gang.forecasts import past_forecasts, past_gangs, start_times
 from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.loop import control_loop
 from scheduler.kube.objects import pods
-from scheduler.kube.reports import forecast_grounds
+from scheduler.kube.reports import forecast_grounds, true_reasons
 from scheduler.kube.tracking import observers
 from scheduler.kube.views import remade_gangs
 from scheduler.kube.writer import devices_free
@@ -77,7 +77,7 @@ class Forecasts(observers.Listener):
         if not machine.queue.waiting:
             self.loop.expected, self._said, self._recorded = {}, {}, {}
             return
-        asked_at = self.loop.clock()
+        asked_at, numbers = self.loop.clock(), {name: entry.number for name, entry in machine.queue.waiting.items()}
         self.past.ending, self.past.leaving = self._ending(), self._leaving()
         try:
             async with asyncio.timeout(SLOW_S):
@@ -85,11 +85,17 @@ class Forecasts(observers.Listener):
         except (TimeoutError, EOFError, OSError) as problem:
             log.warning("no forecast of starts", problem=str(problem) or type(problem).__name__)
             return
-        left = {name for name in answer if (gang := self.loop.tracked.get(name)) and gang.left}
-        waiting = {name: start for name, start in answer.items() if name in machine.queue.waiting and name not in left}
+        waiting = {name: start for name, start in answer.items() if self._still_waits(name, numbers.get(name))}
         founded = forecast_grounds.founded(machine, waiting, self.past.ending)
         self.loop.expected = self.earlier.say({name: waiting[name] for name in waiting if name in founded}, asked_at)
         self._write_news()
+
+    def _still_waits(self, name: str, number: int | None) -> bool:
+        """Return whether a gang waits for room as it did when a forecast began: it may have run since, or lost its nodes."""
+        entry, gang = self.loop.machine.queue.waiting.get(name), self.loop.tracked.get(name)
+        if entry is None or entry.number != number:
+            return False
+        return not (gang and (gang.left or true_reasons.IN_VAIN in gang.said))
 
     def _ending(self) -> dict[str, float]:
         """Return in how many seconds gangs are gone whose pods are all being deleted and do not come back.

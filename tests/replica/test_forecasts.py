@@ -12,6 +12,7 @@ from scheduler.apiserver import timestamps
 from scheduler.gang import decision_machine, events
 from scheduler.gang.forecasts import past_gangs, start_times
 from scheduler.kube.cluster import foreign_usage
+from scheduler.kube.reports import true_reasons
 from scheduler.replica import forecast_workers, forecasts
 from tests.gang.test_machine_live import core, gang
 from tests.kube import live
@@ -162,3 +163,31 @@ async def test_a_worker_whose_end_was_not_awaited_is_awaited_by_the_next_close()
     ended = process.returncode is not None
     await process.wait()
     assert ended
+
+
+@pytest.mark.parametrize("meanwhile", ["came again", "lost its nodes"])
+async def test_a_slow_forecast_is_not_said_of_a_gang_for_which_it_does_not_hold_any_more(meanwhile: str) -> None:
+    machine = core(mode="quick")
+    machine.handle(events.GangSubmitted(gang("long", 6, expected_s=7200.0)), 0)
+    machine.handle(events.GangSubmitted(gang("next", 6)), 0)
+    tracked = types.SimpleNamespace(left=False, said="")
+
+    class Slow(Worker):
+        async def ask(self, *_: object) -> forecast_workers.Expectations:  # type: ignore[override]
+            if meanwhile == "came again":
+                machine.handle(events.GangCancelled("next"), 1)
+                machine.handle(events.GangSubmitted(gang("next", 6)), 2)
+            else:
+                tracked.said = f"lacks 4 GPUs ({true_reasons.IN_VAIN})"
+            return {"next": start_times.Expected(10, 20, 30)}
+
+    loop = types.SimpleNamespace(
+        machine=machine,
+        foreign=foreign_usage.ForeignUsage(),
+        clock=lambda: 0.0,
+        expected={},
+        tracked={"next": tracked},
+        executor=types.SimpleNamespace(say_expected=lambda *_, quiet: None),
+    )
+    await forecasts.Forecasts(loop, Slow()).renew()  # type: ignore[arg-type]
+    assert not loop.expected

@@ -114,6 +114,11 @@ VOLCANO_TASK = "volcano.sh/task-spec"
 """Annotation or label of pods."""
 PROTECTIONS = {"volcano.sh/preemptable": "false", "kai.scheduler/preemptibility": "non-preemptible"}
 """Annotations or labels of pods and PodGroups, each with the value that forbids their eviction."""
+KAI_QUEUE = "kai.scheduler/queue"
+QUEUES = (KAI_QUEUE, "scheduling.volcano.sh/queue-name")
+"""Labels or annotations by which a pod names the queue of the PodGroup that KAI or Volcano would make for it."""
+KAI_PRIORITY = "priorityClassName"
+"""Label by which a pod names the class of that PodGroup."""
 KAI_SUBGROUP = "kai.scheduler/subgroup-name"
 """Label of pods."""
 OTHER_GANGS = (*UNREAD_GROUPS, names.TASK_GROUP, *names.COUNTED_GROUPS)

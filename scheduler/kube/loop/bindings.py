@@ -75,7 +75,8 @@ class Bindings:
         elif stuck := [pod for pod in starting if self.core.compiled.closed.get(pod.node) == fleet.WITHDRAWN]:
             self.core.executor.say_short(gang, messages.driverless(stuck, self.patience.bind_s))
         elif stalled := [pod for pod in bound if pod.stalled]:
-            self.core.executor.say_short(gang, _stalled(stalled))
+            say = self.core.executor.say_short if len(stalled) < len(bound) else self.core.executor.say_not_started
+            say(gang, _stalled(stalled))
         elif refused:
             self.core.executor.say_not_bound_yet(gang, messages.runs_without(refused))
         else:

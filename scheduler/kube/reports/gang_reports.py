@@ -172,6 +172,10 @@ class GangReports:
         """The gang lacks some of its pods. Its status follows at once, its Events after `QUIET_S`."""
         self._say_seldom(gang, kubernetes_events.Reason.GANG_INCOMPLETE, INCOMPLETE, text)
 
+    def say_not_started(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
+        """The pods of the gang are bound, and none of them can start."""
+        self._say_seldom(gang, kubernetes_events.Reason.GANG_INCOMPLETE, gang_placement.NOT_STARTED, text)
+
     def _say_seldom(
         self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, word: str, text: str
     ) -> None:

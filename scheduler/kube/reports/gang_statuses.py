@@ -16,6 +16,8 @@ def phase(gang: tracked_gangs.TrackedGang) -> gang_placement.Phase:
         return gang_placement.Phase.RUNNING if runs else gang_placement.Phase.REJECTED
     if gang.state is tracked_gangs.State.WRITING:
         return gang_placement.Phase.ALLOCATING
+    if gang.said and gang.reason == gang_placement.NOT_STARTED:
+        return gang_placement.Phase.WAITING
     runs = gang.reason == HIDDEN if gang.plan is None else not gang.said or gang.runs_in(gang.workload)
     return gang_placement.Phase.RUNNING if runs else gang_placement.Phase.WAITING
 

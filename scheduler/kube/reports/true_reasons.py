@@ -24,6 +24,8 @@ SHORTAGES = refusals.SCARCE | {Reason.SHAPE, Reason.PARTITION, Reason.ACCELERATO
 
 IN_VAIN = "they could not hold it even if nothing ran"
 
+OTHERS_FIRST = "; more important gangs still go first"
+
 BY_LEADERS = frozenset({Reason.SEGMENT, Reason.SPREAD})
 """The rules as which the engine is told that a leader needs a domain for itself and its followers."""
 
@@ -95,6 +97,8 @@ def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> r
         return replace(refusal, reason=Reason.RESOURCE, level=entry.gang.constraint.required if entry else "")
     if entry is None:
         return refusal
+    if (drain := machine.drain) and drain.gang == refusal.gang and OTHERS_FIRST not in refusal.detail:
+        refusal = replace(refusal, detail=refusal.detail.replace(f"free: {drain}", f"free: {drain}{OTHERS_FIRST}"))
     if refusal.reason is Reason.QUOTA:
         return _with_closed_nodes(machine, entry, refusal)
     if (astray := _of_places(machine, entry.gang, refusal)) is not refusal:

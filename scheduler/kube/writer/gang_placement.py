@@ -23,6 +23,10 @@ VICTIMS = 64
 """Gangs of an offer that are named."""
 
 
+NOT_STARTED = "NotStarted"
+"""The reason of a gang that has its devices and nodes, and of which no pod can start."""
+
+
 class Phase(Enum):
     """How far a gang is, for people."""
 
@@ -98,8 +102,8 @@ def status(item: Mapping[str, Any], phase: Phase, reason: str, text: str, offere
     plan = item["spec"].get("plan") or {}
     planned, mb_s = plan.get("pods") or (), plan.get("bandwidthMBs", 0)
     before = {condition["type"]: condition for condition in (item.get("status") or {}).get("conditions") or ()}
-    runs = phase is Phase.RUNNING
-    holds = {"Planned": bool(planned), "Allocated": runs, "Released": runs}
+    released = phase is Phase.RUNNING or reason == NOT_STARTED
+    holds = {"Planned": bool(planned), "Allocated": released, "Released": released}
     why = reason or phase.value
     text = text.replace(f"{why}: ", "", 1) if reason else text  # an Event has no other place for the reason
     return {

@@ -523,3 +523,37 @@ def test_no_quota_is_promised_to_a_gang_that_no_node_would_take() -> None:
     assert refusal and refusal.reason is reasons.Reason.QUOTA and "waits" in machine.kept_quotas
     assert "quota alone would not help" in refusal.detail and "is kept" not in refusal.detail
     assert "would not help" not in str(true_reasons.why(machine, "late"))
+
+
+def test_kept_nodes_are_not_promised_before_more_important_gangs() -> None:
+    machine = core(mode="quick", patience_s=10.0)
+    for name in ("runs", "due"):
+        machine.handle(events.GangSubmitted(gang(name, 6)), 0)
+    machine.handle(events.GangSubmitted(gang("important", 6, priority=5)), 20)
+    refusal = true_reasons.why(machine, "due")
+    assert refusal and "kept for it" in refusal.detail
+    assert true_reasons.restated(machine, refusal).detail.count("more important gangs still go first") == 1
+
+
+def test_a_gang_does_not_run_while_none_of_its_pods_can_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        async def status(*states: dict[str, Any]) -> tuple[str, str, set[str]]:
+            for index, state in enumerate(states):
+                containers = [{"name": "main", "image": "typo", "state": state}]
+                town.patch("pods", f"web-{index}", {"status": {"containerStatuses": containers}}, "status")
+            await asyncio.sleep(20)
+            [said] = (record["status"] for record in town.of(truths.RECORDS))
+            return said["phase"], said["reason"], {each["status"] for each in said["conditions"]}
+
+        for index in range(2):
+            town.create("pods", live.pod(f"web-{index}", "web", 2, "gpus-1"))
+        await asyncio.sleep(10)
+        stalled = {"waiting": {"reason": "ImagePullBackOff"}}
+        assert await status(stalled, stalled) == ("Waiting", "NotStarted", {"True"})
+        await town.restart()
+        assert await status() == ("Waiting", "NotStarted", {"True"})
+        assert await status({"running": {}}) == ("Running", "Incomplete", {"True"})
+        assert await status({"running": {}}, {"running": {}}) == ("Running", "Running", {"True"})
+
+    monkeypatch.setattr(towns.Town, "_kubelet", lambda *_: None)
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")

@@ -381,6 +381,27 @@ def test_a_gang_stays_if_it_says_so_in_the_words_of_its_scheduler(
     assert seen.gang and seen.gang.preemptible == leaves and not any(marked_groups.unread(seen, cluster.find))
 
 
+@pytest.mark.parametrize(
+    ("labels", "notes", "tenant", "unread"),
+    [
+        ({"kai.scheduler/queue": "q"}, {}, "q", ""),
+        ({}, {"scheduling.volcano.sh/queue-name": "q"}, "q", ""),
+        ({"kai.scheduler/queue": "q", names.TENANT: "a"}, {}, "a", "kai.scheduler/queue"),
+        ({"kai.scheduler/queue": "other"}, {}, "ml", "kai.scheduler/queue"),
+        ({"kai.scheduler/queue": "default-queue"}, {}, "ml", ""),
+        ({"kai.scheduler/queue": "q", "priorityClassName": "train"}, {}, "q", "spec.priorityClassName"),
+    ],
+)
+def test_the_queue_that_a_pod_names_is_its_tenant_or_is_said_to_have_no_effect(
+    labels: JsonDict, notes: JsonDict, tenant: str, unread: str
+) -> None:
+    cluster = bodies.Cluster()
+    cluster.items[marks.TENANT, "", "q"] = {}
+    seen = cluster.gang(bodies.pod("a-0", labels=labels, annotations=notes))
+    said = "".join(marked_groups.unread(seen, cluster.find))
+    assert seen.gang and seen.gang.tenant == tenant and unread in said and bool(said) == bool(unread)
+
+
 def test_the_label_of_a_job_comes_before_its_queue() -> None:
     cluster, members = owned("job", {"queue": "q"}, **{names.TENANT: "a"})
     cluster.items[marks.TENANT, "", "q"] = {}
@@ -462,5 +483,11 @@ def test_a_pod_group_that_gets_no_pods_without_volcano_is_told_so(lived: Play) -
         await town.restart()
         await asyncio.sleep(40)
         assert told() == ["hangs", "hangs", "job", "job"]
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "ended"}, "spec": {}})
+        make(town, "b-0", {"annotations": {names.VOLCANO_GROUPS[0]: "ended"}, "labels": {}})
+        await asyncio.sleep(10)
+        town.delete("pods", "b-0", 0)
+        await asyncio.sleep(60)
+        assert "ended" not in told()
 
     lived(play, 1)

@@ -154,9 +154,20 @@ def of(pod: pods.Pod, objects: outlines.Objects) -> Group | None:
 
 
 def tenant(members: Iterable[pods.Pod], objects: outlines.Objects) -> str:
-    """Return the tenant on which the PodGroups of some pods agree, "" for none."""
-    named = {group.tenant(objects) for pod in members if (group := of(pod, objects)) and group.item}
+    """Return the tenant on which the PodGroups of some pods agree, or the queues of those without one; "" for none."""
+    named = set()
+    for pod in members:
+        if (group := of(pod, objects)) and group.item:
+            named.add(group.tenant(objects))
+        else:
+            named.update(queue for queue in queues(pod).values() if objects(marks.TENANT, "", queue) is not None)
     return named.pop() if len(named) == 1 else ""
+
+
+def queues(pod: pods.Pod) -> dict[str, str]:
+    """Return the queues that a pod names itself, by the mark that does."""
+    written = ((key, pod.labels.get(key) or pod.annotations.get(key)) for key in marks.QUEUES)
+    return {key: queue for key, queue in written if queue and ("queue", queue) not in WITHOUT_WISH}
 
 
 def priority(members: Sequence[pods.Pod], objects: outlines.Objects) -> int | None:

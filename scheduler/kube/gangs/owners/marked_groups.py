@@ -202,6 +202,7 @@ def unread(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> 
         yield differing
     for each in _pod_groups(members, objects):
         yield from _unread_fields(workload, each, objects)
+    yield from sorted({text for pod in members for text in _unread_wishes(workload, pod, objects)})
     size = len(members) + workload.missing
     for pod in (pod for pod in members if not pod.group):
         mark, group = group_marks.of(pod.labels, pod.annotations), linked_groups.pod_group(pod, objects)
@@ -216,6 +217,18 @@ def unread(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> 
         if mark is not None and group is None and not (mark.counted or _is_whole(identity, size, pod, mark)):
             so = "this pod starts alone" if identity.kind == "Pod" else f"{identity.where} waits for no other pods"
             yield f"{mark.key} makes no gang for Muster, so {so}; {REMEDY}"
+
+
+def _unread_wishes(workload: observed_gangs.ObservedGang, pod: pods.Pod, objects: outlines.Objects) -> Iterator[str]:
+    """Yield what has no effect of the queue and the priority that a pod asks for without a PodGroup."""
+    if workload.gang is None or batch_pod_groups.of(pod, objects):
+        return
+    for key, queue in batch_pod_groups.queues(pod).items():
+        if queue != workload.gang.tenant:
+            yield f"{key} has no effect: the tenant is {workload.gang.tenant}, not {queue}; {QUEUE_REMEDY}"
+    name = pod.labels.get(marks.KAI_PRIORITY) if marks.KAI_QUEUE in pod.labels else None
+    if name and (objects(marks.PRIORITY_CLASS, "", name) or {}).get("value") != workload.gang.priority:
+        yield f"the label {marks.KAI_PRIORITY} is not read; for a priority, name the class in the pods' {PRIORITY}"
 
 
 def _unread_fields(

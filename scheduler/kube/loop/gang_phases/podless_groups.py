@@ -8,14 +8,15 @@ from dataclasses import dataclass, field
 
 from scheduler.kube.cluster import gang_index, mirror, world
 from scheduler.kube.gangs import marks, outlines
-from scheduler.kube.gangs.owners import batch_pod_groups
+from scheduler.kube.gangs.owners import batch_pod_groups, group_marks
 from scheduler.kube.writer import evictors, kubernetes_events
 
 STORE = gang_index.BATCH_GROUPS[marks.VOLCANO_POD_GROUP]
 
 WHY = (
-    "has no pods; if its operator waits for the phase Inqueue, none will come: only Volcano's scheduler writes that. "
-    "Have the operator make PodGroups of scheduling.x-k8s.io instead, or set status.phase of this one to Inqueue"
+    "has no pods; if its job has not ended and its operator waits for the phase Inqueue, none will come: "
+    "only Volcano's scheduler writes that. Then have the operator make PodGroups of scheduling.x-k8s.io instead, "
+    "or set status.phase of this one to Inqueue"
 )
 
 
@@ -40,7 +41,11 @@ class PodlessGroups:
         self._new.update(self.known.store[STORE])
 
     def take(self, change: mirror.Change) -> None:
-        """Take note of a PodGroup that is new, or has the name of an earlier one."""
+        """Take note of a PodGroup that is new, or has the name of an earlier one; and of one that has had a pod."""
+        if change.kind == "pods" and change.after is None and change.before is not None:
+            key = change.key[0], group_marks.named(change.before.labels, change.before.annotations)
+            self._new.discard(key)
+            self._due.pop(key, None)
         if change.kind == STORE:
             before, after = (item and item["metadata"].get("uid") for item in (change.before, change.after))
             if before != after:
