@@ -86,7 +86,7 @@ class GangIndex:
                 self.mark_sensitive()  # terms of pods elsewhere may select it by its labels
             case "inferencepools" if _policy(change.before) != _policy(change.after):
                 self._mark(key for key, identity in self._known.items() if identity.namespace == change.key[0])
-            case kueue.WORKLOADS if change.before and change.after and _concerns_pods(change.before, change.after):
+            case kueue.WORKLOADS if change.before and _concerns_pods(change.before, change.after):
                 self._mark(key for key, identity in self._known.items() if identity.namespace == change.key[0])
             case "podgroups":
                 self._regroup(self._grouped.get(change.key, ()))
@@ -371,6 +371,8 @@ def _for_quorum(pod: pods.Pod | None) -> tuple[str, bool, bool] | None:
     return (group, pod.finished, bool(pod.place)) if group else None
 
 
-def _concerns_pods(before: kueue.Workload, after: kueue.Workload) -> bool:
+def _concerns_pods(before: kueue.Workload, after: kueue.Workload | None) -> bool:
     """Return whether a Workload has got another priority, or has lost the quota on which its pods run."""
+    if after is None:
+        return before.admitted and "Finished" not in before.true
     return before.priority != after.priority or (before.admitted and after.without_quota and not before.without_quota)

@@ -285,6 +285,10 @@ class MissingPods:
         groups = {pod.annotations.get(marks.KUEUE_GROUP) or pod.labels.get(marks.KUEUE_GROUP, "") for pod in members}
         named = groups | {pod.annotations.get(marks.KUEUE_WORKLOAD, "") for pod in members}
         stored = self.core.known.store[kueue.WORKLOADS]
+        managed = any(pod.labels.get(f"{kueue.GROUP}/managed") == "true" for pod in members)
+        deleted = any(name and (workload.identity.namespace, name) not in stored for name in groups)
+        if managed and deleted and kueue.WORKLOADS in self.core.known.store.served:
+            return True
         asked = filter(None, (stored.get((workload.identity.namespace, name)) for name in named))
         # A job says itself that it is suspended. A group of pods has only its Workload to say that it is on hold.
         return any(each.without_quota if each.name in groups else "Evicted" in each.true for each in asked)

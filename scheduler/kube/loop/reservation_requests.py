@@ -16,6 +16,9 @@ from scheduler.model import gangs, names, reasons
 ASKS_AGAIN_S = 60.0
 """Kueue has asked again so long after a Retry, unless the Workload has got no quota since."""
 
+LACKS_PODS = "WaitingForReplacementPods"
+"""The condition of the Workload of a pod group that has lost pods."""
+
 
 @dataclass(slots=True, eq=False)
 class ReservationRequests:
@@ -80,9 +83,9 @@ class ReservationRequests:
                     self.core.declined[key] = gang.reserver, gang
                     self._unasked[key] = now + ASKS_AGAIN_S
                 self._withdraw(gang, now, keep_record=True)
+        self._say_unasked(now)
         self._forget_ended()
         self._say_kept(now)
-        self._say_unasked(now)
         if self.core.answers:  # what was given back started some, and was too little for others
             self.core.known.wake.set()
 
@@ -118,14 +121,26 @@ class ReservationRequests:
     def _say_unasked(self, now: float) -> None:
         """Say that Kueue does not ask any more: what the gang lacked may be free by now."""
         for key, due in list(self._unasked.items()):
-            _, gang = self.core.declined.get(key, ("", None))
+            reserver, gang = self.core.declined.get(key, ("", None))
             if gang is not None and now < due:
                 self.core.registry.look_at(gang, due)
                 continue
             del self._unasked[key]
             tracked = self.core.registry.gangs.get(key)
-            if gang is not None and (tracked is None or self.core.is_answered(tracked)):
+            if gang is None or reserver in self._ended:
+                continue
+            if self._is_deserted(gang, reserver):
+                self._ended.add(reserver)
+            elif tracked is None or self.core.is_answered(tracked):
                 self.core.executor.say_unasked(gang)
+
+    def _is_deserted(self, gang: tracked_gangs.TrackedGang, reserver: str) -> bool:
+        """Return whether only the Workload is left of a pod group: no pod waits, and Kueue makes none."""
+        members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
+        if any(not (pod.deleting or pod.finished) for pod in members):
+            return False
+        workloads = self.core.known.store[kueue.WORKLOADS].values()
+        return any(each.uid == reserver and LACKS_PODS in each.true for each in workloads)
 
     def _say_kept(self, now: float) -> None:
         """Say that devices are kept for pods which Kueue does not let start yet: another check may take minutes."""
@@ -263,7 +278,7 @@ def _held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None, suspe
             if gate != names.GATE and not gate.startswith(f"{kueue.GROUP}/"):
                 return f"the gate {gate} of pod {pod.name} has still to be taken away by its owner"
     if not living and workload is not None and workload.admitted:
-        if "WaitingForReplacementPods" in workload.true:
+        if LACKS_PODS in workload.true:
             return "its pods have to be made anew, by their owner or by hand: Kueue makes none"
         why = ": Kueue has admitted the job and not resumed it yet; if that lasts, see Kueue's log" if suspended else ""
         return f"its pods have still to be made{why}"

@@ -6,6 +6,7 @@ import pytest
 
 from scheduler.apiserver import client, paths
 from scheduler.kube.loop import patience, reservation_requests
+from scheduler.kube.objects import kueue
 from tests.kube import live
 from tests.kube.kueue_admission.test_kueue_whole import (
     admit,
@@ -20,6 +21,7 @@ from tests.kube.kueue_admission.test_kueue_whole import (
     workload_path,
 )
 from tests.kube.loop.test_members_and_bindings import status
+from tests.patience import until
 
 __all__ = ["home"]
 
@@ -161,6 +163,20 @@ async def test_a_refusal_is_not_told_as_news_while_kueue_does_not_ask(
     await admit(home, "ring", 4)
     await state(home, "ring", "Retry")
     await home.api.delete(workload_path("ring"))
+    await no_record(home)
+
+
+async def test_nothing_is_said_to_wait_for_kueue_whose_pods_were_all_deleted(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The Workload of a pod group outlasts its pods."""
+    await declined(home)
+    true = [{"type": "WaitingForReplacementPods", "status": "True"}]
+    await home.api.patch(workload_path("ring", "status"), {"status": {"conditions": true}}, client.MERGE)
+    loop = shell(home)
+    await until(lambda: "WaitingForReplacementPods" in loop.known.store[kueue.WORKLOADS]["default", "job-ring"].true)
+    monkeypatch.setattr(loop._reservations, "_unasked", dict.fromkeys(loop.core.declined, 0.0))
+    loop.known.wake.set()
     await no_record(home)
 
 

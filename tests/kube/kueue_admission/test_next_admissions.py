@@ -196,3 +196,26 @@ async def test_what_the_pods_of_a_plain_group_require_holds_at_the_check(home: l
     await home.start()
     await test_kueue_whole.admit(home, "group", 2)
     assert "no node can hold" in (await test_kueue_whole.state(home, "group", "Retry"))["message"]
+
+
+async def test_the_check_waits_for_the_ending_pod_of_a_group_whose_workload_is_deleted(home: live.Cluster) -> None:
+    await test_kueue_whole.job(home, "group", 1)
+    admitted = [{"type": kind, "status": "True"} for kind in ("QuotaReserved", "Admitted")]
+    await home.api.patch(test_kueue_whole.workload_path("group", "status"), {"status": {"conditions": admitted}})
+    pod = live.pod("a")
+    pod["metadata"] |= {
+        "labels": {"kueue.x-k8s.io/pod-group-name": "job-group", "kueue.x-k8s.io/managed": "true"},
+        "annotations": {"kueue.x-k8s.io/pod-group-total-count": "1"},
+        "finalizers": ["test.example/ends-slowly"],
+    }
+    await home.create(pod)
+    await home.start()
+    host = (await home.bound("a"))["a"]
+    known = test_kueue_whole.shell(home).known
+    await home.api.delete(paths.of("v1", "pods", "default", "a"), grace_s=600)
+    await until(lambda: known.store["pods"]["default", "a"].deleting)
+    await home.api.delete(test_kueue_whole.workload_path("group"))
+    await test_kueue_whole.job(home, "next", 1)
+    await test_kueue_whole.admit(home, "next", 1, {host: 1})
+    said = await home.until(status(home, "job-next", "lacks"))
+    assert serving.ENDING in said["message"]
