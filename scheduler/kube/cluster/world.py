@@ -193,6 +193,8 @@ class World:
         The tenants that the quotas name.
     unmade : dict of key to str
         Why the API server refuses claim templates that the leader has to make.
+    wished : dict of AffinityTerm to list of key
+        Pods that a preferred affinity selects; forgotten with `matching`.
     """
 
     api: client.Client
@@ -231,6 +233,7 @@ class World:
     receivers: dict[str, str] = field(default_factory=dict)
     stalled: dict[str, set[mirror.Key]] = field(default_factory=dict)
     unmade: dict[mirror.Key, str] = field(default_factory=dict)
+    wished: dict[pod_spreading.AffinityTerm, list[mirror.Key]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.live = fleet.Fleet(self.options, self.gangs.mark_waiting, allocated=self._devices_in_use)
@@ -339,6 +342,7 @@ class World:
         counted = [pod and (pod.node or pod.pinned, pod.gone, pod.deleting, pod.labels) for pod in (before, after)]
         if counted[0] != counted[1]:
             self.matching.clear()
+            self.wished.clear()
             self.gangs.mark_sensitive()
 
     def _stall(self, change: mirror.Change) -> None:

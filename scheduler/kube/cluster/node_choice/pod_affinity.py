@@ -37,12 +37,13 @@ def as_wished(nodes: node_admission.Admission, pod: pods.Pod, known: world.World
     """Return the nodes of a pod with a wish for each of its preferred terms that selects placed pods of other gangs."""
     if not pod.wishes:
         return nodes
-    others, preferred = list(_placed(known.store["pods"], pod, known)), list(nodes.preferred)
+    preferred = list(nodes.preferred)
     for weight, term in pod.wishes:
-        if there := _values(term.topology, (other for other in others if selected(term, other, known)), known):
-            preferred.append(
-                (weight, (_requirement(term.topology, "NotIn" if term.apart else "In", tuple(there), ""),))
-            )
+        if term not in known.wished:  # else each pod of a large gang would look at all pods of the cluster
+            known.wished[term] = [key for key, other in known.store["pods"].items() if selected(term, other, known)]
+        if there := _values(term.topology, _placed(known.wished[term], pod, known), known):
+            wish = _requirement(term.topology, "NotIn" if term.apart else "In", tuple(there), "")
+            preferred.append((weight, (wish,)))
     return replace(nodes, preferred=tuple(sorted(preferred)))
 
 
