@@ -28,12 +28,15 @@ def test_a_preferred_affinity_to_other_pods_decides_where_there_is_a_choice(
         first, last = sorted(node["metadata"]["name"] for node in town.of("nodes"))
         for node in (first, last):
             town.patch("nodes", node, {"metadata": {"labels": {"example.com/shelf": node}}})
-        town.create("pods", _wishing(live.pod("reader-0", "reader", 2, "gpus-4"), field, label))
+        town.create("pods", _wishing(live.pod("early", claim="gpus-4"), field, label))  # its wish selects nobody yet
         await asyncio.sleep(5)
+        town.delete("pods", "early")
+        await asyncio.sleep(60)
         there = {"nodeName": last if field == "podAffinity" else first, "containers": [{"name": "c", "image": "c"}]}
         town.create("pods", {"metadata": {"name": "cache", "labels": {"gang": "cache"}}, "spec": there})
         await asyncio.sleep(5)
-        town.create("pods", _wishing(live.pod("reader-1", "reader", 2, "gpus-4"), field, label))
+        for n in range(2):
+            town.create("pods", _wishing(live.pod(f"reader-{n}", "reader", 2, "gpus-4"), field, label))
         await asyncio.sleep(10)
         town.create("pods", _wishing(live.pod("reader-late", claim="gpus-4"), field, label))
         await asyncio.sleep(30)
