@@ -12,6 +12,8 @@ from scheduler.model.claims import DRIVER, MAX_RESULTS, MILLI, Partition
 
 Classes = Mapping[str, device_classes.DeviceClass]
 
+UNSUITED = "no device of the cluster suits its class and selectors"
+
 CLOSED = ("gpu", "mig", "nic")
 """Kinds of which plans leave single devices out: of partitions, those of one GPU."""
 
@@ -269,7 +271,7 @@ def _meaning(
     if not suit:
         none = not any(shape.devices for shape in catalog.shapes)
         why = ": no node publishes any; does the driver run on the GPU nodes?" if none else ""
-        raise RequestError(where, f"no device of the cluster suits its class and selectors{why}", passing=True)
+        raise RequestError(where, f"{UNSUITED}{why}", passing=True)
     kinds = sorted({device.kind for device in suit})
     if len(kinds) > 1:
         raise RequestError(

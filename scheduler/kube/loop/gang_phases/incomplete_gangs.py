@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from scheduler.apiserver import timestamps
 from scheduler.gang import effects, events
+from scheduler.kube.device_requests import needs
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.gangs.owners import marked_groups
 from scheduler.kube.loop import decisions, missing_pods, patience
@@ -83,7 +84,8 @@ class IncompleteGangs:
             if self.core.machine.knows(gang.key):
                 self.core.decide(events.GangCancelled(gang.key), now)
             gang.rejected(invalid=True)
-        self.core.executor.say_problem(gang, problem)
+        left_out = messages.left_out(self.core.compiled) if needs.UNSUITED in problem else ""  # these may have some
+        self.core.executor.say_problem(gang, problem + left_out)
         if gang.reserver:
             self.core.answers[gang.key] = reservation_answer.Reject(problem)
 

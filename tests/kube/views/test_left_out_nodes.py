@@ -1,0 +1,21 @@
+"""A gang hears of the nodes that are no part of the fleet."""
+
+import asyncio
+
+from tests.kube import live
+from tests.kube.days import test_later_runs
+
+
+def test_a_pod_without_suiting_devices_hears_which_nodes_are_left_out(tmp_path, monkeypatch):
+    async def play(town):
+        [name] = [node["metadata"]["name"] for node in town.of("nodes")]
+        town.patch("nodes", name, {"metadata": {"labels": {"topology.kubernetes.io/zone": name}}})
+        await asyncio.sleep(5)
+        pod = live.pod("lone", claim="gpus-4")
+        pod["metadata"]["labels"] = {"gang": "lone"}
+        town.create("pods", pod)
+        await asyncio.sleep(10)
+        [said] = [event["message"] for event in town.of("events") if event["reason"] == "GangInvalid"]
+        assert f"left out: {name} (domain {name} has the name of a node)" in said
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")
