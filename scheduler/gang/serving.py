@@ -277,8 +277,7 @@ class Service:
         if answer.permanent:
             state.drop(entry, answer)
         else:
-            if starts_soon(self.state, entry):
-                answer = replace(answer, detail="; ".join(filter(None, (answer.detail, ENDING))))
+            answer = with_ending_pods(state, entry, answer)
             entry.shape.block(answer, state.snapshot.version)
             state.say(entry, answer)
         return None
@@ -560,6 +559,15 @@ class Service:
             moved = state.queue.waiting[move.running.gang.name]
             state.start(moved, replace(move.placement, gang=moved.gang), now)
         return True
+
+
+def with_ending_pods(
+    state: machine_state.MachineState, entry: queues.Waiting, refusal: reasons.Rejection
+) -> reasons.Rejection:
+    """Return a refusal with `ENDING` if its gang starts soon."""
+    if not starts_soon(state, entry):
+        return refusal
+    return replace(refusal, detail="; ".join(filter(None, (refusal.detail, ENDING))))
 
 
 def starts_soon(state: machine_state.MachineState, entry: queues.Waiting, but: Set[str] = frozenset()) -> bool:

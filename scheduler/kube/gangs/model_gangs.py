@@ -57,9 +57,7 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         preemptible=all(each.preemptible is not False for each in everyone)
         and not _is_protected(above, members, objects),
         apart=outline.apart,
-        preempts=_may_preempt(outline.item)
-        and all(pod.preempts for pod in members)
-        and batch_pod_groups.preempts(members, objects),
+        preempts=_may_preempt(outline.item, members, objects),
         balances=_balances(members),
         movable=outline.identity.kind in REMADE or all(pod.owner.uid and not _has_state(pod) for pod in members),
         expected_s=topology_requests.agreed(
@@ -101,9 +99,7 @@ def with_standing(
         preemptible=gang.preemptible
         and above.preemptible is not False
         and not _is_protected(above, with_devices, objects),
-        preempts=_may_preempt(owner)
-        and all(pod.preempts for pod in with_devices)
-        and batch_pod_groups.preempts(with_devices, objects),
+        preempts=_may_preempt(owner, with_devices, objects),
         resident=_is_resident(living),
     )
 
@@ -117,9 +113,10 @@ def _is_resident(members: Sequence[pods.Pod]) -> bool:
     return any(pod.owner.kind == "DaemonSet" for pod in members)
 
 
-def _may_preempt(owner: JsonObject) -> bool:
-    """Return whether an owner lets others be evicted for its gang; PodGroups have a policy of their own."""
-    return (owner.get("spec") or {}).get("preemptionPolicy") != "Never"
+def _may_preempt(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
+    """Return whether others may be evicted for a gang: its owner, each pod and the class of each PodGroup can forbid it."""
+    allowed = (owner.get("spec") or {}).get("preemptionPolicy") != "Never"
+    return allowed and all(pod.preempts for pod in members) and batch_pod_groups.preempts(members, objects)
 
 
 def _priority(outline: outlines.GangOutline, members: Sequence[pods.Pod], least: int, objects: outlines.Objects) -> int:

@@ -46,9 +46,7 @@ def _with_ending_pods(machine: decision_machine.Machine, refusal: reasons.Reject
     """Return a lack of room with whether pods that end leave enough: the machine says so only in a pass over the queue."""
     if refusal.reason in (Reason.QUOTA, Reason.QUEUED, Reason.SLOW) or serving.ENDING in refusal.detail:
         return refusal
-    if not serving.starts_soon(machine, machine.queue.waiting[refusal.gang]):
-        return refusal
-    return replace(refusal, detail="; ".join(filter(None, (refusal.detail, serving.ENDING))))
+    return serving.with_ending_pods(machine, machine.queue.waiting[refusal.gang], refusal)
 
 
 def _by_kind_of_holder(

@@ -52,7 +52,7 @@ class Taken:
     ----------
     plain, foreign : list of Burst
         Pods without claims, by stock and beside Muster.
-    least : list of Burst
+    limit : list of Burst
         The same beside a Muster that takes no time itself.
     gangs : dict of pods to bursts
     decided_s : dict of pods to seconds
@@ -68,7 +68,7 @@ class Taken:
     plain: list[burst.Burst] = field(default_factory=list)
     lone: list[burst.Burst] = field(default_factory=list)
     foreign: list[burst.Burst] = field(default_factory=list)
-    least: list[burst.Burst] = field(default_factory=list)
+    limit: list[burst.Burst] = field(default_factory=list)
     gangs: dict[int, list[burst.Burst]] = field(default_factory=dict)
     decided_s: dict[int, list[float]] = field(default_factory=dict)
     sync_s: list[float] = field(default_factory=list)
@@ -79,7 +79,7 @@ class Taken:
 
     def bursts(self) -> Iterator[tuple[str, list[burst.Burst]]]:
         yield from (("stock", self.stock), ("plain", self.plain), ("lone", self.lone), ("foreign", self.foreign))
-        yield "least", self.least
+        yield "limit", self.limit
         yield from ((f"gangs of {pods}", gang) for pods, gang in self.gangs.items())
 
 
@@ -108,7 +108,7 @@ class Bench(stock.Bench):
     def ratio(self, fleet: presets.Fleet) -> tuple[float, str]:
         """Return how many times as fast pods are bound with Muster, the median of the rounds."""
         taken = self._taken(fleet)
-        return _median([ours.rate / theirs.rate for theirs, ours in zip(taken.stock, taken.lone, strict=True)])
+        return _times(taken.lone, taken.stock)
 
     def created(self, fleet: presets.Fleet) -> tuple[float, str]:
         """Return pods created per second with Muster's webhook: near the rate of binding, the creator is what is measured."""
@@ -125,12 +125,12 @@ class Bench(stock.Bench):
     def foreign_ratio(self, fleet: presets.Fleet) -> tuple[float, str]:
         """Return how many times as fast pods without claims are bound beside Muster, the median of the rounds."""
         taken = self._taken(fleet)
-        return _median([ours.rate / theirs.rate for theirs, ours in zip(taken.plain, taken.foreign, strict=True)])
+        return _times(taken.foreign, taken.plain)
 
     def foreign_limit(self, fleet: presets.Fleet) -> tuple[float, str]:
         """Return what `foreign_ratio` would be if Muster's own process took no time."""
         taken = self._taken(fleet)
-        return _median([ours.rate / theirs.rate for theirs, ours in zip(taken.plain, taken.least, strict=True)])
+        return _times(taken.limit, taken.plain)
 
     def foreign_cost(self, fleet: presets.Fleet) -> tuple[float, str]:
         """Return the processor time of all programs for a pod without claims, as a multiple of that without Muster."""
@@ -234,8 +234,8 @@ async def _stock(made: clusters.Cluster, api: client.Client, number: int, nodes:
 
 async def _limit(made: clusters.Cluster, api: client.Client, number: int, taken: Taken, ours: product.Product) -> None:
     async with ours.idle():
-        await burst.run(api, f"least-warm-{number}", burst.Shape(WARM_PODS, gpus=0))
-        taken.least.append(await _unclaimed(made, api, f"least-{number}", taken, "limit, no claims"))
+        await burst.run(api, f"limit-warm-{number}", burst.Shape(WARM_PODS, gpus=0))
+        taken.limit.append(await _unclaimed(made, api, f"limit-{number}", taken, "limit, no claims"))
 
 
 async def _unclaimed(made: clusters.Cluster, api: client.Client, name: str, taken: Taken, who: str) -> burst.Burst:
@@ -281,6 +281,10 @@ def _rates(bursts: Sequence[burst.Burst]) -> tuple[float, str]:
     value, spread = _median([each.rate for each in bursts])
     loads = [each.load for each in bursts]
     return value, f"{spread}, load {min(loads):g} to {max(loads):g}"
+
+
+def _times(bursts: Sequence[burst.Burst], by_stock: Sequence[burst.Burst]) -> tuple[float, str]:
+    return _median([ours.rate / theirs.rate for ours, theirs in zip(bursts, by_stock, strict=True)])
 
 
 def _median(values: Sequence[float]) -> tuple[float, str]:

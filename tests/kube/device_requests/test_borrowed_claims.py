@@ -23,9 +23,9 @@ def _pod(name: str, claims: str, gang: str = "", size: int = 1, own: int = 2) ->
     return pod
 
 
-def _share(town: towns.Town) -> None:
+def _share(town: towns.Town, gpus: int = 1) -> None:
     for name in "xy":
-        town.create(towns.CLAIMS, {"metadata": {"name": name}, "spec": live.template(name, 1)["spec"]["spec"]})
+        town.create(towns.CLAIMS, {"metadata": {"name": name}, "spec": live.template(name, gpus)["spec"]["spec"]})
 
 
 def _places(town: towns.Town) -> dict[str, str]:

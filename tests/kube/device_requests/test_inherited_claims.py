@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from scheduler.model import names
-from tests.kube import live
 from tests.kube.days import days, test_later_runs, towns
 from tests.kube.device_requests import test_borrowed_claims
 from tests.kube.loop import test_disruption_budgets, test_kinds_live
@@ -23,8 +22,7 @@ def _create(town: towns.Town, name: str, claims: str, priority: int = 0, gang: s
 
 
 def _share(town: towns.Town) -> None:
-    for name in "xy":
-        town.create(towns.CLAIMS, {"metadata": {"name": name}, "spec": live.template(name, 2)["spec"]["spec"]})
+    test_borrowed_claims._share(town, gpus=2)
 
 
 def _bind(town: towns.Town) -> None:
