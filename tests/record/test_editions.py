@@ -72,6 +72,7 @@ DIGESTS = {
     10: "d0f203ba 60de5513 52e13aa9 69af98ee afef7da9 363cfb89",
     11: "d0f203ba 60de5513 52e13aa9 69af98ee afef7da9 363cfb89",
     12: "d0f203ba 60de5513 52e13aa9 69af98ee afef7da9 363cfb89",
+    13: "d0f203ba 60de5513 52e13aa9 69af98ee afef7da9 363cfb89",
 }
 """By edition, one for each story."""
 
