@@ -43,6 +43,10 @@ COUNTED_GROUPS = (
 
 VOLCANO_GROUPS = ("scheduling.k8s.io/group-name", "scheduling.volcano.sh/group-name")
 KAI_GROUP = "pod-group-name"
+KAI_QUEUE, VOLCANO_QUEUE = "kai.scheduler/queue", "scheduling.volcano.sh/queue-name"
+KAI_PREEMPTIBILITY, VOLCANO_PREEMPTABLE = "kai.scheduler/preemptibility", "volcano.sh/preemptable"
+BATCH_WISHES = (KAI_QUEUE, VOLCANO_QUEUE, KAI_PREEMPTIBILITY, VOLCANO_PREEMPTABLE)
+"""The labels and annotations for KAI and Volcano that Muster follows."""
 
 GROUPED = frozenset(
     {GANG_NAME, JOBSET_NAME, SIGS_GROUP, TASK_GROUP, TASK_GROUPS, KAI_GROUP, *VOLCANO_GROUPS, *COUNTED_GROUPS}

@@ -23,6 +23,9 @@ ANNOTATIONS, LABELS = "annotations", "labels"
 JOBS = ("Job", "CronJob", "JobSet")
 """Kinds of objects that are Jobs, or have templates of some."""
 
+UNWATCHED = ("Deployment", "StatefulSet", "CronJob")
+"""Kinds whose own labels and annotations the scheduler does not read."""
+
 
 @dataclass(frozen=True, slots=True)
 class PodTemplate:
@@ -59,7 +62,8 @@ def decided(body: bytes | bytearray) -> tuple[bytes, admission.AdmissionVerdict]
         text for _, metadata in _metadata(item) for text in unread(_map(metadata, ANNOTATIONS))
     )
     advice = dict.fromkeys(_advice(item)) if new and asked.kind.kind in JOBS else ()
-    warnings = (*problems, *unread_notes, *advice)  # to refuse a change may keep a controller from its work
+    lost = _lost_marks(item) if asked.kind.kind in UNWATCHED else ()
+    warnings = (*problems, *unread_notes, *lost, *advice)  # to refuse a change may keep a controller from its work
     return review.allowed(asked.uid, (), warnings), admission.AdmissionVerdict(warnings=warnings)
 
 
@@ -80,6 +84,14 @@ def _problems(item: JsonObject, where: str) -> Iterator[str]:
     if not any(template.may_have_devices for template in templates):
         everything = {key: text for template in templates for key, text in template.annotations.items()}
         yield from map(str, idle_annotations.faults(everything, where))
+
+
+def _lost_marks(item: JsonObject) -> Iterator[str]:
+    """Yield the marks for Volcano or KAI that an object has and its templates lack: KAI would read them there."""
+    own, *inner = (_map(metadata, LABELS) | _map(metadata, ANNOTATIONS) for _, metadata in _metadata(item))
+    if any(template.may_have_devices for template in _templates(item, "", {})):
+        lost = (key for key in names.BATCH_WISHES if key in own and not any(key in each for each in inner))
+        yield from (f"Muster does not read {key} here: write it on the pod template" for key in lost)
 
 
 def _advice(item: JsonObject) -> Iterator[str]:

@@ -138,3 +138,14 @@ def test_who_creates_a_job_reads_what_keeps_an_eviction_from_ending_it(kind: str
     assert "warnings" not in asked("Deployment", inner)
     del spec["template"]["spec"]["resourceClaims"]
     assert "warnings" not in asked(kind, objects[kind])
+
+
+@pytest.mark.parametrize(
+    ("kind", "on_pods", "warned"), [("Deployment", False, 2), ("Deployment", True, 0), ("Job", False, 0)]
+)
+def test_marks_for_kai_that_would_not_reach_the_scheduler_are_warned_of(kind: str, on_pods: bool, warned: int) -> None:
+    labels = {"kai.scheduler/queue": "q", "kai.scheduler/preemptibility": "non-preemptible"}
+    item = job({}, labels=labels)
+    item["spec"]["template"]["metadata"]["labels"] = labels if on_pods else None
+    answer = asked(kind, item)
+    assert answer["allowed"] and sum("on the pod template" in text for text in answer.get("warnings", ())) == warned

@@ -112,13 +112,23 @@ POD_GROUP_KEYS = {
 """The kind of object that a mark names if the pod carries no minimum."""
 VOLCANO_TASK = "volcano.sh/task-spec"
 """Annotation or label of pods."""
-PROTECTIONS = {"volcano.sh/preemptable": "false", "kai.scheduler/preemptibility": "non-preemptible"}
-"""Annotations or labels of pods and PodGroups, each with the value that forbids their eviction."""
-KAI_QUEUE = "kai.scheduler/queue"
-QUEUES = (KAI_QUEUE, "scheduling.volcano.sh/queue-name")
-"""Labels or annotations by which a pod names the queue of the PodGroup that KAI or Volcano would make for it."""
+VOLCANO_PREEMPTABLE = names.VOLCANO_PREEMPTABLE
+KAI_PREEMPTIBILITY, KAI_PROTECTED = names.KAI_PREEMPTIBILITY, "non-preemptible"
+"""Annotation or label of pods, their owners and PodGroups, and the value that forbids their eviction."""
+KAI_QUEUE = names.KAI_QUEUE
+QUEUES = (KAI_QUEUE, names.VOLCANO_QUEUE)
+"""Labels or annotations by which a pod or its owner names the queue of the PodGroup that KAI or Volcano would make for it."""
 KAI_PRIORITY = "priorityClassName"
-"""Label by which a pod names the class of that PodGroup."""
+"""Label by which they name the class of that PodGroup."""
+BATCH_TOPOLOGIES = (
+    "kai.scheduler/topology-required-placement",
+    "kai.scheduler/topology-preferred-placement",
+    "kai.scheduler/segment-topology-required-placement",
+    "kai.scheduler/segment-topology-preferred-placement",
+    "volcano.sh/network-topology-mode",
+    "volcano.sh/network-topology-highest-tier",
+)
+"""Annotations by which they give it a topology."""
 KAI_SUBGROUP = "kai.scheduler/subgroup-name"
 """Label of pods."""
 OTHER_GANGS = (*UNREAD_GROUPS, names.TASK_GROUP, *names.COUNTED_GROUPS)

@@ -55,7 +55,7 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         constraint=constraint,
         min_member=_minimum(outline, everyone, gang_roles, latest is not None),
         preemptible=all(each.preemptible is not False for each in everyone)
-        and not _is_protected(above, members, objects),
+        and not _is_protected(outline.item, members, objects),
         apart=outline.apart,
         preempts=_may_preempt(outline.item, members, objects),
         balances=_balances(members),
@@ -98,15 +98,15 @@ def with_standing(
         top_priority=most if most > gang.priority else None,
         preemptible=gang.preemptible
         and above.preemptible is not False
-        and not _is_protected(above, with_devices, objects),
+        and not _is_protected(owner, with_devices, objects),
         preempts=_may_preempt(owner, with_devices, objects),
         resident=_is_resident(living),
     )
 
 
-def _is_protected(above: annotations.GangAnnotations, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
+def _is_protected(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
     """Return whether the marks of another scheduler forbid the eviction of a gang whose owner does not allow it."""
-    return not above.preemptible and any(batch_pod_groups.protects(pod, objects) for pod in members)
+    return any(batch_pod_groups.protects(pod, objects, owner) for pod in members)
 
 
 def _is_resident(members: Sequence[pods.Pod]) -> bool:
@@ -285,7 +285,7 @@ def _tenant(outline: outlines.GangOutline, members: Sequence[pods.Pod], objects:
         f"metadata.labels[{names.TENANT}]",
         outlines.latest(members) is not None,
     )
-    above = outlines.labels(outline.item).get(names.TENANT) or batch_pod_groups.tenant(members, objects)
+    above = outlines.labels(outline.item).get(names.TENANT) or batch_pod_groups.tenant(members, objects, outline.item)
     return outlines.tenant(objects, outline.identity.namespace, tenant or "", above)
 
 

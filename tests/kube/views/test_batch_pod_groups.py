@@ -367,6 +367,15 @@ def test_queue_and_priority_hold_whatever_the_pods_are_planned_as(owner: str) ->
         (VOLCANO, {"annotations": {"volcano.sh/preemptable": "true"}}, {}, {}, True),
         (VOLCANO, {"annotations": {"volcano.sh/preemptable": "false"}}, {}, {}, False),
         (VOLCANO, {"labels": {"volcano.sh/preemptable": "False"}}, {}, {}, False),
+        (VOLCANO, {"labels": {"volcano.sh/preemptable": "0"}}, {}, {}, False),
+        (VOLCANO, {"labels": {"volcano.sh/preemptable": "no"}}, {}, {}, False),
+        (
+            VOLCANO,
+            {"annotations": {"volcano.sh/preemptable": "t"}, "labels": {"volcano.sh/preemptable": "false"}},
+            {},
+            {},
+            True,
+        ),
         (VOLCANO, {}, {"annotations": {"volcano.sh/preemptable": "false"}}, {}, False),
         (VOLCANO, {"annotations": {"volcano.sh/preemptable": "false", names.PREEMPTIBLE: "true"}}, {}, {}, True),
         (KAI, {"labels": {"kai.scheduler/preemptibility": "non-preemptible"}}, {}, {}, False),
@@ -390,6 +399,11 @@ def test_a_gang_stays_if_it_says_so_in_the_words_of_its_scheduler(
         ({"kai.scheduler/queue": "other"}, {}, "ml", "kai.scheduler/queue"),
         ({"kai.scheduler/queue": "default-queue"}, {}, "ml", ""),
         ({"kai.scheduler/queue": "q", "priorityClassName": "train"}, {}, "q", "spec.priorityClassName"),
+        ({"priorityClassName": "high"}, {}, "ml", "spec.priorityClassName"),
+        ({"priorityClassName": "no-class"}, {}, "ml", ""),
+        ({"kai.scheduler/queue": "other"}, {names.GANG_NAME: "g", names.GANG_SIZE: "1"}, "ml", "kai.scheduler/queue"),
+        ({}, {"volcano.sh/network-topology-highest-tier": "1"}, "ml", names.REQUIRED_LEVEL),
+        ({}, {"volcano.sh/network-topology-highest-tier": "1", names.REQUIRED_LEVEL: "rack"}, "ml", ""),
     ],
 )
 def test_the_queue_that_a_pod_names_is_its_tenant_or_is_said_to_have_no_effect(
@@ -397,9 +411,39 @@ def test_the_queue_that_a_pod_names_is_its_tenant_or_is_said_to_have_no_effect(
 ) -> None:
     cluster = bodies.Cluster()
     cluster.items[marks.TENANT, "", "q"] = {}
+    cluster.items[marks.PRIORITY_CLASS, "", "high"] = {"value": 9}
     seen = cluster.gang(bodies.pod("a-0", labels=labels, annotations=notes))
     said = "".join(marked_groups.unread(seen, cluster.find))
     assert seen.gang and seen.gang.tenant == tenant and unread in said and bool(said) == bool(unread)
+
+
+@pytest.mark.parametrize("owner", ["job", "job of a named gang", "jobset", "lws"])
+def test_the_marks_of_an_owner_hold_for_its_pods_or_are_said_to_have_no_effect(owner: str) -> None:
+    named = {names.GANG_NAME: "g", names.GANG_SIZE: "2"} if "named" in owner else {}
+    item, members = {
+        "jobset": (bodies.jobset({"w": bodies.role(1, 2)}), bodies.jobset_pods("w", [0], 2)),
+        "lws": (bodies.lws(2), bodies.lws_pods(1, range(2), 2)),
+    }.get(owner) or (
+        bodies.job("train", bodies.job_spec(2)),
+        bodies.job_pods("train", range(2), annotations=named, labels={"kai.scheduler/queue": "second"}),
+    )
+    item["metadata"] |= {
+        "labels": {
+            "kai.scheduler/queue": "q",
+            "kai.scheduler/preemptibility": "non-preemptible",
+            "priorityClassName": "build",
+        },
+        "annotations": {"kai.scheduler/topology-required-placement": "rack"},
+    }
+    cluster = bodies.Cluster(item)
+    cluster.items[marks.TENANT, "", "q"] = cluster.items[marks.TENANT, "", "second"] = {}
+    seen = cluster.gang(*members)
+    assert seen.gang and (seen.gang.tenant, seen.gang.preemptible) == ("q", False)
+    level, priority = marked_groups.unread(seen, cluster.find)
+    assert "topology-required-placement is not read" in level and "priorityClassName is not read" in priority
+    item["metadata"]["annotations"][names.PREEMPTIBLE] = "true"
+    seen = cluster.gang(*members)
+    assert seen.gang and seen.gang.preemptible
 
 
 def test_the_label_of_a_job_comes_before_its_queue() -> None:
@@ -467,7 +511,7 @@ def test_a_pod_group_that_gets_no_pods_without_volcano_is_told_so(lived: Play) -
 
         await serve(town, VOLCANO)
         uid = town.create("configmaps", {"metadata": {"name": "job"}})["metadata"]["uid"]
-        owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "job", "uid": uid, "controller": True}
+        owner = {"apiVersion": "kubeflow.org/v1", "kind": "PyTorchJob", "name": "job", "uid": uid, "controller": True}
         town.create(STORAGE[VOLCANO], {"metadata": {"name": "hangs", "ownerReferences": [owner]}, "spec": {}})
         for name in ("g", "held", "inqueue"):
             town.create(STORAGE[VOLCANO], {"metadata": {"name": name}, "spec": {}})
@@ -488,6 +532,8 @@ def test_a_pod_group_that_gets_no_pods_without_volcano_is_told_so(lived: Play) -
         await asyncio.sleep(10)
         town.delete("pods", "b-0", 0)
         await asyncio.sleep(60)
+        await town.restart()
+        await asyncio.sleep(40)
         assert "ended" not in told()
 
     lived(play, 1)

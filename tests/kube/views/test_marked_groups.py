@@ -58,7 +58,7 @@ def test_each_task_group_starts_with_its_own_minimum() -> None:
     first = bodies.pod("first", annotations=tasks("a", a=1, b=1), claims=claims)
     second, third = (bodies.pod(f"of-{own}", annotations=tasks(own), claims=claims) for own in "ab")
     assert names.TASK_GROUPS in bodies.Cluster().gang(second).waiting_for
-    assert bodies.Cluster().gang(first, second).waiting_for == "1 of 1 pod of task group b"
+    assert bodies.Cluster().gang(first, second).waiting_for == "1 pod of task group b"
     whole = bodies.Cluster().gang(first, second, third)
     assert whole.complete and whole.gang and (whole.gang.size, whole.gang.minimum) == (3, 2)
     assert [(role.name, role.count) for role in whole.gang.roles] == [("b", 1), ("a", 2)]

@@ -9,7 +9,7 @@ from typing import Any
 
 from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonDict, JsonObject
-from scheduler.kube.gangs import marks, outlines
+from scheduler.kube.gangs import batch_marks, marks, outlines
 from scheduler.kube.gangs.owners import group_marks
 from scheduler.kube.objects import pods
 from scheduler.model import names
@@ -21,13 +21,13 @@ VERSIONS = {
     marks.SIGS_POD_GROUP: "scheduling.x-k8s.io/v1alpha1",
 }
 
-WITHOUT_WISH = (("queue", "default"), ("queue", "default-queue"), ("preemptibility", "preemptible"))
+WITHOUT_WISH = (*(("queue", name) for name in batch_marks.DEFAULT_QUEUES), ("preemptibility", "preemptible"))
 """Fields with values that ask for nothing which Muster does not do."""
 
 BOOKKEEPING = ("parallelism", "completions", "backoffLimit", "markUnschedulable", "schedulingBackoff")
 """Fields of KAI that say nothing about where and when pods start."""
 
-PROTECTION = ("preemptibility", "non-preemptible")
+PROTECTION = ("preemptibility", marks.KAI_PROTECTED)
 """The field of KAI that forbids evictions, with that value."""
 
 LEVEL = "requiredTopologyLevel"
@@ -153,21 +153,16 @@ def of(pod: pods.Pod, objects: outlines.Objects) -> Group | None:
     return Group(kind, pod.namespace, mark.name, item) if item is not None or awaited else None
 
 
-def tenant(members: Iterable[pods.Pod], objects: outlines.Objects) -> str:
+def tenant(members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonObject | None = None) -> str:
     """Return the tenant on which the PodGroups of some pods agree, or the queues of those without one; "" for none."""
     named = set()
     for pod in members:
         if (group := of(pod, objects)) and group.item:
             named.add(group.tenant(objects))
         else:
-            named.update(queue for queue in queues(pod).values() if objects(marks.TENANT, "", queue) is not None)
+            queues = batch_marks.queues(batch_marks.carriers(pod, objects, owner)).values()
+            named.update(queue for queue in queues if objects(marks.TENANT, "", queue) is not None)
     return named.pop() if len(named) == 1 else ""
-
-
-def queues(pod: pods.Pod) -> dict[str, str]:
-    """Return the queues that a pod names itself, by the mark that does."""
-    written = ((key, pod.labels.get(key) or pod.annotations.get(key)) for key in marks.QUEUES)
-    return {key: queue for key, queue in written if queue and ("queue", queue) not in WITHOUT_WISH}
 
 
 def priority(members: Sequence[pods.Pod], objects: outlines.Objects) -> int | None:
@@ -182,15 +177,13 @@ def preempts(members: Iterable[pods.Pod], objects: outlines.Objects) -> bool:
     return all((_priority_class(pod, objects) or {}).get("preemptionPolicy") != "Never" for pod in members)
 
 
-def protects(pod: pods.Pod, objects: outlines.Objects = lambda *_: None) -> bool:
-    """Return whether a pod or its PodGroup forbids its eviction in the words of another scheduler; Muster's come first."""
+def protects(pod: pods.Pod, objects: outlines.Objects = lambda *_: None, owner: JsonObject | None = None) -> bool:
+    """Return whether a pod, an owner or its PodGroup forbids its eviction in another scheduler's words; Muster's come first."""
     group = of(pod, objects)
-    item = (group and group.item) or {}
-    written = pod.annotations, pod.labels, outlines.annotations(item), outlines.labels(item)
-    if any(names.PREEMPTIBLE in notes for notes in (pod.annotations, outlines.annotations(item))):
+    items = [*batch_marks.carriers(pod, objects, owner), (group and group.item) or {}]
+    if any(outlines.annotations(item).get(names.PREEMPTIBLE) == "true" for item in items):
         return False
-    marked = (each.get(key, "").lower() == value for each in written for key, value in marks.PROTECTIONS.items())
-    return any(marked) or (group is not None and PROTECTION in group.spec.items())
+    return any(map(batch_marks.protects, items)) or (group is not None and PROTECTION in group.spec.items())
 
 
 def _priority_class(pod: pods.Pod, objects: outlines.Objects) -> JsonObject | None:

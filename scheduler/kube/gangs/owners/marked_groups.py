@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 
 from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
-from scheduler.kube.gangs import marks, observed_gangs, outlines
+from scheduler.kube.gangs import batch_marks, marks, observed_gangs, outlines
 from scheduler.kube.gangs.owners import (
     batch_pod_groups,
     group_marks,
@@ -31,6 +31,8 @@ INSTEAD = f"it goes by the pods' tenant, their priorityClassName and the annotat
 QUEUE = "spec.queue"
 
 QUEUE_REMEDY = f"for a queue's quota, name it as a tenant in --quotas and in the pods' label {names.TENANT}"
+
+LEVEL_REMEDY = f"for a topology, name a node label in the annotation {names.REQUIRED_LEVEL} or {names.PREFERRED_LEVEL}"
 
 PRIORITY = "spec.priorityClassName"
 
@@ -196,13 +198,13 @@ def unread(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> 
     So it does for the fields of its PodGroup that have no effect.
     """
     identity, members = workload.identity, [member.pod for member in workload.members]
+    yield from sorted({text for pod in members for text in _unread_wishes(workload, pod, objects)})
     if identity.kind not in (*OWN_GANGS, marks.MARKED_GROUP, marks.SIGS_POD_GROUP):
         return
     if differing := disagreement(workload, objects):
         yield differing
     for each in _pod_groups(members, objects):
         yield from _unread_fields(workload, each, objects)
-    yield from sorted({text for pod in members for text in _unread_wishes(workload, pod, objects)})
     size = len(members) + workload.missing
     for pod in (pod for pod in members if not pod.group):
         mark, group = group_marks.of(pod.labels, pod.annotations), linked_groups.pod_group(pod, objects)
@@ -220,15 +222,22 @@ def unread(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> 
 
 
 def _unread_wishes(workload: observed_gangs.ObservedGang, pod: pods.Pod, objects: outlines.Objects) -> Iterator[str]:
-    """Yield what has no effect of the queue and the priority that a pod asks for without a PodGroup."""
+    """Yield what has no effect of all that a pod and its owners ask for without a PodGroup."""
     if workload.gang is None or batch_pod_groups.of(pod, objects):
         return
-    for key, queue in batch_pod_groups.queues(pod).items():
+    items = batch_marks.carriers(pod, objects)
+    for key, queue in batch_marks.queues(items).items():
         if queue != workload.gang.tenant:
             yield f"{key} has no effect: the tenant is {workload.gang.tenant}, not {queue}; {QUEUE_REMEDY}"
-    name = pod.labels.get(marks.KAI_PRIORITY) if marks.KAI_QUEUE in pod.labels else None
-    if name and (objects(marks.PRIORITY_CLASS, "", name) or {}).get("value") != workload.gang.priority:
+    name = batch_marks.written(items, marks.KAI_PRIORITY)
+    named = objects(marks.PRIORITY_CLASS, "", name) if name else None
+    of_kai = name and (named or batch_marks.written(items, marks.KAI_QUEUE))  # the label has no prefix
+    if of_kai and (named or {}).get("value") != workload.gang.priority:
         yield f"the label {marks.KAI_PRIORITY} is not read; for a priority, name the class in the pods' {PRIORITY}"
+    asked = (workload.gang.constraint, *(role.constraint for role in workload.gang.roles))
+    if not any(each.required or each.preferred for each in asked):
+        keys = (key for key in marks.BATCH_TOPOLOGIES if batch_marks.written(items, key))
+        yield from (f"{key} is not read; {LEVEL_REMEDY}" for key in keys)
 
 
 def _unread_fields(

@@ -48,8 +48,7 @@ def applied(whole: outlines.GangOutline, tasks: Tasks | None, beside: Iterable[p
     part = replace(part, seated=seated, task_minimums={name: needs[name] for name in tasks.minimums})
     lacks = needs - Counter(map(tasks.of, living))
     words = ", ".join(
-        tasks.awaited.get(name)
-        or f"{lacks[name]} of {reasons.counted(tasks.minimums[name], 'pod')} of {tasks.noun} {name}"
+        tasks.awaited.get(name) or f"{_some_of(lacks[name], tasks.minimums[name])} of {tasks.noun} {name}"
         for name in sorted(lacks)
     )
     if any(pod.released for pod in living):
@@ -59,6 +58,10 @@ def applied(whole: outlines.GangOutline, tasks: Tasks | None, beside: Iterable[p
         return replace(whole, parts=(part,))
     part = replace(part, slots=range(count), full=count, numbers=ranks.numbers_left(members, count))
     return replace(whole, parts=(part,), lacks=words)
+
+
+def _some_of(missing: int, least: int) -> str:
+    return reasons.counted(least, "pod") if missing == least else f"{missing} of {least} pods"
 
 
 def lacking(tasks: Tasks | None, members: Iterable[pods.Pod], beside: Iterable[pods.Pod]) -> int:

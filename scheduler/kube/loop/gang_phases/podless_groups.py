@@ -1,4 +1,4 @@
-"""Says why a PodGroup of Volcano may get no pods: Kubeflow's operators wait for a phase that only Volcano writes.
+"""Says why a PodGroup of Volcano may get no pods: some operators wait for a phase that only Volcano writes.
 
 Muster does not write that phase: where Volcano runs too, its jobs would get past their queues.
 """
@@ -6,6 +6,7 @@ Muster does not write that phase: where Volcano runs too, its jobs would get pas
 import math
 from dataclasses import dataclass, field
 
+from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.cluster import gang_index, mirror, world
 from scheduler.kube.gangs import marks, outlines
 from scheduler.kube.gangs.owners import batch_pod_groups, group_marks
@@ -13,10 +14,13 @@ from scheduler.kube.writer import evictors, kubernetes_events
 
 STORE = gang_index.BATCH_GROUPS[marks.VOLCANO_POD_GROUP]
 
+WAITING = ("kubeflow.org/v1", "batch.volcano.sh/v1alpha1")
+"""The APIs of jobs whose operators wait for that phase. They delete the PodGroup when its job ends."""
+
 WHY = (
     "has no pods; if its job has not ended and its operator waits for the phase Inqueue, none will come: "
-    "only Volcano's scheduler writes that. Then have the operator make PodGroups of scheduling.x-k8s.io instead, "
-    "or set status.phase of this one to Inqueue"
+    "only Volcano's scheduler writes that. Then set status.phase of this one to Inqueue, "
+    "or have the operator make PodGroups of scheduling.x-k8s.io instead, if it can"
 )
 
 
@@ -38,7 +42,8 @@ class PodlessGroups:
     _due: dict[mirror.Key, float] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        self._new.update(self.known.store[STORE])
+        # Any other group from before this leader may have had its pods, and outlived them.
+        self._new.update(key for key, item in self.known.store[STORE].items() if _is_awaited(item))
 
     def take(self, change: mirror.Change) -> None:
         """Take note of a PodGroup that is new, or has the name of an earlier one; and of one that has had a pod."""
@@ -77,3 +82,8 @@ class PodlessGroups:
         )
         for subject in subjects:
             self.record(subject, kubernetes_events.Reason.GANG_INCOMPLETE, f"{group.where} {WHY}")
+
+
+def _is_awaited(item: JsonObject) -> bool:
+    """Return whether the owner of a PodGroup is known to make no pods before a verdict."""
+    return any(each.get("apiVersion") in WAITING for each in item["metadata"].get("ownerReferences") or ())
