@@ -36,18 +36,18 @@ class Forecasts(observers.Listener):
 
     Attributes
     ----------
-    _said : dict of gang to Expected
-        What its status has.
-    _recorded : dict of gang to (Expected, float)
-        What its last Event has, and when that was.
+    _said : dict of gang to Expected or None
+        What its status has; None where that is of an earlier leader.
+    _recorded : dict of gang to (Expected or None, float)
+        What its last Event has, and when that was; None once that is taken back.
     """
 
     loop: control_loop.ControlLoop
     worker: forecast_workers.Worker = field(default_factory=forecast_workers.Worker)
     past: past_gangs.PastGangs = field(init=False)
     earlier: past_forecasts.PastForecasts = field(default_factory=past_forecasts.PastForecasts)
-    _said: dict[str, start_times.Expected] = field(default_factory=dict)
-    _recorded: dict[str, tuple[start_times.Expected, float]] = field(default_factory=dict)
+    _said: dict[str, start_times.Expected | None] = field(default_factory=dict)
+    _recorded: dict[str, tuple[start_times.Expected | None, float]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         now = self.loop.clock()
@@ -61,6 +61,7 @@ class Forecasts(observers.Listener):
 
     async def run(self) -> None:
         """Forecast until cancelled."""
+        self._said = dict.fromkeys(self.loop.executor.writer.records.forecast)
         observer = self.loop.executor.observer
         observer.listeners += (self,)  # only now: what waited when this term began did not come just then
         try:
@@ -75,7 +76,8 @@ class Forecasts(observers.Listener):
         """Forecast once."""
         machine = self.loop.machine
         if not machine.queue.waiting:
-            self.loop.expected, self._said, self._recorded = {}, {}, {}
+            self.loop.expected = {}
+            self._write_news()
             return
         asked_at, numbers = self.loop.clock(), {name: entry.number for name, entry in machine.queue.waiting.items()}
         self.past.ending, self.past.leaving = self._ending(), self._leaving()
@@ -124,13 +126,19 @@ class Forecasts(observers.Listener):
                 leaving[holder] = left_s
         return leaving
 
+    def _withdraw(self, name: str) -> None:
+        """Take back what was said of a gang that has not started; it may have left the queue, for lack of a pod say."""
+        gang, (recorded, recorded_at) = self.loop.tracked.get(name), self._recorded.get(name, (None, -math.inf))
+        if gang is not None and name not in self.loop.machine.held:
+            self._recorded[name] = None, recorded_at
+            self.loop.executor.say_unexpected(gang, quiet=recorded is None)
+
     def _write_news(self) -> None:
         """Write down which gangs are expected at another time than was written, or not any more."""
         now, expected = self.loop.clock(), self.loop.expected
         for name in self._said.keys() - expected.keys():
             del self._said[name]
-            if name in self.loop.machine.queue.waiting and name in self.loop.tracked:
-                self.loop.executor.say_unexpected(self.loop.tracked[name])
+            self._withdraw(name)
         self._recorded = {
             name: recorded for name, recorded in self._recorded.items() if name in self.loop.machine.queue.waiting
         }

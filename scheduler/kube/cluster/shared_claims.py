@@ -124,6 +124,18 @@ def advice(members: Sequence[pods.Pod], known: world.World) -> str:
     return ""
 
 
+def restated(refusal: reasons.Rejection, members: Sequence[pods.Pod], known: world.World) -> reasons.Rejection:
+    """Return a refusal that does not call the sum of several pods what one pod asks for: the engine sees only one."""
+    for pod in members if refusal.reason is reasons.Reason.POD_TOO_LARGE else ():
+        if beside := followers(pod, known):
+            whole = together(pod, beside)
+            for amount in (whole.cpu_milli, whole.memory_mib, *dict(whole.resources).values()):
+                if (one := f"one pod asks for {amount} ") in refusal.detail:
+                    several = f"{len(beside) + 1} pods ask together for {amount} "
+                    return replace(refusal, detail=refusal.detail.replace(one, several))
+    return refusal
+
+
 def sharing(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
     """Return the other living pods of a pod's gang that name a claim of it."""
     gang = known.gangs.gang_of((pod.namespace, pod.name))

@@ -64,6 +64,8 @@ class Decisions:
         What Kueue gets as answer at the end of the turn, for gangs without room.
     declined : dict of gang key to (str, TrackedGang)
         Gangs without pods for which Kueue was told to wait, with the UID of the Workload.
+    told_of_workloads : dict of (namespace, name) to set of gang key
+        Gangs whose status says what a Workload waits for.
     room_appeared : bool
         Whether anything was given back since the last turn.
     evicted : list of Pod
@@ -80,6 +82,7 @@ class Decisions:
     compiled: fleet.Compiled
     answers: dict[str, reservation_answer.Answer] = field(default_factory=dict)
     declined: dict[str, tuple[str, tracked_gangs.TrackedGang]] = field(default_factory=dict)
+    told_of_workloads: dict[tuple[str, str], set[str]] = field(default_factory=dict, init=False)
     room_appeared: bool = False
     evicted: list[pods.Pod] = field(default_factory=list)
     overdue: overdue_pods.OverduePods = field(init=False)
@@ -336,6 +339,7 @@ class Decisions:
                 gang.rejected()
                 self.places.leave(gang.key)
                 left_out = "" if rejection.reason is reasons.Reason.QUOTA else messages.left_out(self.compiled)
+                rejection = shared_claims.restated(rejection, [each.pod for each in gang.workload.members], self.known)
                 advice = self._advice(gang, rejection)
                 self.executor.say_rejected(gang, rejection, left_out + advice)
                 text = messages.refusal_text(rejection) + advice

@@ -61,10 +61,13 @@ class MissingPods:
         if now >= said_at:
             gang.runs_short()
             overdue = self.core.overdue.text(member.pod for member in gang.workload.members)
-            text = self._end(gang) if ends else messages.short(gang, lost, kept_s, self._nodeless(gang))
-            full = "" if ends or gang.growth else used_quotas.in_the_way(self.core.view, gang.workload)
-            quota = f"; {full}; raise it, or wait until others end" if full else ""
-            self.core.executor.say_short(gang, text + quota + overdue + self.blocked_names(gang))
+            if ends:
+                self.say_end(gang, overdue)
+            else:
+                text = messages.short(gang, lost, kept_s, self._nodeless(gang))
+                full = "" if gang.growth else used_quotas.in_the_way(self.core.view, gang.workload)
+                quota = f"; {full}; raise it, or wait until others end" if full else ""
+                self.core.executor.say_short(gang, text + quota + overdue + self.blocked_names(gang))
         else:
             self.core.registry.look_at(gang, said_at)
         if (keeps or waits) and kept_s and not over:
@@ -190,7 +193,36 @@ class MissingPods:
         elif not gang.reserver and gang.key not in self.core.declined:
             overdue = self.core.overdue.text(member.pod for member in gang.workload.members)
             if overdue or gang.workload.identity.kind != "Pod":  # a lone pod that ends in time is no news
-                self.core.executor.say_short(gang, self._end(gang) + overdue)
+                self.say_end(gang, overdue)
+
+    def is_stopped(self, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether the pods that ran are being deleted, and their owner wants no others: the gang waits for nothing."""
+        ran = [member.pod for member in workload.members if member.pod.node and not member.pod.gone]
+        ending = bool(ran) and all(pod.deleting for pod in ran)
+        return ending and bool(remade_gangs.stopped_by(self.core.view, workload.identity))
+
+    def say_end(self, gang: tracked_gangs.TrackedGang, overdue: str) -> None:
+        """Say what is left of a gang whose owner has ended, is suspended or is gone; warn only of pods that stay."""
+        identity = gang.workload.identity
+        owner = identity.kind, identity.namespace, identity.owner
+        left = [member.pod for member in gang.workload.members if member.pod.node and not member.pod.gone]
+        stays = [pod for pod in left if not pod.deleting]
+        if stays and self.core.view.object(*owner) is None:
+            text = f"the gang runs on without {observed_gangs.called(*owner)}, which is gone"
+        elif stays:
+            text = (
+                f"{observed_gangs.called(*owner)} has no use for the gang now, but has not deleted pod {stays[0].name}, "
+                "which keeps its devices until somebody does"
+            )
+        else:
+            holders = reasons.counted(
+                sum(bool(pod.claims) for pod in left), "pod still has its", "pods still have their"
+            )
+            why = remade_gangs.stopped_by(self.core.view, identity)
+            why = why or ("it has lost its quota in Kueue" if self._has_lost_quota(gang.workload) else "")
+            text = f"the gang ends: {holders} devices{why and f'; {why}'}"
+        say = self.core.executor.say_short if stays or overdue else self.core.executor.say_ending
+        say(gang, text + overdue)
 
     def say_reserved(self, gang: tracked_gangs.TrackedGang, obstacle: str, now: float) -> None:
         """Say after a while why devices are kept for a gang and not given to its pods."""
@@ -263,21 +295,6 @@ class MissingPods:
         """Return whether the owner makes no pods now, as a suspended Job: nothing is kept for the next ones."""
         remade = identity.kind in model_gangs.REMADE
         return remade and not remade_gangs.comes_back(self.core.view, identity)
-
-    def _end(self, gang: tracked_gangs.TrackedGang) -> str:
-        """Say what is left of a gang whose owner has ended, is suspended or is gone."""
-        owner = gang.workload.identity.kind, gang.workload.identity.namespace, gang.workload.identity.owner
-        left = [member.pod for member in gang.workload.members if member.pod.node and not member.pod.gone]
-        stays = [pod for pod in left if not pod.deleting]
-        if stays and self.core.view.object(*owner) is None:
-            return f"the gang runs on without {observed_gangs.called(*owner)}, which is gone"
-        if stays:
-            return (
-                f"{observed_gangs.called(*owner)} has no use for the gang now, but has not deleted pod {stays[0].name}, "
-                "which keeps its devices until somebody does"
-            )
-        holders = sum(bool(pod.claims) for pod in left)
-        return f"the gang ends: {reasons.counted(holders, 'pod still has its', 'pods still have their')} devices"
 
     def _has_lost_quota(self, workload: observed_gangs.ObservedGang) -> bool:
         """Return whether the pods have lost their quota: the next ones wait in Kueue, or are not made before their turn."""

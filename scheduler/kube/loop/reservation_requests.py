@@ -1,5 +1,6 @@
 """Keeps devices for gangs whose pods do not exist yet, as Kueue's admission check asks."""
 
+import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
@@ -7,6 +8,7 @@ from scheduler.gang import events, replacements
 from scheduler.kube.cluster import mirror
 from scheduler.kube.gangs import identities, observed_gangs
 from scheduler.kube.loop import decisions, gang_updates, patience, room_search
+from scheduler.kube.loop.gang_phases import queued_groups
 from scheduler.kube.objects import kueue, pods
 from scheduler.kube.reports import reservation_answer, true_reasons
 from scheduler.kube.tracking import messages, tracked_gangs
@@ -30,6 +32,8 @@ class ReservationRequests:
         When it is to be said that devices are kept for a gang.
     _obstacles : dict of gang key to str
         What was last said to keep the pods from those devices.
+    _unrecorded : dict of gang key to float
+        When that has lasted long enough for an Event: every start passes several obstacles in moments.
     _unasked : dict of gang key to float
         When it is to be said that a refusal is an old one.
     _ended : set of str
@@ -45,6 +49,7 @@ class ReservationRequests:
     _unasked: dict[str, float] = field(default_factory=dict)
     _ended: set[str] = field(default_factory=set)
     _obstacles: dict[str, str] = field(default_factory=dict)
+    _unrecorded: dict[str, float] = field(default_factory=dict)
     _offered: dict[str, tuple[str, ...]] = field(default_factory=dict)
     _rooms: room_search.ImmediateSearch = field(default_factory=room_search.ImmediateSearch)
 
@@ -52,6 +57,11 @@ class ReservationRequests:
         """Take note of Workloads that will not ask again, or whose pods wait for something else now."""
         if change.kind != kueue.WORKLOADS or change.before is None:
             return
+        if change.after is None or queued_groups.state(change.after) != queued_groups.state(change.before):
+            for key in self.core.told_of_workloads.pop(change.key, ()):
+                if key in self.core.registry.gangs:
+                    self.core.registry.look_again(self.core.registry.gangs[key])
+                    self.core.known.wake.set()
         if change.after is None or change.after.uid != change.before.uid or _has_ended(change.after):
             self._ended.add(change.before.uid)
             self.core.known.wake.set()
@@ -150,16 +160,28 @@ class ReservationRequests:
             if gang is None or not gang.reserver or gang.plan is not None:
                 del self._untold[key]
                 self._obstacles.pop(key, None)
+                self._unrecorded.pop(key, None)
             elif now < due:
                 self.core.registry.look_at(gang, due)
             elif gang.placement is not None:
                 workloads = workloads or {each.uid: each for each in self.core.known.store[kueue.WORKLOADS].values()}
                 members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
                 suspended = remade_gangs.is_suspended(self.core.view, gang.workload.identity)
-                obstacle = _held_by(members, workloads.get(gang.reserver), suspended)
-                if obstacle != self._obstacles.get(key):
-                    self._obstacles[key] = obstacle
-                    self.core.executor.say_reserved(gang, obstacle)
+                self._say_obstacle(gang, _held_by(members, workloads.get(gang.reserver), suspended), now)
+
+    def _say_obstacle(self, gang: tracked_gangs.TrackedGang, obstacle: str, now: float) -> None:
+        """Say in the status at once what keeps the pods from their devices, and in an Event when it lasts."""
+        if obstacle != self._obstacles.get(gang.key):
+            if gang.key in self._obstacles:
+                self._unrecorded[gang.key] = now + patience.SAY_S
+            self._obstacles[gang.key] = obstacle
+            self.core.executor.say_reserved(gang, obstacle, quiet=True)
+        due = self._unrecorded.get(gang.key, math.inf)
+        if now < due:
+            self.core.registry.look_at(gang, due)
+        else:
+            del self._unrecorded[gang.key]
+            self.core.executor.record_reserved(gang, obstacle)
 
     def _reserve(self, workload: observed_gangs.ObservedGang, reserver: str, now: float) -> None:
         """Ask for devices for a gang without pods."""
@@ -174,6 +196,7 @@ class ReservationRequests:
         waited = self.core.declined.pop(gang.key, None) is not None  # its record says that there is no room
         self._untold[gang.key] = now if waited or moves else now + patience.SAY_S
         self._obstacles.pop(gang.key, None)
+        self._unrecorded[gang.key] = now + patience.SAY_S
         more = self._more(gang, workload)
         if more:
             refusal = self._no_room_to_grow(gang, workload)

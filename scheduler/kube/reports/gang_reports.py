@@ -33,6 +33,10 @@ NUMBERS = re.compile(r"the only node|(none of |all )?\d+( \w+)?|\b(does not have
 
 INCOMPLETE = "Incomplete"
 
+KEPT = "devices are kept for it, but "
+
+UNEXPECTED = "the last forecast does not hold any more, and there is no new one"
+
 log = structlog.get_logger()
 
 
@@ -44,7 +48,7 @@ class GangReports:
     ----------
     retold : set of key
         Gangs of which something else is said than before: the conditions of their pods may have to follow.
-    _quiet : dict of (key, word) to (TrackedGang, str) or None
+    _quiet : dict of (key, word) to (TrackedGang, Reason, str) or None
         Gangs that had such an Event within `QUIET_S`, with what only their status has said since.
     """
 
@@ -52,7 +56,7 @@ class GangReports:
     writer: plan_writer.PlanWriter
     recorder: event_recorder.EventRecorder
     retold: set[str] = field(default_factory=set, kw_only=True)
-    _quiet: dict[tuple[str, str], tuple[tracked_gangs.TrackedGang, str] | None] = field(
+    _quiet: dict[tuple[str, str], tuple[tracked_gangs.TrackedGang, kubernetes_events.Reason, str] | None] = field(
         default_factory=dict, kw_only=True
     )
     _tasks: set[asyncio.Task[None]] = field(default_factory=set, kw_only=True)
@@ -64,6 +68,15 @@ class GangReports:
     def say_lacks(self, gang: tracked_gangs.TrackedGang, why: str = "") -> None:
         """The gang has waited for pods or claims for long, or has lost some."""
         self.say_short(gang, messages.incomplete(gang, why))
+
+    def say_held(self, gang: tracked_gangs.TrackedGang, why: str) -> None:
+        """The pods wait in Kueue's queue, which is no cause for a warning."""
+        self._say_seldom(gang, kubernetes_events.Reason.GANG_WAITING, INCOMPLETE, messages.incomplete(gang, why))
+
+    def say_ending(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
+        """The pods end in the time that they were given, as those of any job do: that is no Event."""
+        if gang.says(text):
+            self._write_status(gang, INCOMPLETE, text)
 
     def say_unread(self, gang: tracked_gangs.TrackedGang) -> None:
         """Annotations of the gang do nothing, or rules of its pods."""
@@ -95,7 +108,7 @@ class GangReports:
         if not _lacks_a_part(gang) and gang.says(text):
             self._write_status(gang, rejection.reason.value, text)
             if self._quiet.get(key := (gang.key, rejection.reason.value)):  # the Event that is due has the newer words
-                self._quiet[key] = gang, text
+                self._quiet[key] = gang, kubernetes_events.Reason.GANG_WAITING, text
 
     def say_offered(
         self,
@@ -132,8 +145,10 @@ class GangReports:
             times = gang_placement.expected_start(expected, now)
             self._later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, times))
 
-    def say_unexpected(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Nothing tells any more when the gang starts."""
+    def say_unexpected(self, gang: tracked_gangs.TrackedGang, quiet: bool = True) -> None:
+        """Nothing tells any more when the gang starts; unless `quiet`, an Event takes back what the last one said."""
+        if not quiet:
+            self._record(gang, kubernetes_events.Reason.START_EXPECTED, UNEXPECTED)
         if gang.recorded:
             self._later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, None))
 
@@ -183,7 +198,7 @@ class GangReports:
         if not gang.says(text):
             return
         if (gang.key, word) in self._quiet:
-            self._quiet[gang.key, word] = gang, text
+            self._quiet[gang.key, word] = gang, reason, text
         else:
             self._record_seldom(gang, reason, word, text)
         self._write_status(gang, word, text)
@@ -193,13 +208,15 @@ class GangReports:
     ) -> None:
         self._record(gang, reason, text)
         self._quiet[gang.key, word] = None
-        asyncio.get_running_loop().call_later(QUIET_S, self._end_quiet, gang.key, reason, word)
+        asyncio.get_running_loop().call_later(QUIET_S, self._end_quiet, gang.key, word)
 
-    def _end_quiet(self, key: str, reason: kubernetes_events.Reason, word: str) -> None:
+    def _end_quiet(self, key: str, word: str) -> None:
         """Record what the status has said meanwhile, if it still holds."""
         untold = self._quiet.pop((key, word), None)
-        if untold is not None and untold[0].said == untold[1]:
-            self._record_seldom(untold[0], reason, word, untold[1])
+        if untold is not None:
+            gang, reason, text = untold
+            if gang.said == text:
+                self._record_seldom(gang, reason, word, text)
 
     def say_growth(self, gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None) -> None:
         """Kueue asked whether a gang that runs has room for more pods."""
@@ -221,10 +238,17 @@ class GangReports:
         gang.gets_record()
         self._remark(gang, gang_statuses.HIDDEN, text)
 
-    def say_reserved(self, gang: tracked_gangs.TrackedGang, obstacle: str) -> None:
-        """The gang has devices that its pods can't get yet."""
-        text = f"devices are kept for it, but {obstacle}"
-        self._say(gang, kubernetes_events.Reason.GANG_WAITING, "Reserved", text)
+    def say_reserved(self, gang: tracked_gangs.TrackedGang, obstacle: str, quiet: bool = False) -> None:
+        """The gang has devices that its pods can't get yet; if `quiet`, only its status says so."""
+        text = f"{KEPT}{obstacle}"
+        if gang.says(text):
+            self._write_status(gang, "Reserved", text)
+            if not quiet:
+                self.record_reserved(gang, obstacle)
+
+    def record_reserved(self, gang: tracked_gangs.TrackedGang, obstacle: str) -> None:
+        """What keeps the pods from their devices has lasted long enough for an Event."""
+        self._record(gang, kubernetes_events.Reason.GANG_WAITING, f"{KEPT}{obstacle}")
 
     def say_unasked(self, gang: tracked_gangs.TrackedGang) -> None:
         """Kueue was told that there is no room, and has not asked since; its Workload says why."""

@@ -95,8 +95,7 @@ def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> r
         return replace(refusal, reason=Reason.RESOURCE, level=entry.gang.constraint.required if entry else "")
     if entry is None:
         return refusal
-    if (drain := machine.drain) and drain.gang == refusal.gang and OTHERS_FIRST not in refusal.detail:
-        refusal = replace(refusal, detail=refusal.detail.replace(f"free: {drain}", f"free: {drain}{OTHERS_FIRST}"))
+    refusal = _with_own_nodes(machine, refusal)
     if refusal.reason is Reason.QUOTA:
         return _with_closed_nodes(machine, entry, refusal)
     if (astray := _of_places(machine, entry.gang, refusal)) is not refusal:
@@ -117,6 +116,16 @@ def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> r
     refusal = _by_rule(machine, entry, refusal) if refusal.reason in SHORTAGES else refusal
     refusal = _by_closed_nodes(machine, entry.gang, refusal) if refusal.reason in SHORTAGES else refusal
     return _with_other_shortages(machine, entry, refusal) if refusal.reason in SHORTAGES else refusal
+
+
+def _with_own_nodes(machine: decision_machine.Machine, refusal: reasons.Rejection) -> reasons.Rejection:
+    """Return a refusal with the nodes that are kept for its gang: the machine names them only in the quick queue."""
+    drain = machine.drain
+    if drain is None or drain.gang != refusal.gang or not drain.nodes or OTHERS_FIRST in refusal.detail:
+        return refusal
+    kept = f"kept for it as they get free: {drain}"
+    detail = refusal.detail if kept in refusal.detail else ", ".join(filter(None, (refusal.detail, kept)))
+    return replace(refusal, detail=detail.replace(kept, kept + OTHERS_FIRST))
 
 
 def kept_nodes(machine: decision_machine.Machine, refusal: reasons.Rejection) -> str:

@@ -111,6 +111,22 @@ def comes_back(view: gang_views.GangView, identity: observed_gangs.Identity) -> 
     return identity.kind != marks.JOBSET or _has_work(view, stage)
 
 
+def stopped_by(view: gang_views.GangView, identity: observed_gangs.Identity) -> str:
+    """Say what has become of the object that describes a gang, if it has no pods to run now; else ""."""
+    if identity.kind not in (*model_gangs.REMADE, *GROUPS):
+        return ""
+    owner = identity.kind, identity.namespace, identity.owner
+    item, name = view.object(*owner), observed_gangs.called(*owner)
+    if item is None:
+        return f"{name} is gone"
+    if "deletionTimestamp" in item["metadata"]:
+        return f"{name} is being deleted"
+    status = item.get("status") or {}
+    if status.get("terminalState") or jobs.ended(status):
+        return f"{name} has ended"
+    return f"{name} is suspended" if is_suspended(view, identity) else ""
+
+
 def is_suspended(view: gang_views.GangView, identity: observed_gangs.Identity) -> bool:
     """Return whether a Job or JobSet was stopped before its end, as Kueue does to evict it."""
     suspends = identity.kind in (marks.JOB, marks.JOBSET)

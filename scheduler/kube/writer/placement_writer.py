@@ -34,6 +34,8 @@ class PlacementWriter:
         Finds the run time by which it is due.
     inherited : dict of gang key to Queued
         What the records said of that when this leader began.
+    forecast : set of gang key
+        Those whose records had an expected start then.
     """
 
     api: fenced_client.FencedClient
@@ -42,6 +44,7 @@ class PlacementWriter:
     queued_s: Callable[[str], float] = field(default=lambda _: math.inf, init=False)
     lasts_s: Callable[[str], float | None] = field(default=lambda _: None, init=False)
     inherited: dict[str, gang_placement.Queued] = field(default_factory=dict, init=False)
+    forecast: set[str] = field(default_factory=set, init=False)
 
     async def write(self, gang: observed_gangs.ObservedGang, new: plans.Plan) -> JsonDict:
         """Write a plan down, and return its record; raises `fenced_client.Refused` for one that no object can hold."""

@@ -146,6 +146,8 @@ async def recover(writer: plan_writer.PlanWriter) -> int:
     """Finish or undo every unfinished plan; return how many there were."""
     recorded = [(item, gang_placement.read_plan(item)) for item in await _records(writer.fenced)]
     writer.records.inherited = gang_placement.read_queued(item for item, _ in recorded)
+    expected = (item["metadata"] for item, _ in recorded if (item.get("status") or {}).get("starts"))
+    writer.records.forecast = {f"{metadata['namespace']}/{metadata['name']}" for metadata in expected}
     there = Cluster(*[await writer.fenced.listed(path) for path in LISTS])
     await _touch_begun(writer.fenced, there.claims)
     planned = [(item, there.compare(plan)) for item, plan in recorded if plan is not None]
@@ -251,7 +253,11 @@ async def _resolve(writer: plan_writer.PlanWriter, known: KnownPlan, there: Clus
             await writer.claims.take_back(known.plan.identity.namespace, known.left)
             log.info("plan of the leader before finished", gang=key)
             return
-        why = "a pod of it went away before any was released"
+        why = (
+            "a pod of it went away before any was released"
+            if known.pods
+            else "its pods have ended, or are being deleted"
+        )
         if taken:
             why = f"its devices are of claim {taken[0]} by now"
         elif lost:

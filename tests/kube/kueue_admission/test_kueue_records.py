@@ -1,10 +1,12 @@
 """The GangPlacement of a Workload without pods says what holds now, and goes when nothing waits any more."""
 
+import asyncio
 from typing import Any
 
 import pytest
 
 from scheduler.apiserver import client, paths
+from scheduler.kube.gangs import marks
 from scheduler.kube.loop import patience, reservation_requests
 from scheduler.kube.objects import kueue
 from tests.kube import live
@@ -209,3 +211,35 @@ async def test_a_full_host_that_kueue_may_assign_again_has_a_remedy_for_this_job
     await admit(home, "ring", 1, {busy: 1})
     message = (await state(home, "ring", "Retry"))["message"]
     assert "may do so again" in message and "node affinity" in message
+
+
+async def recorded(home: live.Cluster, reason: str) -> set[str]:
+    events, _ = await home.api.list(paths.of("events.k8s.io/v1", "events", "default"))
+    return {event["note"] for event in events if event["reason"] == reason}
+
+
+async def test_only_an_obstacle_that_lasts_is_an_event(virtual_time: None, home: live.Cluster) -> None:
+    owner = await declined(home)
+    before = await recorded(home, "GangWaiting")
+    await home.api.delete("/api/v1/namespaces/default/pods/other", grace_s=0)
+    await admit(home, "ring", 4)
+    await home.until(status(home, "job-ring", KEPT))
+    await come(home, owner, 1)
+    said = await home.until(status(home, "job-ring", "some of its pods or their claims have still to be made"))
+    assert await recorded(home, "GangWaiting") == before
+    await asyncio.sleep(patience.SAY_S + 1)
+    assert await recorded(home, "GangWaiting") == {*before, said["message"]}
+
+
+async def test_a_gated_group_says_what_its_workload_waits_for(virtual_time: None, home: live.Cluster) -> None:
+    await job(home, "group", 1)
+    pod = live.pod("a")
+    pod["metadata"]["labels"] = {marks.KUEUE_GROUP: "job-group"}
+    pod["metadata"]["annotations"] = {marks.KUEUE_TOTAL: "1"}
+    pod["spec"]["schedulingGates"].append({"name": marks.KUEUE_ADMISSION_GATE})
+    await home.create(pod)
+    await home.start()
+    for active, words in ((True, "has no quota"), (False, "is deactivated"), (True, "has no quota")):
+        await home.api.patch(workload_path("group"), {"spec": {"active": active}}, client.MERGE)
+        await home.until(status(home, "kueue-podgroup-job-group", f"Workload default/job-group {words}"))
+    assert not await recorded(home, "GangIncomplete")

@@ -10,7 +10,7 @@ from scheduler.kube.device_requests import needs
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.gangs.owners import marked_groups
 from scheduler.kube.loop import decisions, missing_pods, patience
-from scheduler.kube.loop.gang_phases import gang_ends, running_gangs
+from scheduler.kube.loop.gang_phases import gang_ends, queued_groups, running_gangs
 from scheduler.kube.objects import pods
 from scheduler.kube.reports import reservation_answer
 from scheduler.kube.tracking import group_minimums, messages, tracked_gangs
@@ -59,17 +59,27 @@ class IncompleteGangs:
         overdue_at = since + (patience.BEHIND_S if soon else self.missing.patience.incomplete_s)
         overdue_at = min(overdue_at, max(since, _all_gated_since(gang.workload, now)) + patience.SAY_S)
         if now >= overdue_at:
-            why = self._lacks_quota(gang) or overdue.removeprefix("; ")
-            if gang.workload.missing and not why:
-                why = (self.missing.blocked_names(gang) or group_minimums.remedy(gang)).removeprefix("; ")
-                why = why or marked_groups.disagreement(gang.workload, self.core.view.object)
-                why = why or messages.unmade(gang)
-            kept = "devices are kept for it meanwhile" if gang.reserver and gang.placement is not None else ""
-            self.core.executor.say_lacks(gang, "; ".join(filter(None, (why, kept))))
+            self._say(gang, overdue)
             return
         if not soon:
             self.core.executor.say_incomplete(gang)
         self.core.registry.look_at(gang, overdue_at)
+
+    def _say(self, gang: tracked_gangs.TrackedGang, overdue: str) -> None:
+        """Say what a gang without a plan waits for, or that it only ends; `overdue` names its pods that hang."""
+        if not gang.reserver and self.missing.is_stopped(gang.workload):
+            self.missing.say_end(gang, overdue)
+            return
+        why = self._lacks_quota(gang) or overdue.removeprefix("; ")
+        if not why and queued_groups.is_held(gang.workload):
+            self.core.executor.say_held(gang, queued_groups.why(self.core, gang))
+            return
+        if gang.workload.missing and not why:
+            why = (self.missing.blocked_names(gang) or group_minimums.remedy(gang)).removeprefix("; ")
+            why = why or marked_groups.disagreement(gang.workload, self.core.view.object)
+            why = why or messages.unmade(gang)
+        kept = "devices are kept for it meanwhile" if gang.reserver and gang.placement is not None else ""
+        self.core.executor.say_lacks(gang, "; ".join(filter(None, (why, kept))))
 
     def refuse(self, gang: tracked_gangs.TrackedGang, problem: str, now: float) -> None:
         """Have a gang that contradicts itself wait no more, or that asks for something which is not there."""

@@ -1,0 +1,38 @@
+"""Says why Kueue keeps its gate on the pods of a group: they wait for that, and only their Workload tells why."""
+
+from scheduler.kube.gangs import marks, observed_gangs
+from scheduler.kube.loop import decisions
+from scheduler.kube.objects import kueue
+from scheduler.kube.tracking import tracked_gangs
+
+
+def is_held(workload: observed_gangs.ObservedGang) -> bool:
+    """Return whether all pods of a gang are there, and Kueue has admitted none."""
+    gated = (marks.KUEUE_ADMISSION_GATE in member.pod.gates for member in workload.members)
+    return bool(workload.members) and not workload.missing and all(gated)
+
+
+def why(core: decisions.Decisions, gang: tracked_gangs.TrackedGang) -> str:
+    """Say what the Workload of such a gang waits for, and have the gang looked at when that changes; "" if unknown."""
+    pod = gang.workload.members[0].pod
+    key = pod.namespace, pod.annotations.get(marks.KUEUE_GROUP) or pod.labels.get(marks.KUEUE_GROUP, "")
+    workload: kueue.Workload | None = core.known.store[kueue.WORKLOADS].get(key)
+    if workload is None:
+        return ""
+    core.told_of_workloads.setdefault(key, set()).add(gang.key)
+    words = state(workload)
+    return words and f"Workload {workload.key} {words}"
+
+
+def state(workload: kueue.Workload) -> str:
+    """Say what keeps a Workload from being admitted; "" for nothing that lasts."""
+    if workload.deleting:
+        return "is being deleted"
+    if "Finished" in workload.true:
+        return "has finished"
+    if not workload.active:
+        return "is deactivated: Kueue admits it only when its spec.active is true again"
+    if not workload.reserved:
+        return "has no quota: its conditions say why"
+    pending = ", ".join(check.name for check in workload.checks if check.state != "Ready")
+    return f"has quota, and waits for its admission checks: {pending}" if pending and not workload.admitted else ""
