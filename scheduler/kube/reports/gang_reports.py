@@ -32,6 +32,9 @@ NUMBERS = re.compile(r"the only node|(none of |all )?\d+( \w+)?|\b(does not have
 """A number with the word that it counts, and the other words that differ between a singular and a plural."""
 
 INCOMPLETE = "Incomplete"
+ENDING = "Ending"
+
+RESUMED = "not planned yet: waiting for its next pods"
 
 KEPT = "devices are kept for it, but "
 
@@ -62,8 +65,11 @@ class GangReports:
     _tasks: set[asyncio.Task[None]] = field(default_factory=set, kw_only=True)
 
     def say_incomplete(self, gang: tracked_gangs.TrackedGang) -> None:
-        """The gang has not all its pods or claims yet."""
-        gang.says("")
+        """The gang has not all its pods or claims yet; that is said at once only in place of its end, which is off."""
+        if gang.reason == ENDING and gang.says(RESUMED):
+            self._write_status(gang, INCOMPLETE, RESUMED)
+        else:
+            gang.says("")
 
     def say_lacks(self, gang: tracked_gangs.TrackedGang, why: str = "") -> None:
         """The gang has waited for pods or claims for long, or has lost some."""
@@ -76,7 +82,7 @@ class GangReports:
     def say_ending(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
         """The pods end in the time that they were given, as those of any job do: that is no Event."""
         if gang.says(text):
-            self._write_status(gang, INCOMPLETE, text)
+            self._write_status(gang, ENDING, text)
 
     def say_unread(self, gang: tracked_gangs.TrackedGang) -> None:
         """Annotations of the gang do nothing, or rules of its pods."""
@@ -409,4 +415,4 @@ def _waiting(gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, clos
 def _lacks_a_part(gang: tracked_gangs.TrackedGang) -> bool:
     """Return whether the status names pods or claims that a waiting gang still lacks: room would not start it."""
     lacks = gang.left or not gang.workload.complete
-    return lacks and gang.plan is None and not gang.reserver and gang.reason == INCOMPLETE and bool(gang.said)
+    return lacks and gang.plan is None and not gang.reserver and gang.reason in (INCOMPLETE, ENDING) and bool(gang.said)

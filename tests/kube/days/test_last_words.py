@@ -106,3 +106,35 @@ async def test_a_forecast_that_does_not_hold_is_taken_back(tmp_path, monkeypatch
         await asyncio.sleep(200)
         assert not starts()
         assert meanwhile == "gets another leader" or events(town, "StartExpected")[-1] == gang_reports.UNEXPECTED
+
+
+def test_no_event_that_was_put_off_comes_after_the_end_of_its_gang(lived, monkeypatch):
+    monkeypatch.setattr(towns, "END_S", 80.0)
+
+    async def play(town: Town) -> None:
+        await submit(town, Gang("w", "job", 2, 8))
+        del town.gangs["w"]  # its controller makes no more pods
+        town.patch("pods", "w-0", {"status": {"phase": "Failed"}}, "status")
+        await asyncio.sleep(30)
+        town.patch("jobs.batch", "w", {"status": {"conditions": [{"type": "Failed", "status": "True"}]}}, "status")
+        await asyncio.sleep(1)
+        assert "has not deleted pod w-1" in said(town)
+        town.delete("pods", "w-1")
+        await asyncio.sleep(50)
+        assert said(town).endswith("Job default/w has ended")
+        assert not any("has not deleted" in event["message"] for event in town.of("events"))
+
+    lived(play)
+
+
+def test_a_job_that_is_resumed_is_not_said_to_be_suspended(lived, monkeypatch):
+    monkeypatch.setattr(towns, "END_S", 28.0)
+
+    async def play(town: Town) -> None:
+        await submit(town, Gang("w", "job", 2, 8))
+        for suspend, pause_s in ((True, 15), (False, 1)):
+            town.patch("jobs.batch", "w", {"spec": {"suspend": suspend}})
+            await asyncio.sleep(pause_s)
+            assert ("suspended" in said(town)) is suspend
+
+    lived(play)

@@ -37,8 +37,9 @@ class GangEnds:
         self.usage.update_foreign_usage(now)
         self.core.room_appeared = True
         self.core.decide(events.GangCancelled(gang.key) if untold else events.GangFinished(gang.key), now)
+        if not keep_record or gang.key not in self.core.declined:
+            gang.says("")  # an Event that was put off must not come any more
         if not keep_record:
-            gang.says("")
             self.core.executor.finished(gang)
 
     def check_vanished(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
