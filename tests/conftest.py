@@ -18,6 +18,7 @@ import pytest
 
 from scheduler import heap
 from tests import stages
+from tests.failures import pytest_configure  # noqa: F401  a hook
 from tests.testbed import fixtures
 from tests.testbed.fixtures import (  # noqa: F401  fixtures and hooks of the testbed
     api,
