@@ -66,7 +66,12 @@ class Wake:
     """The machine wants to know that so much time has passed."""
 
 
-Item = Finish | Wake | faults.Incident
+@dataclass(frozen=True, slots=True)
+class Aging:
+    """The queue is served because of the time alone."""
+
+
+Item = Finish | Wake | Aging | faults.Incident
 Log = Callable[[str], None]
 """Takes one line of the decision log, without its end of line."""
 
@@ -104,6 +109,8 @@ class Replay:
         Receives every decision once it is carried out.
     answered : callable, optional
         Receives every event with all that follows from it, before it is carried out.
+    aged_s : sequence of float
+        When the queue is served though nothing has happened, as a live scheduler does by a timer.
 
     Notes
     -----
@@ -123,6 +130,7 @@ class Replay:
     remains: Mapping[str, tuple[EndedPod, ...]] = field(default_factory=dict)
     decided: Decided | None = None
     answered: Answered | None = None
+    aged_s: Sequence[float] = ()
     jobs: outcomes.Jobs = field(init=False)
     series: outcomes.Series = field(default_factory=outcomes.Series)
     machine: decision_machine.Machine = field(init=False)
@@ -158,6 +166,8 @@ class Replay:
         self._meter = outcomes.GpuMeter(self.trace, fleet)
         for time, happening in faults.maintenance(fleet, self.broken):
             self._schedule(time, happening)
+        for time in self.aged_s:
+            self._clock.add(time, clock.Rank.TICK, Aging())
         self._break_next(0.0)
         if len(self.trace):
             self._interval_s = sample_interval(self.trace)
@@ -251,6 +261,8 @@ class Replay:
         elif isinstance(item, Wake):
             self._wakes_s = math.inf
             self._handle(events.Tick())
+        elif isinstance(item, Aging):
+            self._handle(events.QueueAged())
         else:
             self._happen(item)
         return True

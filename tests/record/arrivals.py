@@ -1,5 +1,6 @@
 """A decision log of a live run as what a simulator is given: who came when, when it ended, when its devices were free.
 
+It is also told when the timer rang by which a live scheduler serves its queue, at most once a minute.
 Nothing of what was decided goes in: where a gang went, in which order gangs started and why others waited comes out.
 """
 
@@ -21,8 +22,11 @@ from scheduler.record import journals, lines
 from simulator import replay
 from simulator.trace import jobs
 
-APART_S = 1e-6
-"""Events of one turn have one time, and an order that the simulator has to keep: each is told a little later."""
+APART_ULPS = 16
+"""Events of one turn have one time, and an order that the simulator has to keep: each is told a little later.
+
+It is just more than rounding can undo. With more, a timer could ring before the time that it was set for.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,9 +120,12 @@ def read(folder: Path) -> Log:
     core = lines.begin(head, load)
 
     def read_entries() -> Iterator[Entry]:
+        apart = -math.inf
         for entry in entries:
-            number, now, event = lines.decode(entry, load)
-            apart = now + APART_S * number  # also for the machine, which learns how long gangs run
+            _, now, event = lines.decode(entry, load)
+            apart = max(
+                now, apart + APART_ULPS * math.ulp(now)
+            )  # also for the machine, which learns how long gangs run
             yield Entry(apart, event, tuple(core.handle(event, apart)))
 
     return Log(lines.begin(head, load), tuple(read_entries()))
@@ -134,6 +141,7 @@ def simulated(log: Log, scored: scorings.Scoring) -> list[dict[str, Any]]:
         log=lambda text: said.append(_content(text)),
         validate=True,
         remains=log.remains(),
+        aged_s=[entry.now for entry in log.entries if isinstance(entry.event, events.QueueAged)],
     )
     for entry in log.entries:  # what the live scheduler knew of earlier gangs before any came
         if isinstance(entry.event, events.RunTimesRestored):

@@ -1,8 +1,8 @@
 """Three hundred gangs come and go on a real control plane: the log replays byte for byte, and the simulator decides the same.
 
-The simulator is given the fleet as ``kubectl`` shows it, who came when and for how long each ran, and when the claims
-of pods that were gone gave their devices back. Where each gang went, in which order gangs started, who waited or was refused
-and why: that has to come out, word for word.
+The simulator is given the fleet as ``kubectl`` shows it, who came when and for how long each ran, when the claims
+of pods that were gone gave their devices back, and when a timer had the queue served. Where each gang went, in which order
+gangs started, who waited or was refused and why: that has to come out, word for word.
 """
 
 from __future__ import annotations
