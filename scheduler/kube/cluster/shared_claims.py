@@ -130,9 +130,9 @@ def restated(refusal: reasons.Rejection, members: Sequence[pods.Pod], known: wor
         if beside := followers(pod, known):
             whole = together(pod, beside)
             for amount in (whole.cpu_milli, whole.memory_mib, *dict(whole.resources).values()):
-                if (one := f"one pod asks for {amount} ") in refusal.detail:
+                if (single := f"one pod asks for {amount} ") in refusal.detail:
                     several = f"{len(beside) + 1} pods ask together for {amount} "
-                    return replace(refusal, detail=refusal.detail.replace(one, several))
+                    return replace(refusal, detail=refusal.detail.replace(single, several))
     return refusal
 
 
