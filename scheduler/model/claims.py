@@ -5,7 +5,7 @@ from and to GPU masks live here, so that nothing else has to know how devices ar
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from scheduler.model import nodes, requests
@@ -137,6 +137,10 @@ class AllocatedHolding:
     ----------
     accelerators : tuple of int
         Indices of other accelerators.
+    milli : int
+        What is held of the fullest GPU.
+    shares : tuple of int
+        What is held of each of `gpus`; () for `milli` of each.
     """
 
     gpus: tuple[int, ...] = ()
@@ -144,6 +148,12 @@ class AllocatedHolding:
     partitions: tuple[tuple[int, int], ...] = ()
     nic_mask: int = 0
     accelerators: tuple[int, ...] = ()
+    shares: tuple[int, ...] = field(default=(), compare=False)
+
+    @property
+    def by_gpu(self) -> dict[int, int]:
+        """Return the milli-shares that are held of each GPU."""
+        return dict(zip(self.gpus, self.shares or (self.milli,) * len(self.gpus), strict=True))
 
     @property
     def mask(self) -> int:
@@ -227,23 +237,26 @@ def held(machine: nodes.NodeTopology, rows: Sequence[Allocation]) -> AllocatedHo
         A row names another pool or a device that the machine does not have.
     """
     by_name = published(machine)
-    gpus: list[int] = []
+    gpus: dict[int, int] = {}
     partitions: list[tuple[int, int]] = []
-    nic_mask, milli, accelerators = 0, 0, []
+    nic_mask, accelerators = 0, []
     for row in rows:
         if row.pool != machine.name or row.device not in by_name:
             raise ClaimError(f"node {machine.name} has no device {row.pool}/{row.device}")
         match by_name[row.device]:
             case Gpu() as gpu:
-                gpus.append(gpu.index)
                 milli = dict(row.consumed).get(MILLI, WHOLE_GPU_MILLI)
+                gpus[gpu.index] = min(gpus.get(gpu.index, 0) + milli, WHOLE_GPU_MILLI)
             case Partition() as part:
                 partitions.append((part.gpu.index, part.slices))
             case Nic() as nic:
                 nic_mask |= 1 << nic.index
             case Accelerator() as accelerator:
                 accelerators.append(accelerator.index)
-    return AllocatedHolding(tuple(gpus), milli, tuple(partitions), nic_mask, tuple(accelerators))
+    shares = tuple(gpus.values())
+    return AllocatedHolding(
+        tuple(gpus), max(shares, default=0), tuple(partitions), nic_mask, tuple(accelerators), shares
+    )
 
 
 def devices(machine: nodes.NodeTopology) -> dict[str, Device]:

@@ -44,6 +44,29 @@ class DeviceConstraint:
     sets: int = 1
 
 
+@dataclass(frozen=True, slots=True, order=True)
+class GpuPart:
+    """Some of the GPUs of a pod, all chosen among the same.
+
+    Attributes
+    ----------
+    shared : bool
+        Only GPUs that can be divided suit, also where the pod's shares fill them.
+    models : tuple of str
+        Accepted GPU models, sorted; empty accepts any.
+    closed : tuple of str
+        GPUs that do not suit, as `node_admission.gpus_of` names them.
+    """
+
+    count: int
+    shared: bool = False
+    models: tuple[str, ...] = ()
+    closed: tuple[str, ...] = ()
+
+
+MAX_PARTS = 8
+"""Of one pod. What fits on a node is counted for every set of them."""
+
 ONE_PER_NODE = "a node's "
 """Resources whose names begin so: every node has one of each without saying so."""
 
@@ -122,7 +145,7 @@ class PodRequest:
     gpus : int
         Number of GPUs, or of MIG partitions where `mig` is set.
     gpu_milli : int
-        Share of each GPU in milli; below 1000 only with ``gpus == 1`` and without `mig`.
+        Share of each GPU in milli; below 1000 only with ``gpus == 1`` or `gpu_parts`, and without `mig`.
     mig : str
         MIG profile name, "" for none. Several, joined by `devices.BESIDE`, are on one GPU and count as one in `gpus`.
     nics : int
@@ -147,6 +170,8 @@ class PodRequest:
     mixes : bool
         Whether what is free may decide how many pods of a gang get each of the alternatives. Without it only
         a fixed list of combinations is tried, as for the gangs of older decision logs.
+    gpu_parts : tuple of GpuPart
+        All of its `gpus`, where it has shares of several or not the same ones suit for each. No two are the same GPU.
 
     Raises
     ------
@@ -169,6 +194,7 @@ class PodRequest:
     device_tolerations: tuple[node_admission.Toleration, ...] = ()
     alternatives: "tuple[PodRequest, ...]" = ()
     mixes: bool = False
+    gpu_parts: tuple[GpuPart, ...] = ()
 
     def __post_init__(self) -> None:
         for field in ("cpu_milli", "memory_mib", "gpus", "nics"):
@@ -176,8 +202,11 @@ class PodRequest:
                 raise ValueError(f"{field} must not be negative, got {getattr(self, field)}")
         if not 0 < self.gpu_milli <= devices.WHOLE_GPU_MILLI:
             raise ValueError(f"gpu_milli must be 1..{devices.WHOLE_GPU_MILLI}, got {self.gpu_milli}")
-        if self.gpu_milli < devices.WHOLE_GPU_MILLI and (self.gpus != 1 or self.mig):
-            raise ValueError("gpu_milli below 1000 needs gpus == 1 and no mig profile")
+        if self.gpu_milli < devices.WHOLE_GPU_MILLI and ((self.gpus != 1 and not self.gpu_parts) or self.mig):
+            raise ValueError("gpu_milli below 1000 needs gpus == 1 and no mig profile, or gpu_parts")
+        counts = [part.count for part in self.gpu_parts]
+        if counts and (self.mig or min(counts) < 1 or sum(counts) != self.gpus or len(counts) > MAX_PARTS):
+            raise ValueError(f"gpu_parts must be at most {MAX_PARTS}, add up to gpus, and have no mig profile")
         if self.mig and not self.gpus:
             raise ValueError("mig needs gpus >= 1 (the number of partitions)")
         if tuple(sorted(self.gpu_models)) != self.gpu_models:
@@ -225,5 +254,7 @@ def _constraint_problems(pod: PodRequest) -> Iterator[str]:
             yield "distinct values are planned for GPUs alone or NICs alone, without another constraint"
         if rule.distinct and rule.gpus and pod.kind is not RequestKind.WHOLE:
             yield "distinct values are planned for whole GPUs"
+        if pod.gpu_parts and rule.gpus and (rule.distinct or rule.sets > 1):
+            yield "several shares, or requests for different GPUs, are planned to agree in an attribute all together"
     if len({(rule.gpus, rule.nics, rule.sets) for rule in matching}) > 1:
         yield "all of them must be about the same devices"

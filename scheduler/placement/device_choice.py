@@ -9,7 +9,7 @@ import numpy as np
 
 from scheduler.model import devices, requests
 from scheduler.placement import scoring_policies
-from scheduler.placement.feasibility import device_capacity, partitions
+from scheduler.placement.feasibility import device_capacity, matchings, partitions
 from scheduler.snapshot import demands, shapes, snapshots
 
 Cut = tuple[tuple[int, tuple[int, ...]], ...]
@@ -42,13 +42,15 @@ def grants(
     -----
     Best-subset, whole GPUs: `cut`. NICs: the nearest to the pod's GPUs among those still free. Shares: the GPU with
     the least room that still holds the share, then the lowest. Partitions: `partitions.choose`. Every pod sees what
-    the ones before it took.
+    the ones before it took. Pods with parts: `_matched`.
     """
     if pod.groups is not None:
         return _agreeing(snapshot, pod, node, count, rule)
     match pod.kind:
         case requests.RequestKind.CPU:
             parts: Iterable[tuple[int, tuple[int, ...]]] = ((0, ()),) * count
+        case _ if pod.parts:
+            parts = _matched(snapshot, pod, node, count, rule, gpu)
         case requests.RequestKind.WHOLE:
             free = int(snapshot.free_mask[node]) & int(pod.eligible[node])
             parts = cut(_shape(snapshot, node), pod.gpus, count, free, rule)
@@ -83,7 +85,7 @@ def grants_of_role(
     -----
     Whole GPUs without NICs, the bulk of all gangs, are read as columns: 1.5 us per pod, most of it for the grant.
     """
-    if pod.kind is not requests.RequestKind.WHOLE or pod.nics or pod.groups is not None:
+    if pod.kind is not requests.RequestKind.WHOLE or pod.nics or pod.groups is not None or pod.parts:
         each = zip(nodes, counts, strict=True)
         return tuple(grant for node, count in each for grant in grants(snapshot, pod, node, count, rule))
     fleet, rows = snapshot.topology, np.asarray(nodes, dtype=np.int64)
@@ -173,6 +175,31 @@ def _share(
     return parts
 
 
+def _matched(
+    snapshot: snapshots.Snapshot,
+    pod: demands.Demand,
+    node: int,
+    count: int,
+    rule: scoring_policies.DeviceRule,
+    gpu: int,
+) -> list[tuple[int, tuple[int, ...]]]:
+    """Choose the GPUs of pods with parts, all at once; where the parts allow it, those that pods without parts would get."""
+    shape, free, eligible = _shape(snapshot, node), snapshot.gpu_free[node].tolist(), int(pod.eligible[node])
+    liked = [g for g in range(len(free)) if eligible >> g & 1 and free[g] >= pod.gpu_milli]
+    whole = pod.kind is requests.RequestKind.WHOLE and rule != "first-fit"
+    if whole and len(liked) >= pod.gpus * count:
+        best = shape.best(pod.gpus * count, _mask_of(1 << g for g in liked))
+        liked = list(dict.fromkeys((*shape.ring(best), *liked)))
+    else:
+        liked.sort(key=lambda g: (g != gpu, 0 if rule == "first-fit" else free[g]))
+    wishes = [[g for g in liked if int(suiting[node]) >> g & 1] for gpus, suiting in pod.parts for _ in range(gpus)]
+    matched = matchings.match(wishes, count, [milli // pod.gpu_milli for milli in free])
+    if matched is None:
+        raise snapshots.InvariantError(f"node {node} has no GPUs left for the parts of {count} pods")
+    masks = [_mask_of(1 << g for g in gpus) for gpus in matched]
+    return [(mask, _order(shape, mask) if whole else ()) for mask in masks]
+
+
 def _partitioned(
     snapshot: snapshots.Snapshot, pod: demands.Demand, node: int, count: int, rule: scoring_policies.DeviceRule
 ) -> list[snapshots.Grant]:
@@ -206,8 +233,8 @@ def _agreeing(
 ) -> list[snapshots.Grant]:
     """Choose devices that fulfil the pod's constraints, pod by pod on a copy of the snapshot."""
     work, given = snapshot.copy(), []
-    for _ in range(count):
-        parts = tuple(_sets(work, pod, node, rule))
+    for left in range(count, 0, -1):
+        parts = tuple(_sets(work, pod, node, rule, left if pod.parts else 1))
         for part in parts:
             work.release(part)
         mask, nics = _mask_of(part.mask for part in parts), _mask_of(part.nic_mask for part in parts)
@@ -232,11 +259,12 @@ def _agreeing(
 
 
 def _sets(
-    work: snapshots.Snapshot, pod: demands.Demand, node: int, rule: scoring_policies.DeviceRule
+    work: snapshots.Snapshot, pod: demands.Demand, node: int, rule: scoring_policies.DeviceRule, pods: int
 ) -> Iterator[snapshots.Grant]:
     """Take the devices of one pod set by set, and yield what was taken.
 
     A set comes from the group with the least room that still has one. Devices that differ come from those with most room.
+    The GPUs are the first of a choice for so many `pods`: those of a pod with parts could else leave the next one none.
     """
     assert pod.groups is not None
     wanted, shape = pod.groups.rule, _shape(work, node)
@@ -256,7 +284,7 @@ def _sets(
         if wanted.gpus and pod.gpus:
             eligible = pod.eligible & pod.groups.gpus[work.topology.shape, group]
             one_set = replace(free, gpus=pod.gpus // turns, eligible=eligible)
-            part = replace(grants(work, one_set, node, 1, rule)[0], pods=0)
+            part = replace(grants(work, one_set, node, min(pods, room[group]), rule)[0], pods=0)
             mask = part.mask
         if wanted.nics and pod.nics:
             usable = _free_nics(work, pod, node) & int(pod.groups.nics[int(work.topology.shape[node]), group])
@@ -267,7 +295,7 @@ def _sets(
         work.take(part)
         yield part
     if not wanted.gpus and pod.gpus:
-        part = replace(grants(work, free, node, 1, rule)[0], pods=0)
+        part = replace(grants(work, free, node, pods, rule)[0], pods=0)
         work.take(part)
         yield part
 

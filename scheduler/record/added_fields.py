@@ -15,7 +15,15 @@ from scheduler.placement import placements
 from scheduler.snapshot import snapshots
 
 ADDED: dict[type, tuple[str, ...]] = {
-    requests.PodRequest: ("resources", "caps", "device_constraints", "device_tolerations", "alternatives", "mixes"),
+    requests.PodRequest: (
+        "resources",
+        "caps",
+        "device_constraints",
+        "device_tolerations",
+        "alternatives",
+        "mixes",
+        "gpu_parts",
+    ),
     node_admission.Admission: ("closed", "preferred"),
     node_admission.Requirement: ("passing", "kept_by", "volume"),
     nodes.NodeTopology: ("resources",),

@@ -1,5 +1,6 @@
 """One pod request compiled against a topology: numbers instead of names."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 import numpy as np
@@ -31,6 +32,8 @@ class Demand:
         Devices among which its constraints let it choose; None for all.
     eligible_nics : ndarray of uint32, shape (N,), or None
         NICs of each node that suit the request; None if all do.
+    parts : tuple of (int, ndarray of uint32, shape (N,))
+        For each of the request's `gpu_parts` its count and the GPUs that suit it, of which only the eligible count.
     """
 
     request: requests.PodRequest
@@ -45,6 +48,7 @@ class Demand:
     admitted: admissions.Admitted | None = None
     groups: device_groups.DeviceGroups | None = None
     eligible_nics: NDArray[np.uint32] | None = None
+    parts: tuple[tuple[int, NDArray[np.uint32]], ...] = ()
 
     def suiting_nics(self, free: NDArray[np.uint32], nodes: slice | NDArray[np.int64]) -> NDArray[np.uint32]:
         """Return which NICs suit among those that are free, as masks of some nodes."""
@@ -60,7 +64,11 @@ def compile_demand(fleet: topologies.Topology, pod: requests.PodRequest) -> Dema
     """Compile `pod` for `fleet`; the caller caches it by request and generation."""
     compiled = [_compile(shape.machine.gpus, pod) for shape in fleet.shapes]
     eligible = np.array([mask for mask, _ in compiled], dtype=np.uint32)[fleet.shape]
-    nics = _close(fleet, pod, eligible)
+    nics = _close(fleet, pod, pod.nodes.closed, eligible)
+    parts = tuple((part.count, _suiting(fleet, part) & eligible) for part in pod.gpu_parts)
+    if parts:
+        masks = np.stack([mask for _, mask in parts])
+        eligible = np.bitwise_or.reduce(masks) * masks.all(axis=0)
     nodes: admissions.Admitted | None = admissions.admitted(fleet, pod.nodes)
     if nodes is not None and nodes.both.all():
         nodes = None
@@ -77,15 +85,26 @@ def compile_demand(fleet: topologies.Topology, pod: requests.PodRequest) -> Dema
         admitted=nodes,
         groups=device_groups.groups(fleet, pod),
         eligible_nics=nics,
+        parts=parts,
     )
 
 
+def _suiting(fleet: topologies.Topology, part: requests.GpuPart) -> NDArray[np.uint32]:
+    """Return the GPUs of every node that suit a part of a pod."""
+    single = requests.PodRequest(
+        gpus=1, gpu_milli=1 if part.shared else devices.WHOLE_GPU_MILLI, gpu_models=part.models
+    )
+    masks = np.array([_compile(shape.machine.gpus, single)[0] for shape in fleet.shapes], dtype=np.uint32)[fleet.shape]
+    _close(fleet, single, part.closed, masks)
+    return masks
+
+
 def _close(
-    fleet: topologies.Topology, pod: requests.PodRequest, eligible: NDArray[np.uint32]
+    fleet: topologies.Topology, pod: requests.PodRequest, names: Iterable[str], eligible: NDArray[np.uint32]
 ) -> NDArray[np.uint32] | None:
     """Take the single GPUs that are closed to a pod out of the masks; return the masks of its NICs, None if none is closed."""
     nics: NDArray[np.uint32] | None = None
-    for name in pod.nodes.closed if pod.gpus or pod.nics else ():
+    for name in names if pod.gpus or pod.nics else ():
         node, _, closed = name.rpartition("/")
         row = fleet.row.get(node)
         if row is None:

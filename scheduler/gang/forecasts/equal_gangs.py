@@ -138,7 +138,7 @@ def is_plain(gang: gangs.Gang) -> bool:
     """Return whether a gang has equal pods, needs all of them, and is bound to nothing but one domain."""
     role = gang.roles[0]
     pod = role.request
-    bound = (role.segment, role.spread, role.places, role.followers, pod.caps, pod.alternatives)
+    bound = (role.segment, role.spread, role.places, role.followers, pod.caps, pod.alternatives, pod.gpu_parts)
     others = (gang.apart, gang.balances, gang.roles_apart, gang.within, gang.alike, gang.label_rules)
     return len(gang.roles) == 1 and gang.minimum == gang.size and not any((*bound, *others))
 

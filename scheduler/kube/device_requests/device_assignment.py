@@ -13,12 +13,14 @@ from scheduler.kube.device_requests import (
     claim_drivers,
     constraints,
     device_catalog,
+    gpu_layouts,
     needs,
     pod_requests,
     request_policies,
 )
 from scheduler.kube.objects import node_devices
 from scheduler.model import claims, devices, nodes, reasons
+from scheduler.placement.feasibility import matchings
 
 
 @dataclass(slots=True, eq=False)
@@ -31,6 +33,8 @@ class _Deal:
         Device names in the order in which they are dealt.
     accelerators : dict of kind to list of str
     share_ids : list of str
+    matched : dict of (claim, request) to list of str
+        The GPUs of each request of a pod with a layout, which then has no `gpus`.
     """
 
     gpus: list[str]
@@ -38,6 +42,7 @@ class _Deal:
     nics: list[str]
     accelerators: dict[str, list[str]]
     share_ids: list[str] = field(default_factory=list)
+    matched: dict[tuple[str, str], list[str]] = field(default_factory=dict)
 
     def pile(self, need: needs.Need) -> list[str]:
         """Return the devices of the kind that a need is about.
@@ -47,7 +52,8 @@ class _Deal:
         RequestError
             The grant has too few left.
         """
-        pile = {"gpu": self.gpus, "mig": self.partitions, "nic": self.nics}.get(need.kind)
+        gpus = self.matched.get((need.claim, need.request), self.gpus)
+        pile = {"gpu": gpus, "mig": self.partitions, "nic": self.nics}.get(need.kind)
         pile = self.accelerators.get(need.sort, []) if pile is None else pile
         if len(pile) < need.count:
             problem = f"it needs {reasons.counted(need.count, 'device')} of type {need.kind}, and the plan has {len(pile)} left"
@@ -71,7 +77,7 @@ class Granted:
     Attributes
     ----------
     share_ids : sequence of str
-        At least one UUID for each GPU of the grant; used for GPUs that are published for several allocations.
+        At least `most_shares` UUIDs; used for GPUs that are published for several allocations.
     taken : collection of str
         Accelerators of the node that are held already; grants only count accelerators.
     """
@@ -79,6 +85,11 @@ class Granted:
     grant: claims.Holding
     share_ids: Sequence[str]
     taken: Collection[str] = ()
+
+
+def most_shares(specs: pod_requests.Specs, grant: claims.Holding) -> int:
+    """Return how many share ids a pod can need: each request may have a share of each GPU."""
+    return len(grant.gpus) * sum(len(spec.requests) for spec in specs.values())
 
 
 def assign(
@@ -116,7 +127,7 @@ def assign(
     problem: needs.RequestError | None = None
     for wanted in pod_requests.choices(planned, classes, catalog):
         try:
-            return _rows(node, wanted, _dealt(node, granted, wanted))
+            return _rows(node, wanted, _dealt(node, granted, wanted, gpu_layouts.of(planned, wanted, catalog)))
         except needs.RequestError as error:
             problem = problem or error
     raise problem or needs.RequestError(f"node {own.topology.name}", "no request is left to serve", passing=True)
@@ -189,10 +200,12 @@ def _dealt(
     node: _Node,
     granted: Granted,
     wanted: Sequence[needs.Need],
+    layouts: Sequence[gpu_layouts.Layout],
 ) -> _Deal:
     """Lay a grant out by device names."""
     machine, grant = node.own.topology, granted.grant
-    for need in wanted:
+    gpus = [] if grant.partitions else [machine.gpus[index].name for index in grant.gpus]
+    for need in () if layouts else wanted:
         if need.kind == "gpu" and need.milli != grant.milli:
             problem = f"{need.milli} milli of each GPU are needed, and the plan has {grant.milli}"
             raise needs.RequestError(need.where, problem, passing=True)
@@ -205,12 +218,42 @@ def _dealt(
     except claims.ClaimError as error:
         raise needs.RequestError(f"node {machine.name}", str(error), passing=True) from error
     return _Deal(
-        gpus=[] if grant.partitions else [machine.gpus[index].name for index in grant.gpus],
+        gpus=[] if layouts else gpus,
         partitions=[next((name for name in part.names if name in node.shape.devices), part.name) for part in parts],
         nics=[nic.device_name for nic in machine.nics if grant.nic_mask >> nic.index & 1],
         accelerators=free,
         share_ids=list(granted.share_ids),
+        matched=_matched(node, gpus, grant.milli, layouts) if layouts else {},
     )
+
+
+def _matched(
+    node: _Node, gpus: Sequence[str], milli: int, layouts: Sequence[gpu_layouts.Layout]
+) -> dict[tuple[str, str], list[str]]:
+    """Return the GPUs of each request, by the layout that a grant was planned for.
+
+    Raises
+    ------
+    RequestError
+    """
+
+    def suits(name: str, load: gpu_layouts.Load) -> bool:
+        device = node.shape.devices.get(name)
+        if device is None or (gpu_layouts.is_shared(load) and not device.seen.multiple):
+            return False
+        able = (need for need in load if need.models is None or device.sort in need.models)
+        return sum(_selected(need, device.seen, node.own) for need in able) == len(load)
+
+    for layout in (each for each in layouts if (len(each.loads), each.milli) == (len(gpus), milli)):
+        wishes = [[place for place, name in enumerate(gpus) if suits(name, load)] for load in layout.loads]
+        for places in matchings.match(wishes, 1, [1] * len(gpus)) or ():
+            matched: dict[tuple[str, str], list[str]] = {}
+            for place, load in sorted(zip(places, layout.loads, strict=True)):
+                for need in load:
+                    matched.setdefault((need.claim, need.request), []).append(gpus[place])
+            return matched
+    problem = f"the plan has {milli} milli of {', '.join(gpus) or 'no GPU'}, which does not serve the pod's requests"
+    raise needs.RequestError(f"node {node.own.topology.name}", problem, passing=True)
 
 
 def _partitions(

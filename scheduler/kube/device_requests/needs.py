@@ -1,7 +1,8 @@
 """What one request of a claim means to a plan: how many GPUs of which models, which partitions, NICs, accelerators."""
 
+import itertools
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
 
@@ -83,6 +84,16 @@ class Need:
 def place(claim_name: str, request: str) -> str:
     """Return how messages name a request."""
     return f"claim {claim_name}: request {request}" if claim_name else f"extended resource {request}"
+
+
+def listed(wanted: Sequence[Need], remark: Callable[[Need], str] = lambda _: "") -> str:
+    """Return how messages name several requests, and each of their claims once."""
+    said = []
+    for claim, own in itertools.groupby(sorted(wanted, key=lambda need: need.where), lambda need: need.claim):
+        first, *rest = own
+        said.append(first.where + remark(first))
+        said += [(f"request {need.request}" if claim else need.where) + remark(need) for need in rest]
+    return " and ".join(said)
 
 
 def of_spec(name: str, spec: claims.Spec, classes: Classes, catalog: device_catalog.Catalog) -> tuple[Need, ...]:
@@ -186,22 +197,22 @@ def exact_choices(
         wanted=wanted,
         closed=closed,
     )
-    if request.mode == "All":
-        return tuple(_all_of_a_node(need, match, catalog))
-    if not milli:
-        return (replace(need, sized=False),)
-    return tuple(_shares_by_model(need, milli, catalog)) if milli < devices.WHOLE_GPU_MILLI else (need,)
+    counted = _all_of_a_node(need, match, catalog) if request.mode == "All" else (replace(need, sized=bool(milli)),)
+    if 0 < milli < devices.WHOLE_GPU_MILLI:
+        return tuple(share for each in counted for share in _shares_by_model(each, milli, catalog))
+    return tuple(counted)
 
 
-def as_published(choices: Sequence[Need], catalog: device_catalog.Catalog) -> tuple[Need, ...]:
-    """Return the choices of a pod's only request for GPUs, with a share in the place of one GPU where its driver says so.
+def as_published(choices: Sequence[Need], catalog: device_catalog.Catalog, only: bool = True) -> tuple[Need, ...]:
+    """Return the choices of a request, with shares in the place of GPUs where their driver says so.
 
-    A request takes of each capacity what the request policy says. Our driver's policy for milli says: everything.
+    A request takes of each capacity what the request policy says. Our driver's policy for milli says: everything. A request
+    that names no capacity gets its GPUs whole, unless it is for one and the `only` one of its pod.
     """
     shared: list[Need] = []
     for need in choices:
-        single = need.kind == "gpu" and need.count == 1 and not need.sized
-        shared += _shares_by_model(need, 0, catalog) if single else (need,)
+        divided = need.kind == "gpu" and not need.sized and (need.consumed or (only and need.count == 1))
+        shared += _shares_by_model(need, 0, catalog) if divided else (need,)
     return tuple(shared)
 
 
@@ -367,41 +378,6 @@ def _rivals(
     for name, device in shape.devices.items():
         if device.kind == kind and (not isinstance(device.real, Partition) or device.real.profile.name == profile):
             yield name, device
-
-
-def united(wanted: Sequence[Need], catalog: device_catalog.Catalog) -> Sequence[Need]:
-    """Return needs for different GPUs of a node as needs for the same ones, where none of them leaves a choice.
-
-    A plan has one set of GPUs for a pod. Where each request takes all that suit it, that set is the sum of theirs.
-    """
-    gpus = [need for need in wanted if need.kind == "gpu"]
-    unsuited = [_unsuited(need) for need in gpus] if len(gpus) > 1 else []
-    if all(each == unsuited[0] for each in unsuited):
-        return wanted
-    closed = {name for need in gpus for name in need.closed if "/" not in name}
-    matches, possible = [catalog.match(need.wanted) for need in gpus], False
-    for shape, machines in enumerate(catalog.machines):
-        for node in sorted({machine.topology.name for machine in machines} - closed):
-            suiting = [match.own.get(node, match.devices[shape]) for match in matches]
-            spare = [len(names) - need.count for names, need in zip(suiting, gpus, strict=True)]
-            if min(spare) < 0 or len(frozenset().union(*suiting)) < sum(need.count for need in gpus):
-                closed.add(node)
-            elif any(spare):
-                return wanted
-            else:
-                possible = True
-                if others := set.intersection(*(each.get(node, set()) for each in unsuited)):
-                    closed.add(node_admission.gpus_of(node, others))
-    same = tuple(sorted(closed))
-    return [replace(need, closed=same) if need.kind == "gpu" else need for need in wanted] if possible else wanted
-
-
-def _unsuited(need: Need) -> dict[str, set[str]]:
-    """Return the single devices that are closed to a need, by node."""
-    by_node: dict[str, set[str]] = {}
-    for node, _, names in (name.partition("/") for name in need.closed if "/" in name):
-        by_node.setdefault(node, set()).update(names.split(","))
-    return by_node
 
 
 def narrowed(needs: Sequence[Need]) -> tuple[str, ...] | None:

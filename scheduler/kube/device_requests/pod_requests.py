@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol
 
-from scheduler.kube.device_requests import claim_drivers, constraints, device_catalog, needs
+from scheduler.kube.device_requests import claim_drivers, constraints, device_catalog, gpu_layouts, needs
 from scheduler.kube.device_requests.needs import RequestError
 from scheduler.kube.objects import device_classes, node_selection, pods
 from scheduler.kube.objects.claims import Claim, Request, Spec
@@ -82,12 +82,15 @@ def of(
         try:
             rules = constraints.of(planned, wanted, catalog)
             together = _together(wanted) if constraints.on_one_gpu(planned, wanted) else wanted
-            merged.append(_merged(pod, [*needs.united(together, catalog), *plugged], rules))
+            layouts = gpu_layouts.of(planned, [*together, *plugged], catalog)
+            merged += [_laid_out(pod, together, rules, layout) for layout in layouts]
+            merged += [] if layouts else [_merged(pod, [*together, *plugged], rules)]
         except RequestError:
             if not merged:
                 raise
     tolerated = device_tolerations(planned)
-    preferred, *others = (replace(way, device_tolerations=tolerated) for way in dict.fromkeys(merged))
+    ways = itertools.islice(dict.fromkeys(merged), MAX_CHOICES)
+    preferred, *others = (replace(way, device_tolerations=tolerated) for way in ways)
     return replace(preferred, alternatives=tuple(others), mixes=True) if others else preferred
 
 
@@ -127,9 +130,11 @@ def choices(
     able = {name: constraints.with_attributes(name, spec, classes, catalog) for name, spec in specs.items()}
     each = [request for name, spec in able.items() for request in needs.choices_of(name, spec, classes, catalog)]
     of_gpus = [place for place, ways in enumerate(each) if any(need.kind in ("gpu", "mig") for need in ways)]
-    if len(of_gpus) == 1:  # a pod can have one share; one with several GPUs gets them whole
-        each[of_gpus[0]] = needs.as_published(each[of_gpus[0]], catalog)
-    return tuple(itertools.islice(itertools.product(*each), MAX_CHOICES))
+    for place in of_gpus:
+        each[place] = needs.as_published(each[place], catalog, only=len(of_gpus) == 1)
+    every = itertools.islice(itertools.product(*each), MAX_CHOICES**2)
+    possible = (wanted for wanted in every if gpu_layouts.are_possible(wanted, catalog))
+    return tuple(itertools.islice(possible, MAX_CHOICES)) or (tuple(ways[0] for ways in each),)
 
 
 def _bounded(pod: pods.Pod, limits: claim_drivers.Limits) -> pods.Pod:
@@ -181,6 +186,40 @@ def _together(wanted: Sequence[needs.Need]) -> list[needs.Need]:
     return [joined, *(need for need in wanted if need.kind != "mig")]
 
 
+def _laid_out(
+    pod: pods.Pod,
+    wanted: Sequence[needs.Need],
+    rules: tuple[requests.DeviceConstraint, ...],
+    layout: gpu_layouts.Layout,
+) -> requests.PodRequest:
+    """Put the needs of a pod together, with its GPUs as a layout has them.
+
+    Raises
+    ------
+    RequestError
+    """
+    gpus, parts = [need for need in wanted if need.kind == "gpu"], layout.parts
+    problem = ""
+    if len(parts) > requests.MAX_PARTS:
+        problem = f"are for more than {requests.MAX_PARTS} different sets of GPUs: name several in one request"
+    elif any(rule.gpus and (rule.distinct or rule.sets > 1) for rule in rules):
+        problem = "can be planned by Muster only with a matchAttribute for all of them: leave other constraints out"
+    if problem:
+        raise RequestError(f"pod {pod.key}", f"the GPUs of {needs.listed(gpus)} {problem}, or use two pods")
+    rest = _merged(pod, [need for need in wanted if need.kind != "gpu"], ())
+    closed = {*rest.nodes.closed, *(name for need in gpus for name in need.closed if "/" not in name)}
+    models = {model for part in parts for model in part.models} if all(part.models for part in parts) else ()
+    return replace(
+        rest,
+        gpus=len(layout.loads),
+        gpu_milli=layout.milli,
+        gpu_models=tuple(sorted(models)),
+        gpu_parts=parts,
+        nodes=replace(rest.nodes, closed=tuple(sorted(closed))),
+        device_constraints=rules,
+    )
+
+
 def _merged(
     pod: pods.Pod, wanted: list[needs.Need], rules: tuple[requests.DeviceConstraint, ...]
 ) -> requests.PodRequest:
@@ -189,27 +228,22 @@ def _merged(
     Raises
     ------
     RequestError
-        A pod of several kinds of GPU shares, or partitions, that a plan can't express.
+        Partitions of several kinds or beside GPUs, or requests for different NICs, which a plan can't express.
     """
     gpus = [need for need in wanted if need.kind in ("gpu", "mig")]
     kinds = {(need.kind, need.sort, need.milli) for need in gpus}
-    count = sum(need.count for need in gpus)
+    count, models = sum(need.count for need in gpus), needs.narrowed(gpus)
     if len(kinds) > 1:
-        listed = " and ".join(sorted(f"{need.where} ({_described(need)})" for need in gpus))
+        listed = needs.listed(gpus, lambda need: f" ({_described(need)})")
         remedy = "use one kind, or two pods"
         if all(need.kind == "mig" for need in gpus):
             remedy += ", or keep them on one GPU by one claim with matchAttribute on parentUUID"
         raise RequestError(f"pod {pod.key}", f"{listed} can't be planned by Muster in one pod: {remedy}")
     for alike, name_of in ((gpus, "GPUs"), ([need for need in wanted if need.kind == "nic"], "NICs")):
         if len({tuple(name for name in need.closed if "/" in name) for need in alike}) > 1:
-            several = " and ".join(sorted(need.where for need in alike))
-            problem = f"{several} are for different {name_of} of a node: can't be planned by Muster"
+            problem = f"{needs.listed(alike)} are for different {name_of} of a node: can't be planned by Muster"
             raise RequestError(f"pod {pod.key}", f"{problem}; write one request for all of them, or use two pods")
     kind, profile, milli = next(iter(kinds), ("", "", devices.WHOLE_GPU_MILLI))
-    if milli < devices.WHOLE_GPU_MILLI and count > 1:
-        raise RequestError(
-            f"pod {pod.key}", f"{count} shares of GPUs in one pod can't be planned by Muster: ask for one"
-        )
     closed = {node for need in wanted for node in need.closed}
     kinds_of = sorted({need.sort for need in wanted if need.kind == "accelerator"})
     return requests.PodRequest(
@@ -219,7 +253,7 @@ def _merged(
         gpu_milli=milli,
         mig=profile if kind == "mig" else "",
         nics=sum(need.count for need in wanted if need.kind == "nic"),
-        gpu_models=needs.narrowed(gpus) or (),
+        gpu_models=models or (),
         accelerators=tuple(
             (sort, sum(n.count for n in wanted if (n.kind, n.sort) == ("accelerator", sort))) for sort in kinds_of
         ),

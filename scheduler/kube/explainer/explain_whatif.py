@@ -212,10 +212,10 @@ class _Names:
             raise FleetChanged(f"node {node} has left the fleet meanwhile; ask again")
         named = {name: each for (_, name), each in known.store["classes"].items()}
         held = self._held.setdefault(node, set())
-        ids = (NEW,) * len(grant.gpus)
+        specs = asked.specs[role.request]
+        ids = (NEW,) * device_assignment.most_shares(specs, grant)
         try:
             granted = device_assignment.Granted(grant, ids, held)
-            specs = asked.specs[role.request]
             assignment = device_assignment.assign(specs, named, known.live.catalog(), machine, granted)
         except needs.RequestError as problem:
             raise FleetChanged(f"node {node} has changed meanwhile ({problem}); ask again") from problem

@@ -50,7 +50,7 @@ def too_few(machine: decision_machine.Machine, gang: gangs.Gang) -> str:
 
     The machine takes them for closed domains, which come and go, and so lets the gang wait.
     """
-    selects = any(role.request.nodes.closed for role in gang.roles)
+    selects = any(role.request.nodes.closed or role.request.gpu_parts for role in gang.roles)
     if not selects or alternatives.exist(gang) or gang.name in machine.held:
         return ""
     asked = (

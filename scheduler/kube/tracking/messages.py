@@ -447,10 +447,11 @@ def why_evicted(reason: effects.Eviction, lost_gpu_s: int, spared: str = "") -> 
 def asks(request: requests.PodRequest) -> str:
     """Say what a pod asks for."""
     models = f" ({' or '.join(dict.fromkeys(request.gpu_models))})" if request.gpu_models else ""
+    times = f"{request.gpus} x " if request.gpus > 1 else ""
     gpus = {
         requests.RequestKind.CPU: "",
         requests.RequestKind.MIG: f"{request.gpus} x {request.mig}{models}",
-        requests.RequestKind.SHARE: f"{request.gpu_milli / 1000:g} GPU{models}",
+        requests.RequestKind.SHARE: f"{times}{request.gpu_milli / 1000:g} GPU{models}",
         requests.RequestKind.WHOLE: f"{request.gpus} GPU{'' if request.gpus == 1 else 's'}{models}",
     }[request.kind]
     nics = f"{request.nics} NIC{'' if request.nics == 1 else 's'}" if request.nics else ""

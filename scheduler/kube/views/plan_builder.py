@@ -77,11 +77,11 @@ def _assigned(
     if machine is None:
         raise Unplannable(f"pod {pod.key}: node {node} has left the fleet")
     own, mirror = view.claims_of(pod), view.known.store
-    ids = tuple(str(uuid.uuid4()) for _ in range(len(grant.gpus)))
     try:
         specs = pod_requests.asked(pod, mirror["claims"], mirror["templates"])
         for name in shared_claims.borrowed(pod, view.known):
             del specs[name]
+        ids = tuple(str(uuid.uuid4()) for _ in range(device_assignment.most_shares(specs, grant)))
         granted = device_assignment.Granted(grant, ids, held)
         rows = device_assignment.assign(specs, view.classes(), view.known.live.catalog(), machine, granted)
     except ValueError as error:

@@ -155,9 +155,8 @@ def overlap(held: claims.AllocatedHolding, other: claims.AllocatedHolding) -> bo
     """Return whether two holders can't have their devices at the same time."""
     if held.nic_mask & other.nic_mask or set(held.accelerators) & set(other.accelerators):
         return True
-    mine, theirs = dict.fromkeys(held.gpus), dict.fromkeys(other.gpus)
-    shared = mine.keys() & theirs.keys()
-    if shared and held.milli + other.milli > devices.WHOLE_GPU_MILLI:
+    mine, theirs = held.by_gpu, other.by_gpu
+    if any(mine[gpu] + theirs[gpu] > devices.WHOLE_GPU_MILLI for gpu in mine.keys() & theirs.keys()):
         return True
     cut, others_cut = {gpu for gpu, _ in held.partitions}, {gpu for gpu, _ in other.partitions}
     if cut & theirs.keys() or others_cut & mine.keys():

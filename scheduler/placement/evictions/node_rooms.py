@@ -56,6 +56,9 @@ class NodeRoom:
         cut = snapshot.slices_used[row].astype(np.int64)
         used = cut - sets @ self.slices
         free = np.where((cut > 0) & (used == 0), snapshots.FULL, snapshot.gpu_free[row] + sets @ self.milli)
+        if pod.parts:
+            fit = device_capacity.parts_that_fit(free // pod.gpu_milli, pod, slice(row, row + 1))
+            return np.minimum(fit.astype(np.int64), self.most)
         usable = device_capacity.usable_gpus(pod, snapshot.topology.width, slice(row, row + 1))
         if pod.kind is requests.RequestKind.MIG:
             room = partitions.room(pod.partitions[snapshot.topology.shape[row]])[used]

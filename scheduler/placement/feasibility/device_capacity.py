@@ -1,5 +1,6 @@
 """How many pods of one request the devices of every node allow: GPUs, shares, partitions, and sets of devices that agree."""
 
+import itertools
 from dataclasses import replace
 
 import numpy as np
@@ -27,6 +28,8 @@ def devices_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Pa
     -------
     ndarray of int32, shape of `part`
     """
+    if pod.parts:
+        return parts_that_fit(snapshot.gpu_free[part] // np.int32(pod.gpu_milli), pod, part)
     match pod.kind:
         case requests.RequestKind.CPU:
             return np.full(len(snapshot.up[part]), UNLIMITED, dtype=np.int32)
@@ -40,6 +43,30 @@ def devices_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Pa
             return np.asarray(shares.sum(axis=1, dtype=np.int32))
         case requests.RequestKind.MIG:
             return np.asarray(partitions_that_fit(snapshot, pod, part) // np.int32(pod.gpus))
+
+
+def parts_that_fit(places: NDArray[np.integer], pod: demands.Demand, part: Part) -> Counts:
+    """Return the pods that find a GPU of its own for each one of their parts.
+
+    Parameters
+    ----------
+    places : ndarray, shape (n, G)
+        How many pods each GPU has room for: of the nodes of `part`, or in several states of its one node.
+
+    Notes
+    -----
+    Exact, by Hall's theorem: p pods fit if and only if, for every set of parts with k GPUs in all, the GPUs that suit any of
+    them have p times k places, where no GPU counts for more than p. So without its j roomiest GPUs a node needs p times
+    k - j places, for every j below k.
+    """
+    columns = np.arange(places.shape[1], dtype=np.uint32)
+    fit = np.full(len(places), UNLIMITED if pod.gpus <= len(columns) else 0, dtype=np.int32)
+    for some in (some for size in range(len(pod.parts)) for some in itertools.combinations(pod.parts, size + 1)):
+        suiting = np.bitwise_or.reduce([mask[part] for _, mask in some]) & pod.eligible[part]
+        sums = np.sort(places * (suiting[:, None] >> columns & np.uint32(1)), axis=1).cumsum(axis=1)[:, ::-1]
+        needed = np.arange(sum(count for count, _ in some), 0, -1)[: len(columns)]
+        fit = np.minimum(fit, (sums[:, : len(needed)] // needed).min(axis=1, initial=UNLIMITED))
+    return fit.astype(np.int32)
 
 
 def partitions_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part = ALL) -> Counts:

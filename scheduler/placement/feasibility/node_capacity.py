@@ -135,7 +135,7 @@ def _devices_free(snapshot: snapshots.Snapshot, pod: demands.Demand) -> NDArray[
 
 
 def _each(pod: demands.Demand) -> int:
-    return pod.gpu_milli if pod.kind is requests.RequestKind.SHARE else pod.gpus
+    return pod.total_gpu_milli if pod.kind is requests.RequestKind.SHARE else pod.gpus
 
 
 def _unit(pod: demands.Demand) -> str:

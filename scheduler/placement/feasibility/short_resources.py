@@ -99,6 +99,9 @@ def called(unit: str) -> str:
 
 def _scattered(pod: demands.Demand, limit: node_capacity.Limit) -> str:
     """Say why no pod fits although enough is free in all."""
+    if pod.parts and pod.gpus > 1:
+        each = f"{pod.gpu_milli} GPU milli of each of " if pod.kind is requests.RequestKind.SHARE else ""
+        return f"a pod needs {each}{pod.gpus} GPUs of one node that suit its requests, and no node has these free"
     if pod.kind is requests.RequestKind.SHARE:
         return f"a pod needs {limit.each} {limit.unit} of one GPU, and no GPU has that much free"
     return f"a pod needs {limit.each} GPUs of one node, and no node has more than {int(limit.free.max())} free"

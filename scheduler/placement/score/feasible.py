@@ -24,6 +24,8 @@ def feasible(s: snapshots.Snapshot, w: demands.Demand, nodes: NDArray[np.int64])
         ok &= s.resource_free(name)[nodes] >= amount
     if w.groups is not None:
         ok &= device_capacity.sets_that_fit(s, w, nodes) >= 1
+    if w.parts:
+        ok &= device_capacity.devices_that_fit(s, w, nodes) >= 1
     match w.kind:
         case requests.RequestKind.CPU if w.admitted is not None:
             ok &= w.eligible[nodes] > 0

@@ -330,3 +330,12 @@ async def test_containers_may_read_the_metadata_where_selinux_decides(make_node)
             pytest.skip("files have no labels here")
         await kubelet.prepare(wanted)
         assert b":container_file_t:" in os.getxattr(path, selinux_labels.LABEL)
+
+
+async def test_a_claim_may_have_shares_of_several_gpus_and_several_of_one(make_node):
+    node = make_node()
+    rows = objects.share("gpu-0", "x", 250, "a"), objects.share("gpu-1", "y", 250, "a")
+    devices, _ = await spec_of(node, *rows, objects.share("gpu-0", "z", 500, "b"))
+    first, second = (gpu.uuid for gpu in node.machine.gpus[:2])
+    assert devices["_a"]["env"] == [f"MUSTER_DEVICES_A={first},{second}"]
+    assert devices["_b"]["env"] == [f"MUSTER_DEVICES_B={first}"]

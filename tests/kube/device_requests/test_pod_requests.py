@@ -218,17 +218,13 @@ def test_requests_that_each_take_all_that_suit_them_may_select_different_gpus() 
     high = exactly("high", GPU, 4, f"{MODEL} == '{H100}' && {OURS}.index >= 4")
     for wanted in (asks(spec(low, high)), asks(spec(high), spec(low))):
         assert (wanted.gpus, wanted.gpu_models) == (6, (H100,))
-        assert wanted.nodes.closed == ("a0", "h0/gpu-2,gpu-3", "h1/gpu-2,gpu-3", "v0")
+        closed = [(part.count, part.closed[0]) for part in wanted.gpu_parts]
+        assert closed == [(2, others("h0", 0, 1)), (4, others("h0", 4, 5, 6, 7))]
 
 
 REFUSALS: list[tuple[Spec, str, bool]] = [
     (spec(exactly("g", "nobody")), "claim c0: request g: there is no DeviceClass nobody; create it, or", True),
     (spec(exactly("g", GPU, 1, f"{MODEL} == 'B200'")), "request g: no device of the cluster suits", True),
-    (
-        spec(exactly("a", GPU, 1, f"{OURS}.index == 3"), exactly("b", GPU)),
-        "request a and claim c0: request b are for different GPUs of a node: .*; write one request for all of them",
-        False,
-    ),
     (
         spec(exactly("g", GPU, 1, "device.x")),
         "can't be planned by Muster; selectors: 'device.x': device.x is not understood",
@@ -249,12 +245,7 @@ REFUSALS: list[tuple[Spec, str, bool]] = [
     (spec(exactly("f", FPGA, 1, f"{OURS}.index == 0")), "tell apart devices of fpga", False),
     (
         spec(exactly("a", NIC, 1, f"{OURS}.index == 3"), exactly("b", NIC)),
-        "request a and claim c0: request b are for different NICs of a node",
-        False,
-    ),
-    (
-        spec(exactly("g", GPU, 2, capacity={"requests": {"milli": "250"}})),
-        "pod ml/p: 2 shares of GPUs in one pod",
+        "claim c0: request a and request b are for different NICs of a node",
         False,
     ),
     (spec(exactly("g", GPU, 1, capacity={"requests": {"milli": "1001"}})), "milli: 1001, a GPU has 1000", False),

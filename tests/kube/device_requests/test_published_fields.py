@@ -58,8 +58,9 @@ def test_a_request_takes_what_the_policy_says(policy: dict[str, Any], memory: st
 
 
 @pytest.mark.parametrize("counts", [(2,), (1, 1)])
-def test_a_pod_with_several_gpus_gets_them_whole(counts: tuple[int, ...]) -> None:
-    assert milli(SIZES, "1Gi", *counts) == 1000
+def test_a_pod_with_several_gpus_gets_them_whole_unless_it_names_a_capacity(counts: tuple[int, ...]) -> None:
+    assert milli(SIZES, "", *counts) == 1000
+    assert milli(SIZES, "1Gi", *counts) == 250 * len(counts)
 
 
 def test_a_gpu_does_not_suit_whose_policy_has_no_such_amount() -> None:

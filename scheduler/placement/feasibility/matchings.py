@@ -1,0 +1,53 @@
+"""Which GPU of a node serves which wish of which pod, where a pod's GPUs differ from each other but pods may share them."""
+
+from collections import deque
+from collections.abc import Sequence
+
+Seat = tuple[int, int]
+"""A pod, and one of its wishes."""
+
+
+def match(wishes: Sequence[Sequence[int]], pods: int, places: Sequence[int]) -> list[list[int]] | None:
+    """Return for each of some equal pods the GPU of each wish; None only if there is no way.
+
+    Parameters
+    ----------
+    wishes : sequence of sequence of int
+        For each GPU that a pod needs those that suit, best first.
+    places : sequence of int
+        How many pods each GPU has room for.
+
+    Examples
+    --------
+    >>> match([(0, 1), (0,)], 1, [1, 1]), match([(0, 1, 2)] * 2, 2, [1, 1, 2])
+    ([[1, 0]], [[2, 1], [2, 0]])
+    """
+    seated: list[dict[int, int]] = [{} for _ in places]
+    if not all(_seat((pod, wish), wishes, places, seated) for pod in range(pods) for wish in range(len(wishes))):
+        return None
+    gpus = {seat: gpu for gpu, there in enumerate(seated) for seat in there.items()}
+    return [[gpus[pod, wish] for wish in range(len(wishes))] for pod in range(pods)]
+
+
+def _seat(new: Seat, wishes: Sequence[Sequence[int]], places: Sequence[int], seated: list[dict[int, int]]) -> bool:
+    """Give one more wish a GPU, for which as few others as possible move on; `seated` has each GPU's wish by pod."""
+    yields: dict[Seat, tuple[int, Seat]] = {}
+    queue = deque([new])
+    while queue:
+        seat = queue.popleft()
+        pod = seat[0]
+        for gpu in wishes[seat[1]]:
+            there = seated[gpu]
+            if pod not in there and len(there) < places[gpu]:
+                there[pod] = seat[1]
+                while seat != new:
+                    gpu, follower = yields[seat]
+                    del seated[gpu][seat[0]]
+                    seated[gpu][follower[0]] = follower[1]
+                    seat = follower
+                return True
+            for other in [(pod, there[pod])] if pod in there else there.items():
+                if other not in yields:
+                    yields[other] = gpu, seat
+                    queue.append(other)
+    return False
