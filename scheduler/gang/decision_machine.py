@@ -557,13 +557,16 @@ class Machine(machine_state.MachineState):
     def _fill_as_wished(
         self, room: snapshots.Snapshot, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], chosen: Mapping[int, int]
     ) -> placements.Placement | reasons.Rejection:
-        """Ask the engine for missing pods; where no pod stays, the wishes of the gang decide as at its start."""
+        """Ask the engine for missing pods; the wishes of the gang decide as at its start."""
         asked = self.asked(gang)
         answer = self._fill_in(room, asked, kept, chosen)
-        if kept or self.config.edition <= 12 or isinstance(answer, reasons.Rejection):
+        if self.config.edition <= (13 if kept else 12) or isinstance(answer, reasons.Rejection):
+            return answer
+        if len(kept) == len(answer.grants):
             return answer
         others = [holding for holding in self.held if holding.gang.name != gang.name] if gang.balances else []
-        for wished in wished_nodes.kept_off(asked, gang, others, self.scoring.topology, self.config.edition):
+        wishing = wished_nodes.beside_own(gang, kept, self.scoring.topology)
+        for wished in wished_nodes.kept_off(asked, wishing, others, self.scoring.topology, self.config.edition):
             better = self._fill_in(room, wished, kept, chosen)
             if isinstance(better, placements.Placement) and len(better.grants) == len(answer.grants):
                 return better

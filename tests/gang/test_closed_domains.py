@@ -225,6 +225,24 @@ def test_who_tolerates_a_taint_that_asks_likes_its_nodes_as_much_as_others() -> 
         assert (node == NAMES[4]) is bool(tolerated)
 
 
+def test_nodes_are_taken_in_the_order_of_many_weights() -> None:
+    machine = core()
+    named = (node_admission.Requirement(node_admission.NAME, "In", (name,), field=True) for name in NAMES)
+    wishes = node_admission.Admission(preferred=tuple((weight, (each,)) for weight, each in enumerate(named, 1)))
+    for node in reversed(NAMES):
+        asked = gangs.Gang(node, (gangs.Role("w", 1, requests.PodRequest(gpus=4, nodes=wishes)),))
+        assert starts(machine.handle(events.GangSubmitted(asked), 1)) == {node: node}
+
+
+@pytest.mark.parametrize(("edition", "nodes"), [(13, 1), (14, 3)])
+def test_pods_that_join_a_gang_keep_off_its_nodes_if_they_wish_to(edition: int, nodes: int) -> None:
+    machine, rules = core(edition=edition), (gangs.Balance("node", "web", most=1, soft=True),)
+    machine.handle(events.GangSubmitted(gang("g", 1, 1, balances=rules)), 0)
+    for size in (2, 3):
+        machine.handle(events.GangChanged(gang("g", size, 1, balances=rules), (*range(size - 1), -1)), size)
+    assert len(set(machine.held["g"].placement.nodes)) == nodes
+
+
 def test_each_role_has_its_own_wishes() -> None:
     wish = node_admission.Admission(preferred=((100, (SPOT,)),))
     for wishing in ("driver", "worker", "both"):

@@ -4,21 +4,24 @@ kube-scheduler would score nodes by these wishes. It has no choice any more when
 """
 
 import itertools
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import lru_cache
 
 import numpy as np
+from numpy.typing import NDArray
 
 from scheduler.gang import holdings
 from scheduler.gang.node_choice import closed_domains
 from scheduler.model import gangs, node_admission, requests
-from scheduler.snapshot import admissions, topologies
+from scheduler.snapshot import admissions, snapshots, topologies
 
 MOST_GRADES = 3
-"""Sums of weights by which nodes are told apart."""
+"""Sums of weights by which nodes are told apart up to edition 13: the highest ones."""
 
 MOST_EXCESSES = 8
-"""Numbers of pods too many by which nodes are told apart; each costs a search where the better nodes are full."""
+"""Sums of weights, or numbers of pods too many, that tell nodes apart; each costs a search where better nodes are full."""
 
 Names = frozenset[str]
 
@@ -34,15 +37,32 @@ def kept_off(
         Whose wishes count, role by role.
     edition : int
         Up to 3, the wishes of the first role count for all. Up to 11, a wish for a balance counts only where it is met.
+        Up to 13, nodes below the highest sums of weights are all alike.
     """
     if edition < 4:
         yield from (gangs.closed_to(gang, names) for names in disliked(wishing, held, fleet))
         return
-    for names in _by_role(wishing, wishing.roles, held, fleet, nearly=edition > 11):
+    for names in _by_role(wishing, wishing.roles, held, fleet, edition):
         closed = gang
         for role, its_names in names.items():
             closed = gangs.closed_to(closed, its_names, role)
         yield closed
+
+
+def beside_own(gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], fleet: topologies.Topology) -> gangs.Gang:
+    """Return the missing pods of a gang as a gang whose balances count the pods that stay."""
+    if not kept:
+        return gang
+    lacking = Counter(role.name for rank, role, _ in gang.ranks() if rank not in kept)
+
+    def counting(rule: gangs.Balance) -> gangs.Balance:
+        level = fleet.tree.level_index(rule.level)
+        above = [int(fleet.tree.ancestor[level][grant.node]) for grant in kept.values()] if level is not None else []
+        own = Counter(fleet.tree.names[vertex] for vertex in above if vertex >= 0)
+        return replace(rule, there=tuple(sorted((own + Counter(dict(rule.there))).items())))
+
+    roles = (gangs.Role(role.name, lacking[role.name], role.request) for role in gang.roles if role.name in lacking)
+    return gangs.Gang(gang.name, tuple(roles), balances=tuple(counting(rule) for rule in gang.balances if rule.soft))
 
 
 def disliked(gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology) -> Iterator[Names]:
@@ -56,17 +76,11 @@ def _by_role(
     roles: Sequence[gangs.Role],
     held: Iterable[holdings.Holding],
     fleet: topologies.Topology,
-    nearly: bool = False,
+    edition: int = 1,
 ) -> Iterator[Mapping[str, Names]]:
-    """Yield for each of some roles the domains that its pods had better keep off, the most demanding first.
-
-    Parameters
-    ----------
-    nearly : bool
-        Balances that can't be kept are broken as little as possible.
-    """
+    """Yield for each of some roles the domains that its pods had better keep off, the most demanding first."""
     avoided = {role.name: _avoided(fleet, role.request.nodes.tolerations) for role in roles}
-    wishes = {role.name: list(_worse(fleet, role.request)) for role in roles}
+    wishes = {role.name: list(_worse(fleet, role.request, edition)) for role in roles}
     if not (gang.balances or any(avoided.values()) or any(wishes.values())):
         return
     excess = list(closed_domains.excess(gang, held, fleet, soft=True))
@@ -80,7 +94,7 @@ def _by_role(
     eased = (
         {name: names | fuller for name, names in each.items()}
         for each in (*less, avoided)
-        for fuller in (*_fuller(fleet, excess if nearly else ()), frozenset())
+        for fuller in (*_fuller(fleet, excess if edition > 11 else ()), frozenset())
     )
     said: list[Mapping[str, Names]] = []
     for each in itertools.chain(sets, eased):
@@ -96,18 +110,22 @@ def _fuller(fleet: topologies.Topology, excess: Sequence[tuple[int, int]]) -> It
     pods = np.zeros(len(fleet.nodes), dtype=np.int64)
     for vertex, above in excess:
         pods[fleet.tree.first_node[vertex] : fleet.tree.last_node[vertex]] += above
-    steps = np.unique(pods[pods > 0])[:-1]
-    if len(steps) > MOST_EXCESSES:
-        steps = steps[np.geomspace(1, len(steps), MOST_EXCESSES).round().astype(np.int64) - 1]
-    for most in steps:
+    for most in _some(np.unique(pods[pods > 0])[:-1]):
         yield _names(fleet, pods > most)
+
+
+def _some(steps: NDArray[np.int64]) -> NDArray[np.int64]:
+    """Return few enough of some steps: the first ones, then ever fewer, and the last."""
+    if len(steps) <= MOST_EXCESSES:
+        return steps
+    return steps[np.geomspace(1, len(steps), MOST_EXCESSES).round().astype(np.int64) - 1]
 
 
 def _step(worse: list[Names], step: int) -> Names:
     return worse[min(step, len(worse) - 1)] if worse else frozenset()
 
 
-def _worse(fleet: topologies.Topology, pod: requests.PodRequest) -> Iterator[Names]:
+def _worse(fleet: topologies.Topology, pod: requests.PodRequest, edition: int) -> Iterator[Names]:
     """Yield the nodes with less than the highest sum of weights, then those with less than the next."""
     if not pod.nodes.preferred:
         return
@@ -116,7 +134,8 @@ def _worse(fleet: topologies.Topology, pod: requests.PodRequest) -> Iterator[Nam
         fulfilled = node_admission.Admission(terms=(term,), tolerations=node_admission.ANYTHING)
         grades += weight * admissions.admitted(fleet, fulfilled).selected
     able = admissions.admitted(fleet, pod.nodes).both
-    for grade in np.unique(grades[able])[:0:-1][:MOST_GRADES]:
+    best = np.unique(grades[able])[:0:-1]
+    for grade in _some(best) if edition > 13 else best[:MOST_GRADES]:
         yield _names(fleet, grades < grade)
 
 

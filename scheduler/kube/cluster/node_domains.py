@@ -109,11 +109,11 @@ def _domains(machine: nodes.NodeTopology, keys: Sequence[str]) -> tuple[str, ...
 
 
 def _made_distinct(paths: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
-    """Add the number of the level to a domain whose full name means a domain of a coarser level on other nodes.
+    """Add the number of the level to a domain whose full name means a node, or a coarser domain on other nodes.
 
     A rack named like a block is no contradiction where its branch has no blocks.
     """
-    coarsest: dict[str, int] = {}
+    coarsest = dict.fromkeys((*paths, "cluster"), -1)
     for path in paths.values():
         for step, level in _steps(path):
             coarsest[step] = min(level, coarsest.get(step, level))

@@ -1,15 +1,17 @@
 """All that the scheduler knows of the cluster: mirrored objects, the fleet, gangs by pod, and what changed."""
 
 import asyncio
+import contextlib
 import functools
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, TypeVar
 
 from scheduler.apiserver import client, paths
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.cluster import fleet, gang_index, mirror, node_volumes
+from scheduler.kube.cluster.indexes import pod_sets, pod_terms
 from scheduler.kube.device_requests import claim_drivers
 from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.gangs.owners import batch_pod_groups
@@ -31,6 +33,8 @@ from scheduler.placement import scoring_policies
 from scheduler.placement.pricing import targets
 
 RESOURCE = paths.RESOURCE
+
+Answer = TypeVar("Answer")
 
 
 def read_template(item: dict[str, Any]) -> claims.Spec:
@@ -150,7 +154,7 @@ class World:
     fleet_changed : bool
     on_pool : dict of node to claims
         Allocated claims by the pools of their devices.
-    repelling : dict of AffinityTerm to set of key
+    repelling : PodTerms
         Required anti-affinity, with the pods that have it.
     mounting : dict of key to set of key
         Pods by the PersistentVolumeClaims that they name, and by the disks that they name without one.
@@ -193,8 +197,12 @@ class World:
         The tenants that the quotas name.
     unmade : dict of key to str
         Why the API server refuses claim templates that the leader has to make.
-    wished : dict of AffinityTerm to list of key
-        Pods that a preferred affinity selects; forgotten with `matching`.
+    wishing : PodTerms
+        Preferred affinity, with the pods that have it.
+    indexed : PodSets
+        The pods by namespace, node and label.
+    unsettled : set of key
+        Those of `standalone` that may have lost the pod for which a plan gives them devices; the reader removes the others.
     """
 
     api: client.Client
@@ -207,7 +215,7 @@ class World:
     devices_changed: bool = True
     fleet_changed: bool = True
     on_pool: dict[str, dict[mirror.Key, claims.Claim]] = field(default_factory=dict)
-    repelling: dict[pod_spreading.AffinityTerm, set[mirror.Key]] = field(default_factory=dict)
+    repelling: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)
     mounting: dict[mirror.Key, set[mirror.Key]] = field(default_factory=dict)
     matching: dict[tuple[pod_spreading.AffinityTerm, bool], Counter[str]] = field(default_factory=dict)
     roomy: dict[tuple[str, int, int], tuple[str, ...]] = field(default_factory=dict)
@@ -233,12 +241,34 @@ class World:
     receivers: dict[str, str] = field(default_factory=dict)
     stalled: dict[str, set[mirror.Key]] = field(default_factory=dict)
     unmade: dict[mirror.Key, str] = field(default_factory=dict)
-    wished: dict[pod_spreading.AffinityTerm, list[mirror.Key]] = field(default_factory=dict)
+    wishing: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)
+    unsettled: set[mirror.Key] = field(default_factory=set)
+    indexed: pod_sets.PodSets = field(init=False)
+    _answers: dict[Hashable, Any] | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
         self.live = fleet.Fleet(self.options, self.gangs.mark_waiting, allocated=self._devices_in_use)
         self.store = mirror.Mirror(self.api, KINDS, self.changed, serving=self._serving)
         self.gangs.objects = self._group
+        self.indexed = pod_sets.PodSets(self.store)
+
+    @contextlib.contextmanager
+    def unchanged(self) -> Iterator[None]:
+        """Have `once` keep its answers during a block that changes nothing and does not wait."""
+        outer, self._answers = self._answers, {}
+        try:
+            yield
+        finally:
+            self._answers = outer
+
+    def once(self, question: Hashable, find: Callable[[], Answer]) -> Answer:
+        """Return what `find` does. The pods of a gang ask the same of the others, and `unchanged` has that found once."""
+        if self._answers is None:
+            return find()
+        if question not in self._answers:
+            self._answers[question] = find()
+        answer: Answer = self._answers[question]
+        return answer
 
     def _group(self, kind: str, namespace: str, name: str) -> JsonObject | None:
         """Return an object that says of which gang a pod is."""
@@ -265,7 +295,9 @@ class World:
             self._fleet(change)
         elif change.kind == "pods":
             self.moved_pods |= _by_uid(change)
+            self.indexed.change(change)
             self._named(change)
+            self.unsettle(change.key[0], (ref.claim for pod in _by_uid(change).values() for ref in pod.claims))
             self._mount(change)
             self._repel(change)
             self._stall(change)
@@ -328,22 +360,22 @@ class World:
     def _repel(self, change: mirror.Change) -> None:
         """Keep which pods keep others off, and have gangs looked at again that may have waited for a pod to come or go."""
         before, after = change.before, change.after
-        for term in before.affinity if before is not None else ():
-            keys = self.repelling.get(term, set())
-            keys.discard(change.key)
-            if not keys:
-                self.repelling.pop(term, None)
-        for term in after.affinity if after is not None and not after.finished else ():
+        (repelled, wished), (repels, wishes) = _terms(before), _terms(after)
+        new = (*self.repelling.change(change.key, repelled, repels), *self.wishing.change(change.key, wished, wishes))
+        for term in (*new, *(after.affinity if after is not None and not after.finished else ())):
             self.look_for(node_admission.Admission((node_admission.Requirement(term.topology, "Exists"),)))
-            if term.apart:
-                self.repelling.setdefault(term, set()).add(change.key)
-        for _, term in after.wishes if after is not None and after.claims and not after.node else ():
-            self.look_for(node_admission.Admission((node_admission.Requirement(term.topology, "Exists"),)))
+        for term in new:  # the gangs that it selects are not sensitive yet
+            for pod in self.indexed.selected(term.pods, self.indexed.waiting):
+                if pod.claims and (gang := self.gangs.gang_of((pod.namespace, pod.name))) is not None:
+                    self.gangs.sensitive.add(gang.key)
         counted = [pod and (pod.node or pod.pinned, pod.gone, pod.deleting, pod.labels) for pod in (before, after)]
         if counted[0] != counted[1]:
             self.matching.clear()
-            self.wished.clear()
             self.gangs.mark_sensitive()
+
+    def unsettle(self, namespace: str, named: Iterable[str]) -> None:
+        """Take note that some claims have other pods or another receiver."""
+        self.unsettled.update(key for name in named if (key := (namespace, name)) in self.standalone)
 
     def _stall(self, change: mirror.Change) -> None:
         """Keep the stalled pods of each controller, and have waiting gangs looked at again when it has some, or no more."""
@@ -436,9 +468,11 @@ class World:
         for claim, step in ((change.after, 1), (change.before, -1)):
             self.fleet_changed |= bool(claim and claim.rows and self.live.count_use(claim.rows, step))
         self.standalone.pop(change.key, None)
+        self.unsettled.discard(change.key)
         held = change.after and any("/" in user for user in change.after.reserved)
         if change.after and change.after.rows and (held or change.after.owner.kind != "Pod"):
             self.standalone[change.key] = change.after
+            self.unsettled.add(change.key)
         self.foreign_changed |= self.foreign_claims.pop(change.key, None) is not None
         if (
             change.after
@@ -543,6 +577,13 @@ class World:
     def tenant(self, namespace: str, named: str = "") -> str:
         """Return the tenant of a pod that names one, or none, in a namespace."""
         return tenants.of(namespace, self.store["namespaces"].get(("", namespace)) or {}, named)
+
+
+def _terms(pod: pods.Pod | None) -> tuple[set[pod_spreading.AffinityTerm], set[pod_spreading.AffinityTerm]]:
+    """Return the terms of a pod that count for others: its required anti-affinity, and its wishes."""
+    if pod is None or pod.finished:
+        return set(), set()
+    return {term for term in pod.affinity if term.apart}, {term for _, term in pod.wishes}
 
 
 def _by_uid(change: mirror.Change) -> dict[str, Any]:

@@ -352,7 +352,7 @@ def _uniform(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> I
         except outlines.NotYet as missing:
             unread = unread or str(missing)
     if len(set(asked.values())) > 1:
-        asked = _alike(_in_same_words(asked), chosen)
+        asked = _alike(_in_same_words(_with_same_wishes(asked, chosen)), chosen)
     if len(set(asked.values())) < 2:
         yield Role(part.role, len(part.slots), part, chosen, next(iter(asked.values()), None), unread, numbers, spare)
         return
@@ -365,6 +365,23 @@ def _uniform(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> I
         above = max(0, min(count, start + count - len(part.slots) + spare))
         yield Role(name, count, part, seats, request, unread, numbers[start : start + count], above)
         start += count
+
+
+def _with_same_wishes(
+    asked: dict[int, requests.PodRequest], chosen: dict[int, pods.Pod]
+) -> dict[int, requests.PodRequest]:
+    """Give pods that have a place the wishes of those that wait: a wish must not part a role, whose topology binds."""
+    wishing = (request for position, request in asked.items() if request.nodes.preferred and not chosen[position].place)
+    waiting = {_without_wishes(request): request for request in wishing}
+    return {
+        position: waiting.get(_without_wishes(request), request) if waiting and chosen[position].place else request
+        for position, request in asked.items()
+    }
+
+
+def _without_wishes(asked: requests.PodRequest) -> requests.PodRequest:
+    alternatives = tuple(map(_without_wishes, asked.alternatives))
+    return replace(asked, nodes=replace(asked.nodes, preferred=()), alternatives=alternatives)
 
 
 def _in_same_words(asked: dict[int, requests.PodRequest]) -> dict[int, requests.PodRequest]:
@@ -467,12 +484,14 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> Ite
         return
     kinds: dict[Kind, list[outlines.IndexedPod]] = {}
     try:
-        for seat in staying:
-            task = seat.task if seat.parted else ""
-            kinds.setdefault((seat.pod.annotations.get(names.ROLE, ""), request_of(seat.pod), task), []).append(seat)
+        asked = {position: request_of(seat.pod) for position, seat in enumerate(staying)}
     except outlines.NotYet as missing:
         yield _unknown(part, staying, first, str(missing))
         return
+    asked = _with_same_wishes(asked, {position: seat.pod for position, seat in enumerate(staying)})
+    for seat, request in zip(staying, asked.values(), strict=True):
+        task = seat.task if seat.parted else ""
+        kinds.setdefault((seat.pod.annotations.get(names.ROLE, ""), request, task), []).append(seat)
     called = _called(kinds, part.where)
     left = part.numbers or range(len(part.slots))
     for kind in sorted(kinds, key=lambda kind: (_lowest(kinds[kind]), kind)):

@@ -173,8 +173,10 @@ class Bindings:
 
         Such a pod waits on without its gate, provided that the taint keeps kube-scheduler from choosing devices for it.
         """
+        if not any(pod.group for pod in waiting):
+            return ""
         known = self.core.known
-        others = (pod for pod in known.store["pods"].values() if pod.uid not in known.planned)
+        others = (pod for pod in known.indexed.of(known.indexed.waiting) if pod.uid not in known.planned)
         gated = pod_quorums.gated(waiting, others, self.core.view.object)
         tainted = bool(gated) and not ownership.Owned().missing(known)
         for pod in gated:

@@ -84,7 +84,7 @@ class BudgetUpdates:
     def _correct(self, namespace: str) -> None:
         """Count the pods of a namespace for its budgets, until these have counted all that left."""
         known, leaving = self.core.known, self._leaving[namespace]
-        there = [pod for (space, _), pod in known.store["pods"].items() if space == namespace]
+        there = known.indexed.in_namespace(namespace)
         budgets = list(self._budgets.get(namespace, {}).values())
         corrected = [disruption_budgets.corrected(budget, there, leaving) for budget in budgets]
         leaving &= known.by_uid.keys()

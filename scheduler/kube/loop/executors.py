@@ -103,6 +103,7 @@ class Executor(gang_reports.GangReports):
             self.members[pod.uid] = key
             self.members_node[pod.uid] = pod.node
             self.known.replanned(pod.uid)
+            self.known.unsettle(plan.identity.namespace, (claim.name for claim in pod.claims))
             for claim in pod.claims:
                 self.members[claim.uid] = key
                 self.known.receivers[claim.uid] = pod.uid
@@ -113,6 +114,7 @@ class Executor(gang_reports.GangReports):
             self.members.pop(pod.uid, None)
             self.members_node.pop(pod.uid, None)
             self.known.replanned(pod.uid)
+            self.known.unsettle(plan.identity.namespace, (claim.name for claim in pod.claims))
             for claim in pod.claims:
                 self.members.pop(claim.uid, None)
                 self.known.receivers.pop(claim.uid, None)

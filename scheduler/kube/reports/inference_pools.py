@@ -34,5 +34,4 @@ def members(known: world.World, namespace: str, name: str) -> list[pods.Pod]:
     item = known.store["inferencepools"].get((namespace, name))
     if item is None:
         return []
-    there = (pod for (place, _), pod in sorted(known.store["pods"].items()) if place == namespace)
-    return [pod for pod in there if selects(item, pod)]
+    return [pod for pod in known.indexed.in_namespace(namespace) if selects(item, pod)]

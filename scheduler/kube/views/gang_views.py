@@ -66,6 +66,13 @@ class GangView:
         self, identity: observed_gangs.Identity, compiled: fleet.Compiled, without: Container[str] = ()
     ) -> Iterator[observed_gangs.ObservedGang]:
         """Yield the gangs of an identity, without some pods by UID; pods that ask for none of our devices make none."""
+        with self.known.unchanged():
+            seen = list(self._see(identity, compiled, without))
+        yield from seen
+
+    def _see(
+        self, identity: observed_gangs.Identity, compiled: fleet.Compiled, without: Container[str]
+    ) -> Iterator[observed_gangs.ObservedGang]:
         every = self.known.gangs.members(identity.key)
         members = [self._loose.ruled(identity, pod) for pod in every if pod.uid not in without]
         if not any(self._concerns(pod) for pod in members):
@@ -230,7 +237,7 @@ class GangView:
         nodes = allocated_claims.narrowed(volume_nodes.admission(pod, self.known), pod, self.known)
         beside = (*pod_affinity.requirements(pod, self.known), *declared_features.requirements(pod, self.known))
         nodes = pod_affinity.as_wished(nodes, pod, self.known)
-        if pod.volumes or pod.affinity or pod.wishes or beside:
+        if pod.volumes or beside or pod_affinity.is_concerned(pod, self.known):
             gang = self.known.gangs.gang_of((pod.namespace, pod.name))
             if gang is not None:
                 self.known.gangs.sensitive.add(gang.key)
@@ -428,6 +435,10 @@ class GangView:
         So they were on a node that has just come, of which the gang does not know yet what other drivers publish there,
         or that its volumes count for a limit.
         """
+        with self.known.unchanged():
+            return self._outdated(gang, compiled)
+
+    def _outdated(self, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled) -> bool:
         if gang.plan is not None or gang.placement is None:
             return False
         if label_rules.is_outdated(gang.workload, self.known, compiled):

@@ -198,8 +198,7 @@ class RefusedNodes:
         return now < node.until and node.beside <= self._pods_on(name)
 
     def _pods_on(self, node: Node) -> frozenset[str]:
-        pods = self.known.store["pods"].values()
-        return frozenset(pod.uid for pod in pods if pod.node == node and not pod.finished)
+        return frozenset(pod.uid for pod in self.known.indexed.on_node(node) if not pod.finished)
 
 
 def _key(workload: observed_gangs.ObservedGang) -> str:

@@ -154,14 +154,20 @@ def test_a_machine_of_its_own_nvlink_fabric_makes_no_level() -> None:
 def test_nodes_that_fit_into_no_tree_are_left_out() -> None:
     twin = catalog.build("hgx-h100", "c")
     twin = replace(twin, gpus=tuple(replace(gpu, uuid=f"GPU-{gpu.index}") for gpu in twin.gpus))
-    odd = replace(catalog.build("hgx-h100", "b"), labels=((ZONE, "a"),))
-    made = (catalog.build("hgx-h100", "a"), odd, twin, replace(twin, name="d"))
+    made = (catalog.build("hgx-h100", "a"), catalog.build("hgx-h100", "cluster"), twin, replace(twin, name="d"))
     compiled = told(*made).compile(MUSTER)
     assert [m.name for m in compiled.topology.nodes] == ["a", "c"]
     assert compiled.rejected == {
-        "b": "domain a has the name of a node",
+        "cluster": "domain cluster has the name of a node",
         "d": "has a GPU with the uuid of one in node c",
     }
+
+
+@pytest.mark.parametrize("zone", ["a", "b", "cluster"])
+def test_a_domain_may_have_the_name_of_a_node_or_of_the_whole(zone: str) -> None:
+    named = replace(catalog.build("hgx-h100", "b"), labels=((ZONE, zone), (RACK, "r")))
+    tree = told(catalog.build("hgx-h100", "a"), named).compile(MUSTER).topology.tree
+    assert set(tree.names) == {"cluster", f"{zone}.0", f"{zone}.0/r", "a", "b"}
 
 
 def test_a_domain_may_have_the_name_of_a_coarser_one_elsewhere() -> None:
@@ -180,7 +186,7 @@ def test_a_newcomer_that_contradicts_the_fleet_is_left_out_and_nobody_else(publi
     before = live.compile(MUSTER).topology
     twin = replace(catalog.build("hgx-h100", "a"), gpus=good[0].gpus)
     for bad, why in (
-        (replace(catalog.build("hgx-h100", "z"), labels=()), "domain z has the name of a node"),
+        (replace(catalog.build("hgx-h100", "cluster"), labels=()), "domain cluster has the name of a node"),
         (twin, "has a GPU with the uuid of one in node m"),
     ):
         live.update(nodes.read(node_object(bad.name, dict(bad.labels))))

@@ -85,14 +85,16 @@ async def test_a_gang_runs_while_its_node_publishes_no_devices(home: live.Cluste
 
 
 async def test_the_top_names_the_nodes_that_are_left_out(home: live.Cluster, asker: questions.Asker) -> None:
-    first, second = sorted(item["metadata"]["name"] for item in (await home.api.list("/api/v1/nodes"))[0])[:2]
-    await home.api.patch(f"/api/v1/nodes/{second}", {"metadata": {"labels": {"topology.kubernetes.io/zone": first}}})
+    part, *_ = (await home.api.list(SLICES))[0]
+    spec = part["spec"] | {"nodeName": "new"}
+    await home.api.create("/api/v1/nodes", {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "new"}})
+    await home.api.create(SLICES, part | {"metadata": {"name": "copy"}, "spec": spec})
 
     async def left_out() -> list[dict[str, str]]:
         return (await asker.ask("/explain/top"))["leftOut"]
 
     nodes = await home.until(left_out)
-    assert {"node": second, "why": f"domain {first} has the name of a node"} in nodes
+    assert any(each["node"] == "new" and "a pool must be named after its node" in each["why"] for each in nodes)
 
 
 @pytest.mark.parametrize("tolerant", [True, False])

@@ -9,13 +9,18 @@ from tests.kube.days import test_later_runs
 def test_a_pod_without_suiting_devices_hears_which_nodes_are_left_out(tmp_path, monkeypatch):
     async def play(town):
         [name] = [node["metadata"]["name"] for node in town.of("nodes")]
-        town.patch("nodes", name, {"metadata": {"labels": {"topology.kubernetes.io/zone": name}}})
+        await town.home.stop()
+        town.withdraw(name)
+        for part in town.away[name]:
+            part["spec"]["pool"]["name"] = "other"
+        town.bring_back(name)
+        await town.home.start(**town.settings)
         await asyncio.sleep(5)
         pod = live.pod("lone", claim="gpus-4")
         pod["metadata"]["labels"] = {"gang": "lone"}
         town.create("pods", pod)
         await asyncio.sleep(10)
         [said] = [event["message"] for event in town.of("events") if event["reason"] == "GangInvalid"]
-        assert f"left out: {name} (domain {name} has the name of a node)" in said
+        assert f"left out: {name} (" in said and "a pool must be named after its node" in said
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")

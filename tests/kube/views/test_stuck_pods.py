@@ -7,13 +7,14 @@ from typing import Any
 
 import pytest
 
+from scheduler.apiserver import paths
 from scheduler.kube.gangs import marks
 from scheduler.kube.gangs.owners import jobsets
 from scheduler.model import levels
 from tests.demo import jobset
 from tests.kube import live
 from tests.kube.cluster.node_choice import test_joint_reasons
-from tests.kube.cluster.test_pods_beside_others import notes
+from tests.kube.cluster.test_pods_beside_others import notes, storage
 from tests.kube.days import test_later_runs, towns, truths
 from tests.kube.days.towns import Gang
 from tests.kube.loop import test_owners_that_go
@@ -191,6 +192,38 @@ def test_the_first_lone_pod_goes_where_its_fellows_fit(
         await town.home.start(**town.settings)
         await asyncio.sleep(20)
         assert sum(map(bool, _nodes(town, "near"))) == running
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize(("replicas", "tied"), [(3, False), (2, True)])
+def test_the_first_pod_of_a_statefulset_goes_where_those_fit_that_are_not_made_yet(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, replicas: int, tied: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("busy", "job", 2, 2, level="node"))
+        made = town.create("statefulsets.apps", {"metadata": {"name": "web"}, "spec": {"replicas": replicas}})
+        owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "uid": made["metadata"]["uid"]}
+        await asyncio.sleep(10)
+        [idle] = {node["metadata"]["name"] for node in town.of("nodes")} - set(_nodes(town, "busy"))
+        for number in range(replicas if tied else 0):
+            claim = storage("PersistentVolumeClaim", f"data-web-{number}", status={"phase": "Bound"})
+            claim["metadata"]["annotations"] = {"pv.kubernetes.io/bind-completed": "yes"}
+            there = {"matchExpressions": [{"key": levels.HOSTNAME, "operator": "In", "values": [idle]}]}
+            spec = {"nodeAffinity": {"required": {"nodeSelectorTerms": [there]}}} if number else {}
+            disk = storage("PersistentVolume", f"disk-{number}", spec=spec)
+            await town.home.api.create(paths.of("v1", "persistentvolumes"), disk)
+            claim["spec"] = {"volumeName": f"disk-{number}"}
+            await town.home.api.create(paths.of("v1", "persistentvolumeclaims", "default"), claim)
+        for number in range(replicas):
+            await asyncio.sleep(10)
+            pod = _drawn(live.pod(f"web-{number}", claim="gpus-2"), "near")
+            pod["metadata"]["ownerReferences"] = [owner | {"controller": True}]
+            if tied:
+                pod["spec"]["volumes"] = [{"name": "d", "persistentVolumeClaim": {"claimName": f"data-web-{number}"}}]
+            town.create("pods", pod)
+        await asyncio.sleep(10)
+        assert _nodes(town, "near") == [idle] * replicas
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
 

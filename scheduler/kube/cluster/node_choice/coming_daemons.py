@@ -22,8 +22,8 @@ def expected(names: Collection[str], known: world.World, before: Nodes) -> Itera
     """
     samples: dict[str, pods.Pod] = {}
     served: set[tuple[str, str]] = set()
-    for pod in known.store["pods"].values() if names else ():
-        if pod.owner.kind == "DaemonSet" and not (pod.claims or pod.gone):
+    for pod in known.indexed.of(known.indexed.of_daemons) if names else ():
+        if not (pod.claims or pod.gone):
             served.add((pod.node or pod.pinned, pod.owner.uid))
             if pod.owner.uid not in samples and (machine := known.live.machine(pod.node)) and machine.topology.gpus:
                 samples[pod.owner.uid] = pod

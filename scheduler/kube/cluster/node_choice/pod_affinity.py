@@ -4,15 +4,21 @@ kube-scheduler compares a pod with all others, and asks the others' anti-affinit
 exclusive placement of such terms. Pods that are pinned count as if they ran on their node.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import math
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from scheduler.kube.cluster import mirror, world
-from scheduler.kube.gangs import marks
+from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.objects import pod_spreading, pods
 from scheduler.model import gangs, levels, node_admission, requests
 
 Requirement = node_admission.Requirement
+Term = pod_spreading.AffinityTerm
+Gang = observed_gangs.Identity | None
+Wish = tuple[int, tuple[Requirement, ...]]
+There = Mapping[str, tuple[str, ...]]
 
 DRAWN = "its podAffinity"
 """Begins the reason of a requirement to run beside other pods."""
@@ -30,32 +36,78 @@ The label's value is a hash, and users have written only the annotation.
 
 def requirements(pod: pods.Pod, known: world.World) -> tuple[Requirement, ...]:
     """Return what the affinity between a pod and the pods of other gangs leaves of the nodes, sorted."""
-    return tuple(sorted({*_own(pod, known), *_of_others(pod, known)}))
+    gang, terms = _gang(pod, known), known.repelling.about(pod, _namespace_labels(pod, known))
+    others = known.once(("repelled", terms, gang), lambda: tuple(_of_others(terms, gang, known))) if terms else ()
+    return tuple(sorted({*_own(pod, known), *others}))
+
+
+def is_concerned(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether the place of a pod depends on where other pods are, or will be."""
+    labels = _namespace_labels(pod, known)
+    return bool(pod.affinity or pod.wishes or known.repelling.about(pod, labels) or known.wishing.about(pod, labels))
 
 
 def as_wished(nodes: node_admission.Admission, pod: pods.Pod, known: world.World) -> node_admission.Admission:
-    """Return the nodes of a pod with a wish for each of its preferred terms that selects placed pods of other gangs."""
-    if not pod.wishes:
+    """Return the nodes of a pod with what the preferred affinity between it and the placed pods of other gangs asks.
+
+    As in kube-scheduler, all of that weighs as much as all of the pod's preferred node affinity.
+    """
+    gang, terms = _gang(pod, known), known.wishing.about(pod, _namespace_labels(pod, known))
+    if not (pod.wishes or terms):
         return nodes
-    preferred = list(nodes.preferred)
-    for weight, term in pod.wishes:
-        if term not in known.wished:  # else each pod of a large gang would look at all pods of the cluster
-            known.wished[term] = [key for key, other in known.store["pods"].items() if selected(term, other, known)]
-        if there := _values(term.topology, _placed(known.wished[term], pod, known), known):
-            wish = _requirement(term.topology, "NotIn" if term.apart else "In", tuple(there), "")
-            preferred.append((weight, (wish,)))
-    return replace(nodes, preferred=tuple(sorted(preferred)))
+    wishes, span = known.once(
+        ("wished", pod.wishes, terms, gang), lambda: _wishes(_scores(pod.wishes, terms, gang, known))
+    )
+    if not wishes:
+        return nodes
+    whole = sum(weight for weight, _ in nodes.preferred) or 1
+    preferred = [(weight * span, term) for weight, term in nodes.preferred]
+    preferred += [(weight * whole, term) for weight, term in wishes]
+    unit = math.gcd(*(weight for weight, _ in preferred))  # a further pod that changes no order is then no news
+    return replace(nodes, preferred=tuple(sorted((weight // unit, term) for weight, term in preferred)))
+
+
+def _scores(
+    own: Iterable[tuple[int, Term]], of_others: Iterable[Term], gang: Gang, known: world.World
+) -> Mapping[str, Counter[str]]:
+    """Sum weights by node label and value: once for each pod that an own term selects, and that has a term of others."""
+    pairs = [(weight, term, other) for weight, term in own for other in _meant((term,), gang, known)]
+    for term in of_others:
+        for other in _placed(known.indexed.of(known.wishing[term]), gang, known):
+            pairs += ((weight, term, other) for weight, its in other.wishes if its == term)
+    scores: dict[str, Counter[str]] = defaultdict(Counter)
+    for weight, term, other in pairs:
+        if (value := _value(term.topology, known.node_of(other), known)) is not None:
+            scores[term.topology][value] += -weight if term.apart else weight
+    return scores
+
+
+def _wishes(scores: Mapping[str, Counter[str]]) -> tuple[list[Wish], int]:
+    """Return a wish for the values of a label with one score, and how far the best node can be from the worst."""
+    wishes: list[Wish] = []
+    span = 0
+    for topology, by_value in scores.items():
+        alike = defaultdict(list)
+        for value, score in sorted(by_value.items()):
+            alike[score].append(value)
+        span += max(0, *alike) - min(0, *alike)
+        wishes += (
+            (abs(score), (_requirement(topology, "In" if score > 0 else "NotIn", tuple(values), ""),))
+            for score, values in alike.items()
+            if score
+        )
+    return wishes, span
 
 
 def beside(pod: pods.Pod, other: pods.Pod, known: world.World) -> bool:
     """Return whether a pod may run beside another one: kube-scheduler wants all of its terms to select the same pod."""
-    terms = [term for term in pod.affinity if not term.apart]
+    terms = _drawing(pod)
     return bool(terms) and all(selected(term, other, known) for term in terms)
 
 
 def is_drawn(pod: pods.Pod, known: world.World) -> bool:
     """Return whether pods of other gangs run beside which a pod may run."""
-    return any(beside(pod, other, known) for other in _placed(known.store["pods"], pod, known))
+    return pod.drawn and bool(_meant(_drawing(pod), _gang(pod, known), known))
 
 
 def undrawn(gang: gangs.Gang) -> gangs.Gang:
@@ -69,33 +121,41 @@ def undrawn(gang: gangs.Gang) -> gangs.Gang:
     return replace(gang, roles=tuple(replace(role, request=free(role.request)) for role in gang.roles))
 
 
+def _drawing(pod: pods.Pod) -> tuple[Term, ...]:
+    return tuple(term for term in pod.affinity if not term.apart)
+
+
 def _own(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
     """Yield what the pod's own terms ask."""
-    others = list(_placed(known.store["pods"], pod, known)) if pod.affinity else []
     for term in (term for term in pod.affinity if term.apart):
-        there = _values(term.topology, (other for other in others if selected(term, other, known)), known)
-        if there:
+        if there := _taken(term, _gang(pod, known), known):
             rule, unit = _exclusive(term, pod)
             why = f"the {rule} keeps it from the pods of any other {unit}"
             yield _apart(term.topology, there, why if rule else f"its podAntiAffinity to pods with {_labels(term)}")
-    near = [term for term in pod.affinity if not term.apart]
-    if near:
-        yield from _near(pod, near, others, known)
+    if pod.drawn:
+        yield from _near(pod, known)
 
 
-def _near(
-    pod: pods.Pod, terms: Sequence[pod_spreading.AffinityTerm], others: Iterable[pods.Pod], known: world.World
-) -> Iterator[Requirement]:
+def _taken(term: Term, gang: Gang, known: world.World) -> There:
+    """Return where the pods of other gangs are that a term selects."""
+    return known.once(("taken", term, gang), lambda: _values(term.topology, _meant((term,), gang, known), known))
+
+
+def _near(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
     """Yield where the pods are beside which a pod has to run; nothing where it, or another one of its gang, is the first.
 
     A pod that does not exist yet may be the first too: its controller gives it labels that its template does not have.
     """
-    gang = known.gangs.gang_of((pod.namespace, pod.name))
-    members = known.gangs.members(gang.key) if gang is not None else []
-    running = [other for other in (*others, *(member for member in members if member.node)) if not other.finished]
-    meant = [other for other in running if beside(pod, other, known)]
-    there = [_values(term.topology, meant, known) for term in terms]
-    first = not pod.uid or any(not other.gone and beside(pod, other, known) for other in (pod, *members))
+    gang, terms = _gang(pod, known), _drawing(pod)
+
+    def find() -> tuple[bool, bool, list[There]]:
+        members = known.gangs.members(gang.key) if gang is not None else []
+        living = [member for member in members if not member.gone and beside(pod, member, known)]
+        running = [*_meant(terms, gang, known), *(member for member in living if member.node)]
+        return bool(living), bool(running), [_values(term.topology, running, known) for term in terms]
+
+    of_gang, meant, there = known.once(("near", terms, gang), find)
+    first = not pod.uid or of_gang or (not pod.gone and beside(pod, pod, known))
     if first and not any(there):
         return
     wanted = " and ".join(dict.fromkeys(map(_labels, terms)))
@@ -127,59 +187,79 @@ def _namespaces(term: pod_spreading.AffinityTerm) -> str:
     return " or ".join([*named, f"a namespace with {', '.join(map(str, among))}"]) if among else "any namespace"
 
 
-def _of_others(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
-    """Yield what the anti-affinity of pods that are there already asks."""
+def _of_others(terms: Iterable[Term], gang: Gang, known: world.World) -> Iterator[Requirement]:
+    """Yield what some terms of anti-affinity of pods that are there already ask."""
     apart: dict[tuple[str, str], set[mirror.Key]] = {}
-    for term, keys in known.repelling.items():
-        if selected(term, pod, known):
-            rule, _ = _exclusive(term, known.pod(min(keys)) if keys else None)
-            apart.setdefault((term.topology, rule), set()).update(keys)
+    for term in terms:
+        keys = known.repelling[term]
+        rule, _ = _exclusive(term, known.pod(min(keys)))
+        apart.setdefault((term.topology, rule), set()).update(keys)
     for (topology, rule), keys in apart.items():
-        there = _values(topology, _placed(keys, pod, known), known)
+        there = _values(topology, _placed(known.indexed.of(keys), gang, known), known)
         if there:
             yield _apart(
                 topology, there, f"the {rule} that runs there" if rule else "the podAntiAffinity of pods that run there"
             )
 
 
-def _placed(keys: Iterable[mirror.Key], pod: pods.Pod, known: world.World) -> Iterator[pods.Pod]:
-    """Yield those of some pods that have a node and are of another gang than `pod`, or were of its own and still end.
+def _gang(pod: pods.Pod, known: world.World) -> Gang:
+    return known.gangs.gang_of((pod.namespace, pod.name))
 
-    Pods that leave for the gang of `pod` are left out: kube-scheduler binds it when they are gone.
+
+def _meant(terms: tuple[Term, ...], gang: Gang, known: world.World) -> list[pods.Pod]:
+    """Return the placed pods of other gangs that all of some terms select."""
+
+    def find() -> list[pods.Pod]:
+        placed = _placed(known.indexed.selected(terms[0].pods), gang, known)
+        return [other for other in placed if all(selected(term, other, known) for term in terms[1:])]
+
+    return known.once(("meant", terms, gang), find)
+
+
+def _placed(others: Iterable[pods.Pod], gang: Gang, known: world.World) -> Iterator[pods.Pod]:
+    """Yield those of some pods that have a node and are of another gang than `gang`, or were of that one and still end.
+
+    Pods that leave for `gang` are left out: kube-scheduler binds its pods when they are gone.
     """
-    gang = known.gangs.gang_of((pod.namespace, pod.name))
-    for key in keys:
-        other = known.pod(key)
-        if other is None or other.finished or not known.node_of(other):
+    for other in others:
+        if other.finished or not known.node_of(other):
             continue
         if gang is not None and known.leaving.get(other.uid) == gang:
             continue
-        if other.deleting or known.gangs.gang_of(key) != gang:
+        if other.deleting or _gang(other, known) != gang:
             yield other
 
 
 def selected(term: pod_spreading.AffinityTerm, pod: pods.Pod, known: world.World) -> bool:
     """Return whether a term is about a pod."""
-    labels: Mapping[str, str] = known.store["namespaces"].get(("", pod.namespace)) or {}
-    return term.pods.selects(pod.namespace, pod.labels, labels)
+    return term.pods.selects(pod.namespace, pod.labels, _namespace_labels(pod, known))
 
 
-def _values(topology: str, beside: Iterable[pods.Pod], known: world.World) -> dict[str, tuple[str, ...]]:
+def _namespace_labels(pod: pods.Pod, known: world.World) -> Mapping[str, str]:
+    return known.store["namespaces"].get(("", pod.namespace)) or {}
+
+
+def _value(topology: str, name: str, known: world.World) -> str | None:
+    """Return the value of a label of a node; for the label of a single node that is its name."""
+    if topology == levels.HOSTNAME:
+        return name
+    node = known.live.node(name)
+    return dict(node.labels).get(topology) if node is not None else None
+
+
+def _values(topology: str, beside: Iterable[pods.Pod], known: world.World) -> There:
     """Return the values of a node label where some pods are, sorted, with the gangs that would have to leave.
 
-    For the label of a single node they are the names of the nodes. A value has no gangs where a pod is that is of none.
+    A value has no gangs where a pod is that is of none.
     """
     there: dict[str, set[str]] = {}
     for pod in beside:
-        name = known.node_of(pod)
-        node = None if topology == levels.HOSTNAME else known.live.node(name)
-        value = name if topology == levels.HOSTNAME else dict(node.labels).get(topology) if node is not None else None
-        if value is not None:
+        if (value := _value(topology, known.node_of(pod), known)) is not None:
             there.setdefault(value, set()).add(known.holders.get(pod.uid, ""))
     return {value: () if "" in gangs else tuple(sorted(gangs)) for value, gangs in sorted(there.items())}
 
 
-def _apart(topology: str, there: Mapping[str, tuple[str, ...]], why: str) -> Requirement:
+def _apart(topology: str, there: There, why: str) -> Requirement:
     """Return the requirement to keep off what others have, and who they are as far as they can leave."""
     requirement = _requirement(topology, "NotIn", tuple(there), why)
     return replace(requirement, kept_by=tuple(there.values())) if any(there.values()) else requirement

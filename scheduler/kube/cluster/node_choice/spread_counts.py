@@ -123,11 +123,9 @@ def by_value(
     else:
         values = {node.name: value for node in machines for key, value in node.labels if key == rule.level}
     counts = dict.fromkeys(values.values(), 0)
-    labels = known.store["namespaces"].get(("", pod.namespace)) or {}
-    for other in known.store["pods"].values():
-        if other.uid in own or other.finished or other.deleting or known.node_of(other) not in values:
-            continue
-        counts[values[known.node_of(other)]] += term.pods.selects(other.namespace, other.labels, labels)
+    for other in known.indexed.selected(term.pods):
+        if other.uid not in own and not (other.finished or other.deleting) and known.node_of(other) in values:
+            counts[values[known.node_of(other)]] += 1
     return counts
 
 
@@ -161,7 +159,7 @@ def _by_domain(
     able = closed_domains.counted_nodes(compiled.topology, rule, _nodes(pod, rule, known))
     pods_in = {int(vertex): 0 for vertex in np.unique(above[able]) if vertex >= 0}
     if (term, every) not in known.matching:
-        known.matching[term, every] = _by_node(term, pod, known, every)
+        known.matching[term, every] = _by_node(term, known, every)
     for node, count in known.matching[term, every].items():
         if node in rows and able[rows[node]] and int(above[rows[node]]) in pods_in:
             pods_in[int(above[rows[node]])] += count
@@ -184,17 +182,16 @@ def _nodes(pod: pods.Pod, rule: gangs.Balance, known: world.World) -> node_admis
     return nodes if rule.tainted else replace(nodes, closed=known.live.unfit(pod.nodes))
 
 
-def _by_node(term: pod_spreading.AffinityTerm, pod: pods.Pod, known: world.World, every: bool) -> Counter[str]:
+def _by_node(term: pod_spreading.AffinityTerm, known: world.World, every: bool) -> Counter[str]:
     """Count the pods that a rule counts by their nodes: those that the machine does not know, or all.
 
     Ending pods do not count, as in kube-scheduler. The machine counts them as long as their gangs hold devices. Lone pods,
     which are replaced while they end, are therefore taken off again.
     """
     counts: Counter[str] = Counter()
-    labels = known.store["namespaces"].get(("", pod.namespace)) or {}
-    for other in known.store["pods"].values():
+    for other in known.indexed.selected(term.pods):
         node = other.node or other.pinned
-        if not node or other.finished or not term.pods.selects(other.namespace, other.labels, labels):
+        if not node or other.finished:
             continue
         counted = term in other.spread and not ownership.foreign(other, known)
         if other.deleting:

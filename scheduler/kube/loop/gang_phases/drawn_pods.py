@@ -6,6 +6,7 @@ from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import replace
 
 from scheduler.gang import effects, events
+from scheduler.kube.cluster import world
 from scheduler.kube.cluster.node_choice import pod_affinity
 from scheduler.kube.gangs import assigned_domains, identities, observed_gangs
 from scheduler.kube.loop import decisions
@@ -81,9 +82,9 @@ def with_room_for_fellows(
     succeeds = tracked is not None and tracked.plan is not None and pod.uid not in tracked.ranked
     if (gang.name in core.machine.held and not succeeds) or pod_affinity.is_drawn(pod, known):
         return workload
-    waiting = (other for other in known.store["pods"].values() if other.drawn and not (other.node or other.gone))
+    waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.drawn)
     fellows = [other for other in waiting if other.uid != pod.uid and pod_affinity.beside(other, pod, known)]
-    nodes = _roomiest(core, gang, pod, fellows[: FELLOWS - 1])
+    nodes = _roomiest(core, gang, pod, [*fellows, *_unmade(pod, known)][: FELLOWS - 1])
     if not nodes:
         return workload
     [role] = gang.roles
@@ -92,6 +93,23 @@ def with_room_for_fellows(
     wish = 1 + sum(weight for weight, _ in own.preferred), (there,)
     request = replace(role.request, nodes=replace(own, preferred=(*own.preferred, wish)))
     return replace(workload, gang=replace(gang, roles=(replace(role, request=request),)))
+
+
+def _unmade(pod: pods.Pod, known: world.World) -> Iterator[pods.Pod]:
+    """Yield the fellows that the StatefulSet of a pod has still to make: by default each comes when the last is ready."""
+    ordinals = known.store["statefulsets"].get((pod.namespace, pod.owner.name), ())
+    for number in ordinals[:FELLOWS] if (pod.owner.api_version, pod.owner.kind) == ("apps/v1", "StatefulSet") else ():
+        name = f"{pod.owner.name}-{number}"
+        own = {"statefulset.kubernetes.io/pod-name": name, "apps.kubernetes.io/pod-index": str(number)}
+        volumes = tuple(
+            replace(volume, claim=f"{volume.claim.removesuffix(pod.name)}{name}")
+            if volume.claim.endswith(f"-{pod.name}")
+            else volume
+            for volume in pod.volumes
+        )
+        other = replace(pod, name=name, uid="", labels={**pod.labels, **own}, volumes=volumes)
+        if known.pod((pod.namespace, name)) is None and pod_affinity.beside(pod, other, known):
+            yield other
 
 
 def _requests(

@@ -43,7 +43,7 @@ class InheritedClaims:
     def pass_on(self, now: float) -> Iterator[tracked_gangs.TrackedGang]:
         """Yield the gangs that inherit a claim and have given up their plan: each is to be adopted at once."""
         known = self.core.known
-        for claim in list(known.standalone.values()) if self._counted else ():
+        for claim in self._unsettled() if self._counted else ():
             name = _name(claim)
             heir = shared_claims.heir(claim, known) if name in self._counted else None
             gang = self.core.registry.gangs.get(known.holders.get(heir.uid, "")) if heir else None
@@ -69,12 +69,26 @@ class InheritedClaims:
         planned = (self.core.known.pod_of(pod.uid) for pod in gang.plan.pods)
         return all(pod is not None and pod.node and shared_claims.stays(pod) for pod in planned)
 
+    def _unsettled(self) -> list[claims.Claim]:
+        known = self.core.known
+        return [known.standalone[key] for key in sorted(known.unsettled)]
+
+    def _may_pass(self, claim: claims.Claim) -> bool:
+        """Return whether a claim can get an heir while it, its pods and its receiver stay as they are."""
+        known = self.core.known
+        users = filter(None, map(known.pod, known.gangs.users(claim)))
+        staying = {user.uid for user in users if shared_claims.stays(user)}
+        ours = any(row.driver in known.options.drivers for row in claim.rows or ())
+        return ours and bool(staying) and known.receivers.get(claim.uid) not in staying
+
     def _orphans(self) -> Iterator[gangs.Gang]:
         """Yield each of the claims as a gang of one pod."""
         known, held = self.core.known, self.core.machine.held
-        for claim in known.standalone.values():
+        for claim in self._unsettled():
             pod = shared_claims.heir(claim, known)
             if pod is None:
+                if not self._may_pass(claim):
+                    known.unsettled.discard((claim.namespace, claim.name))
                 continue
             key = known.holders.get(pod.uid, "")
             passes = key in held or claim.uid in known.receivers or _name(claim) in self._counted

@@ -1,0 +1,1 @@
+"""Look-ups that spare a look at every pod of the cluster."""

@@ -1,0 +1,1 @@
+"""Tests of the look-ups of pods and of their terms."""
