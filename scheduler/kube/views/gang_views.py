@@ -210,7 +210,8 @@ class GangView:
         pod, *beside = map(self._counted, (pod, *shared_claims.followers(pod, self.known)))
         pod = shared_claims.together(spread_counts.narrowed(pod, self.known, compiled), beside)
         request = pod_requests.of(pod, specs, self.classes(), self.known.live)
-        if gang is not None and request.nodes.closed != pod.nodes.closed:
+        selects = any(part.closed for way in (request, *request.alternatives) for part in way.gpu_parts)
+        if gang is not None and (selects or request.nodes.closed != pod.nodes.closed):
             self.known.gangs.by_node.add(gang.key)
         return request
 

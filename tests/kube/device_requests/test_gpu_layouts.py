@@ -1,5 +1,6 @@
 """Pods with several shares, and pods whose requests mean different GPUs."""
 
+import asyncio
 import itertools
 from collections import Counter
 from dataclasses import replace
@@ -211,6 +212,13 @@ async def test_a_pod_that_waits_gets_the_gpus_that_suit_it_of_a_new_node(tmp_pat
         await home.bound("full")
         await home.create(live.pod("late", claim="numa"))
         await home.until(lambda: notes(home, "late"))
-        await live.furnish(home.api, [second])
+        await live.furnish(home.api, [tuple(body for body in second if body.path == nodes.NODES)])
+        node = f"{nodes.NODES}/sim-b00-r00-n01"
+        await home.api.patch(node, {"spec": {"unschedulable": True}})
+        await asyncio.sleep(5)
+        await live.furnish(home.api, [tuple(body for body in second if body.path != nodes.NODES)])
+        await asyncio.sleep(5)
+        await home.api.patch(node, {"spec": {"unschedulable": False}})
         await home.bound("late")
         assert [int(name[-1]) // 4 for name in (await home.claims())["late"]] == [0, 1]
+        assert not [note for note in await notes(home, "late") if "GangRolledBack" in note]
