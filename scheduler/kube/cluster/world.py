@@ -362,7 +362,8 @@ class World:
         before, after = change.before, change.after
         (repelled, wished), (repels, wishes) = _terms(before), _terms(after)
         new = (*self.repelling.change(change.key, repelled, repels), *self.wishing.change(change.key, wished, wishes))
-        for term in (*new, *(after.affinity if after is not None and not after.finished else ())):
+        spread = (term for _, term in after.wishes_apart) if after is not None and after.claims else ()
+        for term in (*new, *spread, *(after.affinity if after is not None and not after.finished else ())):
             self.look_for(node_admission.Admission((node_admission.Requirement(term.topology, "Exists"),)))
         for term in new:  # the gangs that it selects are not sensitive yet
             for pod in self.indexed.selected(term.pods, self.indexed.waiting):

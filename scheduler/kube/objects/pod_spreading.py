@@ -135,6 +135,13 @@ def wishes(metadata: JsonObject, spec: JsonObject) -> tuple[tuple[int, AffinityT
     )
 
 
+def wishes_apart(metadata: JsonObject, spec: JsonObject) -> tuple[tuple[int, AffinityTerm], ...]:
+    """Return the wishes that `shared_rules` has as terms with weights; a spread has the highest that a term can have."""
+    apart = ((weight, term) for weight, term in _preferred(metadata, spec) if _is_apart_from_like(metadata, term))
+    spreads = _spreads(metadata, spec, "ScheduleAnyway")
+    return (*apart, *((100, AffinityTerm(rule["topologyKey"], selector, apart=True)) for rule, selector in spreads))
+
+
 def _is_apart_from_like(metadata: JsonObject, term: AffinityTerm) -> bool:
     namespace, labels = metadata.get("namespace", ""), metadata.get("labels") or {}
     return term.apart and namespace in term.pods.namespaces and _holds(term.pods.labels, labels)

@@ -134,6 +134,8 @@ class Pod:
         Whether it is being deleted and has finalizers.
     wishes : tuple of (int, AffinityTerm)
         Its preferred affinity to other pods with the weights, without what `shared_rules` has.
+    wishes_apart : tuple of (int, AffinityTerm)
+        The wishes among its `shared_rules` in that form, for labels that are no level.
     """
 
     namespace: str
@@ -183,6 +185,7 @@ class Pod:
     stalled: str = ""
     retained: bool = False
     wishes: tuple[tuple[int, pod_spreading.AffinityTerm], ...] = ()
+    wishes_apart: tuple[tuple[int, pod_spreading.AffinityTerm], ...] = ()
 
     @property
     def key(self) -> str:
@@ -315,6 +318,7 @@ def _read_rules(trimmed: bytes, planned: bool) -> Mapping[str, Any]:
         "spread": pod_spreading.spread_terms(metadata, spec),
         "affinity": pod_spreading.terms(metadata, spec),
         "wishes": pod_spreading.wishes(metadata, spec),
+        "wishes_apart": pod_spreading.wishes_apart(metadata, spec),
         "spreads_of_others": pod_spreading.spreads_of_others(metadata, spec),
         "nodes": _nodes(metadata, spec, planned),
     }

@@ -44,7 +44,13 @@ def requirements(pod: pods.Pod, known: world.World) -> tuple[Requirement, ...]:
 def is_concerned(pod: pods.Pod, known: world.World) -> bool:
     """Return whether the place of a pod depends on where other pods are, or will be."""
     labels = _namespace_labels(pod, known)
-    return bool(pod.affinity or pod.wishes or known.repelling.about(pod, labels) or known.wishing.about(pod, labels))
+    own = pod.affinity or own_wishes(pod, known)
+    return bool(own or known.repelling.about(pod, labels) or known.wishing.about(pod, labels))
+
+
+def own_wishes(pod: pods.Pod, known: world.World) -> tuple[tuple[int, Term], ...]:
+    """Return the preferred terms of a pod that the machine does not follow: it spreads pods only over levels."""
+    return (*pod.wishes, *(wish for wish in pod.wishes_apart if not known.live.is_level(wish[1].topology)))
 
 
 def as_wished(nodes: node_admission.Admission, pod: pods.Pod, known: world.World) -> node_admission.Admission:
@@ -53,11 +59,10 @@ def as_wished(nodes: node_admission.Admission, pod: pods.Pod, known: world.World
     As in kube-scheduler, all of that weighs as much as all of the pod's preferred node affinity.
     """
     gang, terms = _gang(pod, known), known.wishing.about(pod, _namespace_labels(pod, known))
-    if not (pod.wishes or terms):
+    own = own_wishes(pod, known)
+    if not (own or terms):
         return nodes
-    wishes, span = known.once(
-        ("wished", pod.wishes, terms, gang), lambda: _wishes(_scores(pod.wishes, terms, gang, known))
-    )
+    wishes, span = known.once(("wished", own, terms, gang), lambda: _wishes(_scores(own, terms, gang, known)))
     if not wishes:
         return nodes
     whole = sum(weight for weight, _ in nodes.preferred) or 1

@@ -103,3 +103,26 @@ def test_a_pod_that_waits_keeps_off_one_that_comes_later_and_repels_it(
         assert test_later_runs.running(town) == {"reader"}
 
     test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.parametrize("spread", [False, True])
+def test_replicas_that_wish_to_be_apart_over_a_label_that_is_no_level_are_even(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spread: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        for node, kind in zip(_names(town), ("spot", "spot", "reserved"), strict=True):
+            town.patch("nodes", node, {"metadata": {"labels": {"capacity": kind}}})
+        await asyncio.sleep(5)
+        term = _term("web") | {"topologyKey": "capacity"}
+        rules = {"affinity": {"podAntiAffinity": {PREFERRED: [{"weight": 1, "podAffinityTerm": term}]}}}
+        if spread:
+            rules = {"topologySpreadConstraints": [term | {"maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway"}]}
+        for number in range(4):
+            pod = live.pod(f"web-{number}", claim="gpus-2")
+            pod["metadata"]["labels"] = {"gang": "web"}
+            town.create("pods", pod | {"spec": pod["spec"] | rules})
+        await asyncio.sleep(30)
+        nodes = [pod["spec"].get("nodeName") for pod in town.pods("web")]
+        assert all(nodes) and nodes.count(_names(town)[-1]) == 2
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
