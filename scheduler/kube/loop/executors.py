@@ -326,7 +326,8 @@ class Executor(gang_reports.GangReports):
         nodes = ", ".join(sorted({pod.place or "a node that is gone" for pod in lost}))
         count = messages.deleted(gang, lost)
         left = all(self.known.live.node(pod.place) is None for pod in lost)
-        follows = messages.where(gang) if any(pod.owner.uid for pod in lost) else messages.NOT_REMADE
+        unmade = messages.ONE_NOT_REMADE if len(lost) == 1 else messages.NOT_REMADE
+        follows = messages.where(gang) if any(pod.owner.uid for pod in lost) else unmade
         text = f"{count}: {nodes} {'left the cluster' if left else 'can start nothing new'}; {follows}"
         self._record(gang, kubernetes_events.Reason.PODS_REPLACED, text)
         reason = effects.Eviction.NODE_REMOVED.value

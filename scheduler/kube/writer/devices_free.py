@@ -68,10 +68,8 @@ async def wait(
             users = _users(known, holding)
             if timeout_s is not None or not any(pod.ends and awaited_s(known, pod) > 0 for pod in users):
                 named = sorted({name for holder in holding for name in _holders_of(known, holder)})
-                raise TimeoutError(
-                    "it has waited too long for its devices, which are given back when these have ended: "
-                    + ", ".join(named[:3])
-                )
+                what = "it has waited too long for its devices, which" if timeout_s is None else "its devices"
+                raise TimeoutError(f"{what} are given back when these have ended: {', '.join(named[:3])}")
             if late is not None:
                 await late(users)
             await asyncio.sleep(LATE_POLL_S)

@@ -138,3 +138,14 @@ def test_a_job_that_is_resumed_is_not_said_to_be_suspended(lived, monkeypatch):
             assert ("suspended" in said(town)) is suspend
 
     lived(play)
+
+
+def test_a_gang_has_not_waited_too_long_while_its_victims_end_in_time(lived, monkeypatch):
+    monkeypatch.setattr(towns, "END_S", 28.0)
+
+    async def play(town: Town) -> None:
+        await submit(town, Gang("a", "bare", 3, 8), Gang("w", "job", 2, 8, priority=9))
+        await asyncio.sleep(5)
+        assert said(town).startswith("waiting: its devices are given back when these have ended: pod a-")
+
+    lived(play, preempt="execute")
