@@ -46,6 +46,28 @@ def test_a_preferred_affinity_to_other_pods_decides_where_there_is_a_choice(
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
+def test_a_wish_follows_the_labels_of_namespaces(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        last = max(node["metadata"]["name"] for node in town.of("nodes"))
+        there = {"nodeName": last, "containers": [{"name": "c", "image": "c"}]}
+        cache = town.create("pods", {"metadata": {"name": "cache", "labels": {"gang": "cache"}}, "spec": there})
+        for n in range(2):
+            pod = _wishing(live.pod(f"reader-{n}", "reader", 2, "gpus-4"), "podAffinity", levels.HOSTNAME)
+            [wish] = pod["spec"]["affinity"]["podAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"]
+            wish["podAffinityTerm"]["namespaceSelector"] = {"matchLabels": {"data": "warm"}}
+            pod["spec"]["nodeSelector"] = {"open": "yes"}
+            town.create("pods", pod)
+        await asyncio.sleep(10)
+        town.patch("namespaces", cache["metadata"]["namespace"], {"metadata": {"labels": {"data": "warm"}}})
+        await asyncio.sleep(10)
+        for node in town.of("nodes"):
+            town.patch("nodes", node["metadata"]["name"], {"metadata": {"labels": {"open": "yes"}}})
+        await asyncio.sleep(30)
+        assert [pod["spec"].get("nodeName") for pod in town.pods("reader")] == [last, last]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
 def test_a_refusal_says_that_pods_with_one_claim_count_as_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def play(town: towns.Town) -> None:
         claim = {"metadata": {"name": "common"}, "spec": live.template("", 1)["spec"]["spec"]}
