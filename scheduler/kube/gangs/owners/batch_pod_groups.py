@@ -9,7 +9,7 @@ from typing import Any
 
 from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonDict, JsonObject
-from scheduler.kube.gangs import batch_marks, marks, outlines
+from scheduler.kube.gangs import marks, outlines
 from scheduler.kube.gangs.owners import group_marks
 from scheduler.kube.objects import pods
 from scheduler.model import names
@@ -21,7 +21,7 @@ VERSIONS = {
     marks.SIGS_POD_GROUP: "scheduling.x-k8s.io/v1alpha1",
 }
 
-WITHOUT_WISH = (*(("queue", name) for name in batch_marks.DEFAULT_QUEUES), ("preemptibility", "preemptible"))
+WITHOUT_WISH = (*(("queue", name) for name in group_marks.DEFAULT_QUEUES), ("preemptibility", "preemptible"))
 """Fields with values that ask for nothing which Muster does not do."""
 
 BOOKKEEPING = ("parallelism", "completions", "backoffLimit", "markUnschedulable", "schedulingBackoff")
@@ -160,7 +160,7 @@ def tenant(members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonOb
         if (group := of(pod, objects)) and group.item:
             named.add(group.tenant(objects))
         else:
-            queues = batch_marks.queues(batch_marks.carriers(pod, objects, owner)).values()
+            queues = group_marks.queues(group_marks.carriers(pod, objects, owner)).values()
             named.update(queue for queue in queues if objects(marks.TENANT, "", queue) is not None)
     return named.pop() if len(named) == 1 else ""
 
@@ -180,10 +180,10 @@ def preempts(members: Iterable[pods.Pod], objects: outlines.Objects) -> bool:
 def protects(pod: pods.Pod, objects: outlines.Objects = lambda *_: None, owner: JsonObject | None = None) -> bool:
     """Return whether a pod, an owner or its PodGroup forbids its eviction in another scheduler's words; Muster's come first."""
     group = of(pod, objects)
-    items = [*batch_marks.carriers(pod, objects, owner), (group and group.item) or {}]
+    items = [*group_marks.carriers(pod, objects, owner), (group and group.item) or {}]
     if any(outlines.annotations(item).get(names.PREEMPTIBLE) == "true" for item in items):
         return False
-    return any(map(batch_marks.protects, items)) or (group is not None and PROTECTION in group.spec.items())
+    return any(map(group_marks.protects, items)) or (group is not None and PROTECTION in group.spec.items())
 
 
 def _priority_class(pod: pods.Pod, objects: outlines.Objects) -> JsonObject | None:

@@ -1,7 +1,7 @@
 """The group that a pod names in the way of another scheduler, and how many pods it says the group needs.
 
 Early coscheduling, Koordinator, Armada and YuniKorn have that number on pods. Volcano, kube-batch and KAI have it in a PodGroup
-of their own (`batch_pod_groups`).
+of their own (`batch_pod_groups`). Without one, a pod or its owner has the marks from which Volcano or KAI would make it.
 """
 
 import re
@@ -11,11 +11,18 @@ from dataclasses import dataclass
 import orjson
 
 from scheduler import bad_input
+from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import marks, outlines
 from scheduler.kube.objects import pods
 from scheduler.model import names
 
 Entries = Mapping[str, str]
+
+DEFAULT_QUEUES = ("default", "default-queue")
+"""The queues that operators write where users name none."""
+
+ALLOWING = ("1", "t", "T", "true", "True", "TRUE")
+"""Volcano evicts a pod with its mark only for these values: any other protects, also one that is no Boolean."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +152,38 @@ def field(pod: pods.Pod, key: str) -> str:
 def written_name(labels: Entries, notes: Entries) -> str:
     """Return the name that stands beside a written minimum, also where the pod starts alone; "" for none."""
     return next(filter(None, (labels.get(key) or notes.get(key) for key in names.COUNTED_GROUPS)), "")
+
+
+def carriers(pod: pods.Pod, objects: outlines.Objects, owner: JsonObject | None = None) -> list[JsonObject]:
+    """Return the objects whose marks hold for a pod, the outermost first; the pod of a template knows no `owner` itself."""
+    named = (
+        (marks.JOBSET, pod.labels.get(marks.JOBSET_NAME)),
+        (marks.LWS, pod.labels.get(marks.LWS_NAME)),
+        (marks.JOB, pod.owner.name if pod.owner.kind == marks.JOB else None),
+    )
+    above = (objects(kind, pod.namespace, name) for kind, name in named if name)
+    return [*filter(None, (owner, *above)), {"metadata": {"labels": pod.labels, "annotations": pod.annotations}}]
+
+
+def value(items: Sequence[JsonObject], key: str) -> str | None:
+    """Return a mark of the first object that has it; as in Volcano, an annotation comes before a label."""
+    for item in items:
+        for entries in (outlines.annotations(item), outlines.labels(item)):
+            if key in entries:
+                return entries[key]
+    return None
+
+
+def queues(items: Sequence[JsonObject]) -> dict[str, str]:
+    """Return the queues that some objects name, by the mark that does."""
+    return {key: queue for key in marks.QUEUES if (queue := value(items, key)) and queue not in DEFAULT_QUEUES}
+
+
+def protects(item: JsonObject) -> bool:
+    """Return whether an object forbids the eviction of its pods."""
+    if value([item], marks.VOLCANO_PREEMPTABLE) not in (None, *ALLOWING):
+        return True
+    return (value([item], marks.KAI_PREEMPTIBILITY) or "").lower() == marks.KAI_PROTECTED
 
 
 def _minimum(labels: Entries, notes: Entries) -> tuple[str, str] | None:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 
 from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
-from scheduler.kube.gangs import batch_marks, marks, observed_gangs, outlines
+from scheduler.kube.gangs import marks, observed_gangs, outlines
 from scheduler.kube.gangs.owners import (
     batch_pod_groups,
     group_marks,
@@ -225,18 +225,18 @@ def _unread_wishes(workload: observed_gangs.ObservedGang, pod: pods.Pod, objects
     """Yield what has no effect of all that a pod and its owners ask for without a PodGroup."""
     if workload.gang is None or batch_pod_groups.of(pod, objects):
         return
-    items = batch_marks.carriers(pod, objects)
-    for key, queue in batch_marks.queues(items).items():
+    items = group_marks.carriers(pod, objects)
+    for key, queue in group_marks.queues(items).items():
         if queue != workload.gang.tenant:
             yield f"{key} has no effect: the tenant is {workload.gang.tenant}, not {queue}; {QUEUE_REMEDY}"
-    name = batch_marks.written(items, marks.KAI_PRIORITY)
+    name = group_marks.value(items, marks.KAI_PRIORITY)
     named = objects(marks.PRIORITY_CLASS, "", name) if name else None
-    of_kai = name and (named or batch_marks.written(items, marks.KAI_QUEUE))  # the label has no prefix
+    of_kai = name and (named or group_marks.value(items, marks.KAI_QUEUE))  # the label has no prefix
     if of_kai and (named or {}).get("value") != workload.gang.priority:
         yield f"the label {marks.KAI_PRIORITY} is not read; for a priority, name the class in the pods' {PRIORITY}"
     asked = (workload.gang.constraint, *(role.constraint for role in workload.gang.roles))
     if not any(each.required or each.preferred for each in asked):
-        keys = (key for key in marks.BATCH_TOPOLOGIES if batch_marks.written(items, key))
+        keys = (key for key in marks.BATCH_TOPOLOGIES if group_marks.value(items, key))
         yield from (f"{key} is not read; {LEVEL_REMEDY}" for key in keys)
 
 
