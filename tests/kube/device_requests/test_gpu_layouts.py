@@ -213,7 +213,8 @@ async def test_a_pod_that_waits_gets_the_gpus_that_suit_it_of_a_new_node(tmp_pat
         await home.create(live.pod("late", claim="numa"))
         await home.until(lambda: notes(home, "late"))
         assert home.scheduler is not None and home.scheduler.loop is not None
-        assert home.scheduler.loop.known.gangs.by_node == {"default/pod-late"}
+        by_node = home.scheduler.loop.known.gangs.by_node
+        assert by_node == {"default/pod-late"}
         await live.furnish(home.api, [tuple(body for body in second if body.path == nodes.NODES)])
         node = f"{nodes.NODES}/sim-b00-r00-n01"
         await home.api.patch(node, {"spec": {"unschedulable": True}})
