@@ -130,19 +130,19 @@ def test_a_gang_is_placed_exactly_if_a_search_of_all_choices_finds_gpus(
     each = (share(f"r{i}", milli, count, f"{OURS}.index in {sorted(own)}") for i, (count, own) in enumerate(asked))
     rules = [{"distinctAttribute": "gpu.muster.dev/uuid"}, *[{"matchAttribute": NUMA}] * one_numa]
     picks = itertools.product(*(itertools.combinations(own, count) for count, own in asked))
-    one = {tuple(sorted(sum(pick, ()))) for pick in picks}
-    one = {own for own in one if len(set(own)) == len(own) and (not one_numa or own[-1] < 4)}
+    choices = {tuple(sorted(sum(pick, ()))) for pick in picks}
+    choices = {own for own in choices if len(set(own)) == len(own) and (not one_numa or own[-1] < 4)}
 
     def fit(taken: list[int]) -> bool:
         return all(count * milli <= free[gpu] for gpu, count in Counter(taken).items())
 
-    possible = any(fit([*itertools.chain(*all_)]) for all_ in itertools.combinations_with_replacement(one, pods))
+    possible = any(fit([*itertools.chain(*all_)]) for all_ in itertools.combinations_with_replacement(choices, pods))
     answer = allocated(spec(*each, constraints=rules), [*free, 0, 0, 0], pods)
     assert isinstance(answer, list) == possible
     if isinstance(answer, list):
         assert fit([int(row.device[4:]) for rows in answer for row in rows])
         for rows in answer:
-            assert tuple(sorted(int(row.device[4:]) for row in rows)) in one
+            assert tuple(sorted(int(row.device[4:]) for row in rows)) in choices
             assert all(int(row.device[4:]) in asked[int(row.request[1:])][1] for row in rows)
 
 
