@@ -58,6 +58,8 @@ class ForeignUsage:
         Under which names its volumes were reported.
     coming : dict of str to float
         Holders that stand in for pods which DaemonSets are about to make, and until when.
+    _by_kind : dict of str to holders
+        Those that are reported, by the first part of their names: most are pods, and each turn asks for the others.
     """
 
     reported: dict[str, events.Occupied] = field(default_factory=dict)
@@ -67,6 +69,11 @@ class ForeignUsage:
     stuck: set[str] = field(default_factory=set)
     attached: dict[str, set[str]] = field(default_factory=dict)
     coming: dict[str, float] = field(default_factory=dict)
+    _by_kind: dict[str, dict[str, None]] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        for holder in self.reported:
+            self._by_kind.setdefault(_kind(holder), {})[holder] = None
 
     def pod(self, pod: pods.Pod, ours: bool, live: fleet.Fleet | None = None) -> Iterator[events.Event]:
         """Yield what changed about a pod; `ours` for a pod of a gang that the machine holds, and for one that is gone.
@@ -161,7 +168,7 @@ class ForeignUsage:
     def foreign_devices(self, missing: Mapping[str, Mapping[str, int]]) -> Iterator[events.Event]:
         """Yield what changed about the devices of other drivers that no pod can get, by node and resource."""
         names = {f"devices/{node}": node for node in sorted(missing)}
-        yield from self._all_gone("devices/", names)
+        yield from self._all_gone("devices", names)
         for holder, node in names.items():
             use = snapshots.Grant(0, resources=tuple(sorted(missing[node].items())), pods=0)
             yield from self._there(holder, node, use)
@@ -181,9 +188,10 @@ class ForeignUsage:
         holders = {f"pod/{uid}" for uid in left} | {
             f"claim/{claim}/{pool}" for claim in free for pool in self.pools[claim]
         }
-        for holder in sorted(holders & self.reported.keys() - self.stuck - self.ending.keys()):
-            self.ending[holder] = now
-            yield events.Ending(holder)
+        for holder in sorted(holders):
+            if holder in self.reported and holder not in self.stuck and holder not in self.ending:
+                self.ending[holder] = now
+                yield events.Ending(holder)
 
     def users_of(self, holder: str) -> frozenset[str]:
         """Return the pods by UID that have to go before a holder gives back what it holds; a volume stands for its own."""
@@ -211,14 +219,14 @@ class ForeignUsage:
     def conflicts(self, closed: Mapping[tuple[str, str], snapshots.Grant]) -> Iterator[events.Event]:
         """Yield what changed about devices (node, name) that are given out twice: what is left of them is given to no pod."""
         names = {f"conflict/{node}/{name}": (node, held) for (node, name), held in closed.items()}
-        yield from self._all_gone("conflict/", names)
+        yield from self._all_gone("conflict", names)
         for holder, (node, held) in names.items():
             yield from self._there(holder, node, held)
 
     def uncounted(self, machines: Iterable[nodes.NodeTopology]) -> Iterator[events.Event]:
         """Yield that nothing of some machines is free until the claims on them are counted, and that others are counted."""
         names = {f"uncounted/{machine.name}": machine for machine in machines}
-        yield from self._all_gone("uncounted/", names)
+        yield from self._all_gone("uncounted", names)
         for holder, machine in names.items():
             kinds = Counter(accelerator.kind for accelerator in machine.accelerators)
             every = (1 << len(machine.gpus)) - 1
@@ -230,7 +238,7 @@ class ForeignUsage:
     def taints(self, tainted: Iterable[tuple[str, str]], live: fleet.Fleet) -> Iterator[events.Event]:
         """Yield what changed about devices (node, name) that no pod holds and only pods that tolerate their taints may have."""
         names = {f"taint/{node}/{name}": (node, name) for node, name in tainted}
-        yield from self._all_gone("taint/", names)
+        yield from self._all_gone("taint", names)
         closing: dict[str, dict[str, tuple[int, int]]] = {}
         for holder, (node, name) in names.items():
             machine = live.machine(node)
@@ -244,9 +252,9 @@ class ForeignUsage:
                     profile = part.profile.name
                 yield from self._there(holder, node, held, live.device_taints(node, name), profile=profile)
 
-    def _all_gone(self, prefix: str, but: Container[str]) -> Iterator[events.Event]:
+    def _all_gone(self, kind: str, but: Container[str]) -> Iterator[events.Event]:
         """Yield the end of all holders of a kind but some."""
-        for gone in [name for name in self.reported if name.startswith(prefix) and name not in but]:
+        for gone in [name for name in self._by_kind.get(kind, ()) if name not in but]:
             yield from self._gone(gone)
 
     def _there(
@@ -256,14 +264,20 @@ class ForeignUsage:
         there = events.Occupied(self._called(holder), node, use, taints, **more)
         if self.reported.get(holder) != there:
             self.reported[holder] = there
+            self._by_kind.setdefault(_kind(holder), {})[holder] = None
             yield there
 
     def _gone(self, holder: str) -> Iterator[events.Event]:
         if self.reported.pop(holder, None) is not None:
+            self._by_kind[_kind(holder)].pop(holder)
             called = self._called(holder)
             self.stuck.discard(holder)
             self.ending.pop(holder, None)
             yield events.Vacated(called)
+
+
+def _kind(holder: str) -> str:
+    return holder.partition("/")[0]
 
 
 def _use(pod: pods.Pod) -> snapshots.Grant:

@@ -230,7 +230,7 @@ class GangIndex:
         for ref in after.claims:
             if ref.claim:
                 self._users[key[0], ref.claim].add(key)
-        if old == new and new.kind == "Pod" and _is_bystander(before) and _is_bystander(after):
+        if new.kind == "Pod" and _is_bystander(after) and (before is None or (old == new and _is_bystander(before))):
             return
         runs = bool(after.node) and not (after.finished or after.deleting)
         if old != new or not _alike(before, after, "version", *(pods.PROGRESS if runs else ())):

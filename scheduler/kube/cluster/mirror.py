@@ -1,6 +1,7 @@
 """What the API server says now, kind by kind, kept by watches and projected to what is needed of it."""
 
 import asyncio
+import functools
 import logging
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -8,7 +9,7 @@ from typing import Any
 
 import structlog
 
-from scheduler.apiserver import client, errors, served_versions, watch
+from scheduler.apiserver import bursts, client, errors, served_versions, watch
 
 ABSENT_S = 30.0
 """A kind that the server does not have is asked for again after this, though the server has the same API versions."""
@@ -43,6 +44,8 @@ class Kind:
         Returns what a deleted object is while it may come back, None for one that is gone at once.
     label : str
         Only objects with this label are watched; "" for all.
+    can_wait : callable
+        Returns whether a change of an object may be taken late, until `Mirror.catch_up`, while many such come.
     """
 
     name: str
@@ -52,6 +55,7 @@ class Kind:
     spare: bool = False
     missing: Callable[[Any], Any] = lambda _: None
     label: str = ""
+    can_wait: Callable[[dict[str, Any]], bool] = lambda _: False
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +75,8 @@ class Mirror:
     Parameters
     ----------
     listener : callable
-        Called for every change, in the server's order per kind, on the event loop; it must not wait.
+        Called for every change on the event loop; it must not wait. Changes that can't wait come in the server's order per
+        kind.
     heard : callable
         Called for every event of a watch with the name of the kind; for metrics.
     serving : callable
@@ -103,6 +108,7 @@ class Mirror:
     _synced: set[str] = field(default_factory=set)
     _all: asyncio.Event = field(default_factory=asyncio.Event)
     _versions: served_versions.ServedVersions = field(init=False)
+    _burst: bursts.Burst = field(default_factory=bursts.Burst)
 
     def __post_init__(self) -> None:
         self._versions = served_versions.ServedVersions(self.api, self.versions_s)
@@ -131,6 +137,10 @@ class Mirror:
             why = "; ".join(f"{name}: {self.trouble.get(name, 'no answer yet')}" for name in late)
             raise TimeoutError(f"not listed after {timeout_s:g} s: {why}") from None
 
+    def catch_up(self) -> None:
+        """Take the changes that wait: whoever decides has to know all that the server has sent."""
+        self._burst.take_all()
+
     async def run(self) -> None:
         """Watch all kinds until cancelled."""
         try:
@@ -139,6 +149,7 @@ class Mirror:
                 for kind in self.kinds:
                     group.create_task(self._follow(kind), name=f"watch {kind.name}")
         finally:
+            self._burst.close()
             for timer in self._missing.values():
                 timer.cancel()
 
@@ -201,15 +212,23 @@ class Mirror:
                 self._replace(kind, items)
                 self._note_synced(kind)
             case watch.Changed(item):
-                self._put(kind, _key(item), item)
+                self._take(kind, item, functools.partial(self._put, kind, _key(item), item))
             case watch.Deleted(item):
-                self._miss(kind, _key(item))
+                self._take(kind, item, functools.partial(self._miss, kind, _key(item)))
             case watch.Interrupted(cause, wait_s):
                 self.trouble[kind.name] = cause
                 level = logging.WARNING if wait_s else logging.INFO  # begun anew at once is no trouble
                 log.log(level, "watch interrupted", kind=kind.name, cause=cause, again_in_s=round(wait_s, 1))
                 return
         self.trouble.pop(kind.name, None)
+
+    def _take(self, kind: Kind, item: dict[str, Any], take: Callable[[], None]) -> None:
+        about = kind.name, _key(item)
+        if kind.can_wait(item):
+            self._burst.add(about, take)
+        else:
+            self._burst.take(about)
+            take()
 
     def _refused(self, kind: Kind, cause: str) -> None:
         """Do without a kind that can't be listed, and say so once."""
@@ -219,6 +238,7 @@ class Mirror:
 
     def _replace(self, kind: Kind, items: list[dict[str, Any]]) -> None:
         """Take a whole list: what is not in it is gone."""
+        self.catch_up()  # what waits is older than the list
         present = {_key(item): item for item in items}
         for key in [key for key in self[kind.name] if key not in present]:
             self._miss(kind, key)

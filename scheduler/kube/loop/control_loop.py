@@ -173,6 +173,7 @@ class ControlLoop:
         """Send the machine everything that changed."""
         now, began = self.clock(), time.perf_counter()
         self.turns += 1
+        self.known.store.catch_up()
         self.known.wake.clear()
         self._gangs.apply_write_results(self.executor.take_done(), now)
         self._update_quotas(now)

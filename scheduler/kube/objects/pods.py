@@ -297,6 +297,14 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
     )
 
 
+def can_wait(item: JsonObject) -> bool:
+    """Return whether a pod is in no hurry to be read: it has no claim, no gate and no annotation of Muster."""
+    spec = item.get("spec") or {}
+    if spec.get("resourceClaims") or spec.get("schedulingGates"):
+        return False
+    return not any(key.startswith(names.PREFIX) for key in item["metadata"].get("annotations") or ())
+
+
 def _rules(metadata: JsonObject, spec: JsonObject) -> Mapping[str, Any]:
     """Return the fields of a `Pod` that say where it may run."""
     rules = {field: spec[field] for field in RULES if field in spec}

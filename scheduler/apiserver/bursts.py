@@ -1,0 +1,50 @@
+"""Events that can wait: of a burst only the last one about each object is taken, a little later."""
+
+import asyncio
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass, field
+
+AT_ONCE = 50
+"""So many events of a period are taken as they come: a quiet cluster is followed without delay."""
+
+PERIOD_S = 2.0
+"""The longest wait of an event. A new pod is made, bound and started within about that time."""
+
+
+@dataclass(slots=True, eq=False)
+class Burst:
+    """The events that wait, each as the call that takes it."""
+
+    _waiting: dict[Hashable, Callable[[], None]] = field(default_factory=dict)
+    _count: int = 0
+    _timer: asyncio.TimerHandle | None = None
+
+    def add(self, about: Hashable, take: Callable[[], None]) -> None:
+        """Take an event now or at the end of the period; it replaces one that waits about the same object."""
+        if self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(PERIOD_S, self._end)
+        self._count += 1
+        if self._count <= AT_ONCE:
+            take()
+        else:
+            self._waiting[about] = take
+
+    def take(self, about: Hashable) -> None:
+        """Take the event that waits about one object, if any."""
+        if (take := self._waiting.pop(about, None)) is not None:
+            take()
+
+    def take_all(self) -> None:
+        """Take all events that wait."""
+        for about in list(self._waiting):
+            self.take(about)
+
+    def close(self) -> None:
+        """End the period without taking anything."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer, self._count = None, 0
+
+    def _end(self) -> None:
+        self.close()
+        self.take_all()
