@@ -86,6 +86,7 @@ class Clock:
     created: float = 0.0
     load: float = 0.0
     cpu_s: float = 0.0
+    now: Callable[[], float] = time.monotonic
 
     def see(self, pod: Mapping[str, Any], now: float) -> None:
         """Note a pod as the watch shows it."""
@@ -152,17 +153,29 @@ async def run(
     ------
     Unbound
     """
-    times = Clock(shape.pods, load=round(os.getloadavg()[0], 2))
     try:
-        await _prepare(api, namespace, shape.managed, template(shape.gpus, shape.tolerant) if shape.gpus else None)
-        before = _processor(watched)
-        await _timed(api, f"{NAMESPACES}/{namespace}/pods", times, shape)
-        times.cpu_s = _processor(watched) - before
+        done = await bind(api, namespace, shape, watched)
         if settled is not None:
             await settled()
-        return times.burst()
+        return done
     finally:
         await clear(api, namespace)
+
+
+async def bind(
+    api: client.Client,
+    namespace: str,
+    shape: Shape,
+    watched: psutil.Process | None = None,
+    now: Callable[[], float] = time.monotonic,
+) -> Burst:
+    """Do as `run` by the clock `now`, and leave the pods where they are."""
+    times = Clock(shape.pods, load=round(os.getloadavg()[0], 2), now=now)
+    await _prepare(api, namespace, shape.managed, template(shape.gpus, shape.tolerant) if shape.gpus else None)
+    before = _processor(watched)
+    await _timed(api, f"{NAMESPACES}/{namespace}/pods", times, shape)
+    times.cpu_s = _processor(watched) - before
+    return times.burst()
 
 
 def _processor(watched: psutil.Process | None) -> float:
@@ -193,7 +206,7 @@ async def _watch(api: client.Client, path: str, times: Clock, listening: asyncio
     """Note bindings until there are as many as pods."""
     async with contextlib.aclosing(watch.follow(api, path)) as events:
         async for event in events:
-            now = time.monotonic()
+            now = times.now()
             if isinstance(event, watch.Changed):
                 times.see(event.item, now)
             elif isinstance(event, watch.Listed):
@@ -209,11 +222,11 @@ async def _create(api: client.Client, path: str, times: Clock, shape: Shape) -> 
 
     async def work() -> None:
         for name, body in bodies:
-            times.begun[name] = time.monotonic()
+            times.begun[name] = times.now()
             await api.request("POST", path, body)
 
     await asyncio.gather(*(work() for _ in range(AT_ONCE)))
-    times.created = time.monotonic()
+    times.created = times.now()
 
 
 async def _prepare(api: client.Client, namespace: str, managed: bool, claim: dict[str, Any] | None) -> None:

@@ -15,13 +15,12 @@ would allow are not bound.
 import asyncio
 import functools
 import statistics
-import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from scheduler.apiserver import client
 from tests.bench import core, figure
-from tests.bench.cluster import burst, cost, extender, product, stock
+from tests.bench.cluster import burst, cost, extender, product, stock, unclaimed_pods
 from tests.testbed import clusters
 from tests.testbed.fleet import presets
 
@@ -29,9 +28,6 @@ FLEETS = stock.FLEETS
 ROUNDS, WARM_PODS = 3, 20
 PODS = {500: 300, 5000: 200}
 """Lone pods of a burst; stock takes 18 s for 200 at 5,000 nodes."""
-
-FOREIGN_PODS = 1500
-"""Pods without claims, which Muster is to cost nothing. With 300, two rounds alike differed by more than half."""
 
 SCORED_PODS = 50
 """Pods that kube-scheduler gives devices itself, on the node that our extender scores best."""
@@ -50,10 +46,6 @@ class Taken:
 
     Attributes
     ----------
-    plain, foreign : list of Burst
-        Pods without claims, by stock and beside Muster.
-    limit : list of Burst
-        The same beside a Muster that takes no time itself.
     gangs : dict of pods to bursts
     decided_s : dict of pods to seconds
         In which Muster says that it decided about each gang.
@@ -65,10 +57,7 @@ class Taken:
     """
 
     stock: list[burst.Burst] = field(default_factory=list)
-    plain: list[burst.Burst] = field(default_factory=list)
     lone: list[burst.Burst] = field(default_factory=list)
-    foreign: list[burst.Burst] = field(default_factory=list)
-    limit: list[burst.Burst] = field(default_factory=list)
     gangs: dict[int, list[burst.Burst]] = field(default_factory=dict)
     decided_s: dict[int, list[float]] = field(default_factory=dict)
     sync_s: list[float] = field(default_factory=list)
@@ -78,8 +67,7 @@ class Taken:
     costs: dict[str, list[cost.Cost]] = field(default_factory=dict)
 
     def bursts(self) -> Iterator[tuple[str, list[burst.Burst]]]:
-        yield from (("stock", self.stock), ("plain", self.plain), ("lone", self.lone), ("foreign", self.foreign))
-        yield "limit", self.limit
+        yield from (("stock", self.stock), ("lone", self.lone))
         yield from ((f"gangs of {pods}", gang) for pods, gang in self.gangs.items())
 
 
@@ -96,6 +84,7 @@ class Bench(stock.Bench):
     rounds: int = ROUNDS
     unclaimed: bool = False
     seen: dict[str, Taken | Exception] = field(default_factory=dict)
+    paired: dict[str, unclaimed_pods.Rounds | Exception] = field(default_factory=dict)
 
     def stock_rate(self, fleet: presets.Fleet) -> tuple[float, str]:
         """Return pods bound per second by kube-scheduler alone."""
@@ -120,23 +109,19 @@ class Bench(stock.Bench):
 
     def foreign_rate(self, fleet: presets.Fleet) -> tuple[float, str]:
         """Return pods without claims bound per second beside Muster."""
-        return _rates(self._taken(fleet).foreign)
+        return _rates([each.ours.bound for each in self._paired(fleet).muster])
 
     def foreign_ratio(self, fleet: presets.Fleet) -> tuple[float, str]:
         """Return how many times as fast pods without claims are bound beside Muster, the median of the rounds."""
-        taken = self._taken(fleet)
-        return _times(taken.foreign, taken.plain)
+        return _median([each.times_rate for each in self._paired(fleet).muster])
 
     def foreign_limit(self, fleet: presets.Fleet) -> tuple[float, str]:
         """Return what `foreign_ratio` would be if Muster's own process took no time."""
-        taken = self._taken(fleet)
-        return _times(taken.limit, taken.plain)
+        return _median([each.times_rate for each in self._paired(fleet).limit])
 
     def foreign_cost(self, fleet: presets.Fleet) -> tuple[float, str]:
         """Return the processor time of all programs for a pod without claims, as a multiple of that without Muster."""
-        costs = self._taken(fleet).costs
-        pairs = zip(costs["stock, no claims"], costs["Muster, no claims"], strict=True)
-        return _median([ours.per_pod_ms() / theirs.per_pod_ms() for theirs, ours in pairs])
+        return _median([each.times_cpu for each in self._paired(fleet).muster])
 
     def gang(self, fleet: presets.Fleet, pods: int) -> tuple[float, str]:
         """Return the seconds from a gang's last pod to its last binding."""
@@ -181,33 +166,24 @@ class Bench(stock.Bench):
             figures |= {
                 f"{name}, {who}, for each pod": [cost.as_json() for cost in costs] for who, costs in taken.costs.items()
             }
+        for name, rounds in self.paired.items():
+            if not isinstance(rounds, Exception):
+                figures[f"{name}, no claims"] = [each.as_json() for each in rounds.muster]
+                figures[f"{name}, no claims, limit"] = [each.as_json() for each in rounds.limit]
         return figures
 
     def _taken(self, fleet: presets.Fleet) -> Taken:
         made, _ = self._cluster(fleet)
+        return stock.once(self.seen, f"{len(fleet)} nodes", lambda: asyncio.run(_take(made, len(fleet), self.rounds)))
 
-        def take() -> Taken:
-            if self.unclaimed:
-                return asyncio.run(_take_unclaimed(made, self.rounds))
-            return asyncio.run(_take(made, len(fleet), self.rounds))
+    def _paired(self, fleet: presets.Fleet) -> unclaimed_pods.Rounds:
+        made, _ = self._cluster(fleet)
 
-        return stock.once(self.seen, f"{len(fleet)} nodes", take)
+        def take() -> unclaimed_pods.Rounds:
+            with stock.started(self.version, fleet) as (twin, _):
+                return asyncio.run(unclaimed_pods.take((made, twin), self.rounds))
 
-
-async def _take_unclaimed(made: clusters.Cluster, rounds: int) -> Taken:
-    """Take all rounds with pods without claims alone."""
-    taken, warm = Taken(), burst.Shape(WARM_PODS, gpus=0)
-    async with await client.Client.connect(made.kubeconfig) as api:
-        ours = await product.Product.install(made, api)
-        for number in range(rounds):
-            await burst.run(api, f"plain-warm-{number}", warm)
-            taken.plain.append(await _unclaimed(made, api, f"plain-{number}", taken, "stock, no claims"))
-            await _limit(made, api, number, taken, ours)
-            taken.sync_s.append(await ours.on())
-            await burst.run(api, f"foreign-warm-{number}", warm)
-            taken.foreign.append(await _unclaimed(made, api, f"foreign-{number}", taken, "Muster, no claims"))
-            await ours.off()
-    return taken
+        return stock.once(self.paired, f"{len(fleet)} nodes", take)
 
 
 async def _take(made: clusters.Cluster, nodes: int, rounds: int) -> Taken:
@@ -217,7 +193,6 @@ async def _take(made: clusters.Cluster, nodes: int, rounds: int) -> Taken:
         ours = await product.Product.install(made, api)
         for number in range(rounds):
             await _stock(made, api, number, nodes, taken)
-            await _limit(made, api, number, taken, ours)
             taken.sync_s.append(await ours.on())
             await _muster(made, api, number, nodes, taken, ours)
             await ours.off()
@@ -229,22 +204,6 @@ async def _stock(made: clusters.Cluster, api: client.Client, number: int, nodes:
     spent = await cost.begin(api, made.parts, PODS[nodes])
     taken.stock.append(await burst.run(api, f"stock-{number}", burst.Shape(PODS[nodes]), settled=spent.stop))
     taken.costs.setdefault("stock", []).append(spent)
-    taken.plain.append(await _unclaimed(made, api, f"plain-{number}", taken, "stock, no claims"))
-
-
-async def _limit(made: clusters.Cluster, api: client.Client, number: int, taken: Taken, ours: product.Product) -> None:
-    async with ours.idle():
-        await burst.run(api, f"limit-warm-{number}", burst.Shape(WARM_PODS, gpus=0))
-        taken.limit.append(await _unclaimed(made, api, f"limit-{number}", taken, "limit, no claims"))
-
-
-async def _unclaimed(made: clusters.Cluster, api: client.Client, name: str, taken: Taken, who: str) -> burst.Burst:
-    """Bind pods without claims, and note what it costs."""
-    spent = await cost.begin(api, made.parts, FOREIGN_PODS)
-    bound = await burst.run(api, name, burst.Shape(FOREIGN_PODS, gpus=0), settled=spent.stop)
-    taken.costs.setdefault(who, []).append(spent)
-    print(f"{name}: {bound.rate:.1f} pods/s, {spent.per_pod_ms():.1f} ms of processor time each", file=sys.stderr)
-    return bound
 
 
 async def _muster(
@@ -256,7 +215,6 @@ async def _muster(
     lone = burst.Shape(PODS[nodes], managed=True)
     taken.lone.append(await burst.run(api, f"lone-{number}", lone, settled=spent.stop))
     taken.costs.setdefault("Muster", []).append(spent)
-    taken.foreign.append(await _unclaimed(made, api, f"foreign-{number}", taken, "Muster, no claims"))
     await burst.run(api, f"scored-{number}", burst.Shape(SCORED_PODS, tolerant=True))
     taken.asked.append((before, ours.metrics()))
     for pods in [pods for pods, times in GANGS[nodes].items() if number < times]:
@@ -300,13 +258,13 @@ def measurements(made: Bench, fleets: Sequence[presets.Fleet] = FLEETS) -> Itera
     yield from extender.measurements()
     for fleet in fleets:
         where = f"@ {len(fleet)} nodes"
+        yield from _unclaimed_figures(made, fleet)  # first: both clusters are still alike
         yield f"pods bound by stock {where}", functools.partial(made.stock_rate, fleet)
         yield f"pods bound with Muster {where}", functools.partial(made.muster_rate, fleet)
         yield f"times stock {where}", functools.partial(made.ratio, fleet)
         yield f"pods created {where}", functools.partial(made.created, fleet)
         yield f"wait p50 {where}", functools.partial(made.wait_of, fleet, 0.5)
         yield f"wait p99 {where}", functools.partial(made.wait_of, fleet, 0.99)
-        yield from _unclaimed_figures(made, fleet)
         for who, *programs in (("stock", "kube-scheduler"), ("Muster", "kube-scheduler"), ("Muster", product.NAME)):
             yield f"CPU per pod {where}, {who}: {programs[0]}", functools.partial(made.cpu, fleet, who, *programs)
         for who in ("stock", "Muster"):

@@ -1,7 +1,6 @@
 """Muster as it is deployed, on and off: TLS, leader election, webhook by URL, extender, ownership rule, its own account.
 
-Off is stock: no process of ours, no taint rule, kube-scheduler with its default configuration, and namespaces that the
-webhook does not look at.
+Off is stock: no process of ours, no taint rule, no webhook, and kube-scheduler with its default configuration.
 """
 
 import asyncio
@@ -10,6 +9,7 @@ import time
 from collections.abc import AsyncIterator, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import aiohttp
 import psutil
@@ -46,18 +46,16 @@ class Product:
 
     @classmethod
     async def install(cls, made: clusters.Cluster, api: client.Client) -> "Product":
-        """Apply what users apply, but for the rule that owns the devices."""
+        """Apply what users apply, but for the webhooks and the rule that owns the devices."""
         site = sites.of(made, NOBODY)
         classes = [live.device_class(), live.device_class("mig.muster.dev", "mig")]
         objects = [obj for name in ("namespace.yaml", "crd.yaml", "rbac.yaml") for obj in sites.manifest(name)]
-        hooks = webhooks.by_url(sites.manifest("webhook.yaml"), site.webhook_port, made.authority.ca.read_bytes())
-        await manifests.apply(api, [*objects, *classes, *hooks])
+        await manifests.apply(api, [*objects, *classes])
         return cls(site, api)
 
     async def on(self) -> float:
         """Run Muster and have kube-scheduler ask it; return the seconds from the start of its process until it leads."""
-        if self.site.tainted:
-            await manifests.apply(self.api, sites.manifest("ownership.yaml"))
+        await manifests.apply(self.api, self._rules())
         home, argv = self.site.home, self.site.argv()
         began = time.monotonic()
         home.parts.start(NAME, argv, COMPILED, self._leads, SYNC_S, sites.ROOT)
@@ -68,14 +66,14 @@ class Product:
     async def off(self) -> None:
         """Leave kube-scheduler alone with its own allocation."""
         self.site.stop_muster()
-        if self.site.tainted:
-            [rule] = sites.manifest("ownership.yaml")
-            await self.api.delete(f"/apis/{rule['apiVersion']}/devicetaintrules/{rule['metadata']['name']}")
+        for rule in self._rules():
+            await self.api.delete(f"/apis/{rule['apiVersion']}/{rule['kind'].lower()}s/{rule['metadata']['name']}")
         self._schedule({})
 
     @contextlib.asynccontextmanager
     async def idle(self) -> AsyncIterator[None]:
-        """Cost the control plane what Muster does, without Muster: its extenders are named, and all pods are watched."""
+        """Cost the control plane what Muster does, without its process: webhooks, extenders, a watch of all pods."""
+        await manifests.apply(self.api, self._rules())
         self._schedule({"extenders": self.site.extenders()})
         async with await self.api.open("GET", "/api/v1/pods", params={"watch": "1"}) as response:
             dropping = asyncio.create_task(_drop(response))
@@ -109,6 +107,12 @@ class Product:
             for each in families
             for sample in each.samples
         }
+
+    def _rules(self) -> list[dict[str, Any]]:
+        """Return the objects that change what the control plane does: the webhooks, and the rule that owns the devices."""
+        authority = self.site.home.authority.ca.read_bytes()
+        hooks = webhooks.by_url(sites.manifest("webhook.yaml"), self.site.webhook_port, authority)
+        return [*hooks, *(sites.manifest("ownership.yaml") if self.site.tainted else ())]
 
     def _leads(self) -> bool:
         return self.site.ready() and self.metrics()["muster_leader", ()] == 1.0

@@ -92,11 +92,17 @@ class Bench:
         """Start a cluster with a fleet in place of the one before."""
         self.opened.close()
         build.binary("kwok", say)
-        made = self.opened.enter_context(clusters.Cluster(clusters.Options(self.version), report=say))
+        return self.opened.enter_context(started(self.version, fleet))
+
+
+@contextlib.contextmanager
+def started(version: str, fleet: presets.Fleet) -> Iterator[tuple[clusters.Cluster, float]]:
+    """Run a cluster with a fleet; yield it with the seconds until all nodes were Ready."""
+    with clusters.Cluster(clusters.Options(version), report=say) as made:
         begin = time.monotonic()
         kwok.start(made.start())
         asyncio.run(_filled(made.kubeconfig, fleet, made.kubernetes.minor))
-        return made, time.monotonic() - begin
+        yield made, time.monotonic() - begin
 
 
 def once(answers: dict[str, T | Exception], key: str, make: Callable[[], T]) -> T:

@@ -1,5 +1,8 @@
 """Arithmetic of the live benchmark, and the cluster that stands still."""
 
+import asyncio
+import signal
+from types import SimpleNamespace
 from typing import cast
 
 import pytest
@@ -7,7 +10,8 @@ import pytest
 from scheduler.apiserver import client, errors
 from scheduler.web.extender_api import extenders, messages
 from tests.bench import figure
-from tests.bench.cluster import burst, cost, extender, live, product, still
+from tests.bench.cluster import burst, cost, extender, live, product, still, turns
+from tests.kube.days import clocks
 from tests.testbed import clusters
 from tests.testbed.fleet import presets
 from tests.testbed.machine import ports
@@ -115,3 +119,26 @@ async def test_a_table_takes_no_writes_and_lacks_what_it_was_not_given() -> None
     for job in (table.list("/api/v1/nodes"), table.create("/api/v1/pods", {}), client.Client.get(table, "/x")):
         with pytest.raises(errors.ApiError):
             await job
+
+
+@clocks.virtual
+async def test_a_cluster_runs_and_counts_time_only_in_its_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(turns, "time", SimpleNamespace(monotonic=asyncio.get_running_loop().time))
+    running, together = {"a", "b"}, []
+
+    def side(name: str) -> turns.Side:
+        def send_signal(number: int) -> None:
+            (running.add if number == signal.SIGCONT else running.discard)(name)
+            together.append(len(running) > 1)
+
+        return turns.Side(
+            SimpleNamespace(parts={name: SimpleNamespace(popen=SimpleNamespace(send_signal=send_signal))})
+        )
+
+    sides = [side("a"), side("b")]
+    began = [each.now() for each in sides]
+    async with turns.taken(sides):
+        await asyncio.sleep(4.5 * turns.TURN_S)
+        spent = [(each.now() - at) / turns.TURN_S for each, at in zip(sides, began, strict=True)]
+        assert spent == pytest.approx([2.5, 2], abs=0.01) and not any(together)
+    assert running == {"a", "b"}

@@ -1,0 +1,96 @@
+"""What Muster costs pods without claims: the same burst on two clusters that take `turns`, one of them with Muster.
+
+The clusters change parts after half of the rounds, so that a difference between them favours neither.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from scheduler.apiserver import client
+from tests.bench.cluster import burst, cost, product, stock, turns
+from tests.testbed import clusters
+
+PODS = 1500
+WARM_PODS = 300
+"""Programs that have just started fill their caches and grow their heaps."""
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """One burst and what it cost."""
+
+    bound: burst.Burst
+    spent: cost.Cost
+
+
+@dataclass(frozen=True, slots=True)
+class Round:
+    """Two bursts of the same seconds."""
+
+    stock: Run
+    ours: Run
+
+    @property
+    def times_rate(self) -> float:
+        return self.ours.bound.rate / self.stock.bound.rate
+
+    @property
+    def times_cpu(self) -> float:
+        return self.ours.spent.per_pod_ms() / self.stock.spent.per_pod_ms()
+
+    def as_json(self) -> dict[str, object]:
+        runs = {"stock": self.stock, "ours": self.ours}
+        return {who: {"burst": run.bound.as_json(), "for each pod": run.spent.as_json()} for who, run in runs.items()}
+
+
+@dataclass(slots=True)
+class Rounds:
+    """What one fleet came to.
+
+    Attributes
+    ----------
+    limit : list of Round
+        Beside a Muster that takes no time itself.
+    """
+
+    muster: list[Round] = field(default_factory=list)
+    limit: list[Round] = field(default_factory=list)
+
+
+async def take(pair: Sequence[clusters.Cluster], rounds: int) -> Rounds:
+    """Take so many rounds with Muster on each of two clusters, and as many of the limit."""
+    taken = Rounds()
+    async with contextlib.AsyncExitStack() as stack:
+        apis = [await stack.enter_async_context(await client.Client.connect(made.kubeconfig)) for made in pair]
+        first, second = [await product.Product.install(made, api) for made, api in zip(pair, apis, strict=True)]
+        for plain, ours in ((first, second), (second, first)):
+            async with ours.idle():
+                taken.limit += await _rounds("limit", plain, ours, rounds)
+            await ours.on()
+            taken.muster += await _rounds("muster", plain, ours, rounds)
+            await ours.off()
+    return taken
+
+
+async def _rounds(name: str, plain: product.Product, ours: product.Product, count: int) -> list[Round]:
+    await _round(f"{name}-warm", (plain, ours), WARM_PODS)
+    return [await _round(f"{name}-{number}", (plain, ours), PODS) for number in range(count)]
+
+
+async def _round(name: str, both: Sequence[product.Product], pods: int) -> Round:
+    sides = [turns.Side(each.site.home.parts) for each in both]
+    async with turns.taken(sides):
+        runs = (_run(each.api, side, name, pods) for each, side in zip(both, sides, strict=True))
+        done = Round(*await asyncio.gather(*runs))
+    await asyncio.gather(*(burst.clear(each.api, name) for each in both))
+    stock.say(f"{name}: {done.ours.bound.rate:.1f} pods/s, {done.times_rate:.3f} times stock")
+    return done
+
+
+async def _run(api: client.Client, side: turns.Side, name: str, pods: int) -> Run:
+    spent = await cost.begin(api, side.parts, pods)
+    bound = await burst.bind(api, name, burst.Shape(pods, gpus=0), now=side.now)
+    await spent.stop()
+    return Run(bound, spent)
