@@ -313,7 +313,7 @@ def test_a_node_that_rejects_each_pod_is_tried_less_and_less_often() -> None:
     """Every try leaves a failed pod."""
     workload = SimpleNamespace(identity=SimpleNamespace(kind="Job", key="default/job-w"), members=())
     plan = SimpleNamespace(pods=(SimpleNamespace(uid="w", node="n"),))
-    known: Any = SimpleNamespace(store={"pods": {}}, stalled={})
+    known: Any = SimpleNamespace(store={"pods": {}}, stalled={}, indexed=SimpleNamespace(on_node=lambda _: []))
     refused, now, pauses = refused_nodes.RefusedNodes(known), 0.0, []
     for _ in range(7):
         refused.learn(SimpleNamespace(workload=workload, plan=plan), ["w"], now, refused_nodes.REJECTED_S)  # type: ignore[arg-type]
