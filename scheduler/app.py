@@ -99,7 +99,7 @@ class Scheduler:
         explanations = explanation.Explainer(
             self.identity, self.present, self.decisions, self.past, memory_uses.MemoryUses(self.config.prometheus)
         ).routes()
-        served = servers.Served(self.decisions, self.known, explanations)
+        served = servers.Served(self.decisions, self.known, explanations, self._catch_up)
         return servers.new(self.config, self.api, served, self.meters.registry, self.tracing)
 
     def known(self) -> world.World | None:
@@ -117,6 +117,10 @@ class Scheduler:
         of. When kube-scheduler is refused such a pod, it comes back to it after minutes.
         """
         return self._answers.current() if self.live else None
+
+    async def _catch_up(self) -> None:
+        if (loop := self.present()) is not None:
+            await loop.catch_up()
 
     async def _term(self, number: int, leads: Callable[[], bool] = fenced_client.always) -> None:
         """Follow the cluster from a fresh read until cancelled, or the term is over; plan and write in a term above 0."""

@@ -1,6 +1,7 @@
 """Events that can wait: of a burst only the last one about each object is taken, a little later."""
 
 import asyncio
+import math
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 
@@ -10,6 +11,9 @@ AT_ONCE = 50
 PERIOD_S = 2.0
 """The longest wait of an event. A new pod is made, bound and started within about that time."""
 
+HURRY_S = 10.0
+"""For so long no event waits after somebody could not wait: questions come in bursts too."""
+
 
 @dataclass(slots=True, eq=False)
 class Burst:
@@ -18,16 +22,24 @@ class Burst:
     _waiting: dict[Hashable, Callable[[], None]] = field(default_factory=dict)
     _count: int = 0
     _timer: asyncio.TimerHandle | None = None
+    _hurries_until: float = -math.inf
 
     def add(self, about: Hashable, take: Callable[[], None]) -> None:
         """Take an event now or at the end of the period; it replaces one that waits about the same object."""
+        running = asyncio.get_running_loop()
         if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(PERIOD_S, self._end)
+            self._timer = running.call_later(PERIOD_S, self._end)
         self._count += 1
-        if self._count <= AT_ONCE:
+        if self._count <= AT_ONCE or running.time() < self._hurries_until:
+            self._waiting.pop(about, None)
             take()
         else:
             self._waiting[about] = take
+
+    def hurry(self) -> bool:
+        """Take new events as they come for a while; return whether older ones wait."""
+        self._hurries_until = asyncio.get_running_loop().time() + HURRY_S
+        return bool(self._waiting)
 
     def take(self, about: Hashable) -> None:
         """Take the event that waits about one object, if any."""

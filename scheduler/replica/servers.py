@@ -1,6 +1,6 @@
 """The HTTP servers of a replica: extender, webhook, probes, metrics and explanations."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -37,11 +37,14 @@ class Served:
     decisions, known : callable
         What the extender and the webhook go by; None before the first sync.
     explanations : iterable of Route
+    catch_up : callable or None
+        Awaited before each answer of the extender.
     """
 
     decisions: Callable[[], extenders.Decisions | None]
     known: Callable[[], world.World | None]
     explanations: "Iterable[routing.Route]"
+    catch_up: Callable[[], Awaitable[None]] | None = None
 
     def namespaces(self) -> Iterator[str]:
         """Yield the namespaces of the cluster, those with gangs first.
@@ -75,7 +78,7 @@ def new(
         webhook_lookup.WebhookLookup(served.known, config.claimed_resources), metrics.registry, *traced
     ).routes()
     explained = tuple(served.explanations)
-    face = server.Routes(served.decisions, config.extender_weight, metrics, also=explained)
+    face = server.Routes(served.decisions, config.extender_weight, metrics, also=explained, catch_up=served.catch_up)
     guard = (middleware.Middleware(readers.Guard, readers=readers.Readers(api, config.protect, served.namespaces)),)
     guarded = replace(face, middleware=guard) if config.protect != "nothing" else face
     hooked = replace(guarded, also=(*hooks, *explained))

@@ -5,7 +5,7 @@ length, connections stay, and a refusal is a 400 with one sentence.
 """
 
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 import prometheus_client
@@ -81,6 +81,8 @@ class Routes:
         The extender's verbs that are served; none on the port for those who show no certificate.
     middleware : tuple of Middleware
         Around all routes.
+    catch_up : callable or None
+        Awaited before each verb, so that `decisions` know all that has happened.
     """
 
     decisions: Callable[[], extenders.Decisions | None]
@@ -89,6 +91,7 @@ class Routes:
     also: tuple[Route, ...] = ()
     verbs: tuple[str, ...] = VERBS
     middleware: tuple[Middleware, ...] = ()
+    catch_up: Callable[[], Awaitable[None]] | None = None
 
     def app(self) -> Starlette:
         """Return the ASGI application."""
@@ -154,6 +157,8 @@ class Routes:
         try:
             body = await request_bodies.read(request, messages.MAX_BYTES)
             begin = time.perf_counter()
+            if self.catch_up is not None:
+                await self.catch_up()
             deciding = self.decisions()
             if deciding is None:
                 return self._refuse(verb, 503, "muster is not synced with the API server yet")

@@ -141,6 +141,10 @@ class Mirror:
         """Take the changes that wait: whoever decides has to know all that the server has sent."""
         self._burst.take_all()
 
+    def hurry(self) -> bool:
+        """Put no change off for a while; return whether `catch_up` has any to take."""
+        return self._burst.hurry()
+
     async def run(self) -> None:
         """Watch all kinds until cancelled."""
         try:

@@ -6,6 +6,7 @@ is up to the machine, and what a gang is to `recognition.recognize`.
 """
 
 import asyncio
+import contextlib
 import math
 import time
 from collections.abc import Callable, Iterator
@@ -44,6 +45,9 @@ AGING_S = 60.0
 
 REST_S = 0.01
 """Changes that come so close together are one turn."""
+
+TURN_S = 0.25
+"""The extender waits so long at most for a turn: kube-scheduler's usual patience with it is 1 s."""
 
 RETRY_S = decisions.RETRY_S
 
@@ -117,6 +121,7 @@ class ControlLoop:
     _quotas: tuple[queue_config.Quota, ...] | None = None
     _told_of: fleet.Compiled | None = None
     _aged_at: float = 0.0
+    _turned: asyncio.Event = field(default_factory=asyncio.Event)
 
     def __post_init__(self) -> None:
         record = self.executor.recorder.record if self.leads else verifiers.silent
@@ -175,6 +180,7 @@ class ControlLoop:
         self.turns += 1
         self.known.store.catch_up()
         self.known.wake.clear()
+        self._usage.update_bound_pods(now)
         self._gangs.apply_write_results(self.executor.take_done(), now)
         self._update_quotas(now)
         self._usage.update_fleet(now)
@@ -196,6 +202,18 @@ class ControlLoop:
             self._show_again(now)
             self._podless.update(now)
         self.executor.observer.turned(time.perf_counter() - began)
+        self._turned.set()
+
+    async def catch_up(self) -> None:
+        """Wait until the machine knows of the pods that the mirror has put off.
+
+        kube-scheduler may not ask again for minutes about a pod that the extender has refused for room which is free.
+        """
+        if self.known.store.hurry():
+            self._turned.clear()
+            self.known.wake.set()
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._turned.wait(), TURN_S)
 
     def check(self) -> None:
         """Compare every tracked gang with its own rules and with the machine.

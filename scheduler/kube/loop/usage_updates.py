@@ -113,6 +113,25 @@ class UsageUpdates:
         self._taint(self._tainted(), now)
         self.verifier.taints()
 
+    def update_bound_pods(self, now: float) -> None:
+        """Report what pods without claims have taken, before any other event can start a gang there.
+
+        The changes of a turn span seconds where the mirror has put them off: one pod may have the room that another has left.
+        """
+        for uid, pod in list(self.known.moved_pods.items()):
+            if pod.node and not (pod.claims or pod.finished or self._is_ours(uid, pod)):
+                self._report(pod, False, now)
+
+    def _is_ours(self, uid: str, pod: pods.Pod) -> bool:
+        """Return whether a pod is gone, or is counted with a gang."""
+        planned = self.core.executor.members
+        ours = uid in planned or uid not in self.known.by_uid or self.core.view.fixed(pod)
+        return ours or shared_claims.is_counted(pod, planned, self.known)
+
+    def _report(self, pod: pods.Pod, ours: bool, now: float) -> None:
+        for event in self.foreign.pod(attached_volumes.counted(pod, self.known), ours, self.known.live):
+            self.core.decide(event, now)
+
     def update_foreign_usage(self, now: float) -> None:
         """Report what pods and claims hold that are of no gang with a plan."""
         moved, self.known.moved_pods = self.known.moved_pods, {}
@@ -122,10 +141,7 @@ class UsageUpdates:
         mounted, self.known.mounted.moved = self.known.mounted.moved, set()
         self._update_volumes(mounted, now)  # before a pod gives back what is still attached
         for uid, pod in moved.items():
-            ours = uid in planned or uid not in self.known.by_uid or self.core.view.fixed(pod)
-            ours = ours or shared_claims.is_counted(pod, planned, self.known)
-            for event in self.foreign.pod(attached_volumes.counted(pod, self.known), ours, self.known.live):
-                self.core.decide(event, now)
+            self._report(pod, self._is_ours(uid, pod), now)
         for uid, claim in claims.items():
             there = self.known.claim(claim.namespace, claim.name)
             ours = uid in planned or there is None or there.uid != uid

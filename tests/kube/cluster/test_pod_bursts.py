@@ -5,15 +5,20 @@ import random
 from pathlib import Path
 from typing import Any, cast
 
+import orjson
 import pytest
+from starlette import requests
 
 from scheduler.apiserver import bursts, client, watch
 from scheduler.kube.cluster import mirror
 from scheduler.kube.objects import pods
+from scheduler.web import server
 from tests.kube import live
+from tests.kube.app import test_app
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 
+PATH = "/api/v1/namespaces/default/pods"
 PODS = mirror.Kind("pods", ("/api/v1/pods",), lambda item: item["version"], can_wait=pods.can_wait)
 
 
@@ -27,27 +32,27 @@ def mirrored(changes: list[mirror.Change]) -> mirror.Mirror:
 
 @pytest.mark.parametrize("seed", range(10))
 async def test_a_mirror_is_late_by_one_period_at_most_and_never_goes_back(seed: int) -> None:
-    chance, changes, server = random.Random(seed), list[mirror.Change](), dict[str, dict[str, Any]]()
+    chance, changes, stored = random.Random(seed), list[mirror.Change](), dict[str, dict[str, Any]]()
     watched = mirrored(changes)
     for version in range(2000):
         name, step = f"p{chance.randrange(30)}", chance.random()
         if step < 0.8:
             gated = chance.random() < 0.1
-            server[name] = item(name, version, gated)
-            watched._note(PODS, watch.Changed(server[name]))
+            stored[name] = item(name, version, gated)
+            watched._note(PODS, watch.Changed(stored[name]))
             assert not gated or watched["pods"]["", name] == version
         elif step < 0.985:
-            if name in server:
-                watched._note(PODS, watch.Deleted(server.pop(name)))
+            if name in stored:
+                watched._note(PODS, watch.Deleted(stored.pop(name)))
         else:
             if step < 0.99:
-                server = {name: item(name, version) for name in list(server)[1:]}  # changed during a gap
-                watched._note(PODS, watch.Listed(list(server.values()), "1"))
+                stored = {name: item(name, version) for name in list(stored)[1:]}  # changed during a gap
+                watched._note(PODS, watch.Listed(list(stored.values()), "1"))
             if chance.random() < 0.5:
                 watched.catch_up()
             else:
                 await asyncio.sleep(bursts.PERIOD_S + 0.001)
-            assert watched["pods"] == {("", name): each["version"] for name, each in server.items()}
+            assert watched["pods"] == {("", name): each["version"] for name, each in stored.items()}
     assert all(change.before < change.after for change in changes if None not in (change.before, change.after))
 
 
@@ -77,3 +82,64 @@ async def test_a_plan_counts_the_pods_of_a_burst(tmp_path: Path, monkeypatch: py
         await home.create(live.pod("late", claim="one"))
         await asyncio.sleep(bursts.PERIOD_S / 2)
         assert pods.read((await home.pods())["late"]).pinned == free
+
+
+async def filled(home: live.Cluster, name: str) -> str:
+    """Have a pod without claims take all CPU of the only node; return that node."""
+    [node], _ = await home.api.list("/api/v1/nodes")
+    resources = {"requests": {"cpu": node["status"]["allocatable"]["cpu"]}}
+    spec = {"nodeName": node["metadata"]["name"], "containers": [{"name": "m", "image": "m", "resources": resources}]}
+    await home.create({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec})
+    return str(spec["nodeName"])
+
+
+async def test_a_gang_gets_no_room_that_one_pod_of_a_burst_has_left_and_another_has_taken(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bursts, "AT_ONCE", 0)
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await filled(home, "first")
+        await home.start()
+        await home.create(live.pod("late", claim="one"))
+        await asyncio.sleep(5)
+        await home.api.delete(f"{PATH}/first", grace_s=0)
+        await asyncio.sleep(bursts.PERIOD_S / 4)
+        await filled(home, "second")
+        await asyncio.sleep(5)
+        assert pods.read((await home.pods())["late"]).gates
+        await home.api.delete(f"{PATH}/second", grace_s=0)
+        await home.bound("late")
+
+
+async def test_the_extender_knows_of_the_room_that_a_pod_of_a_burst_has_left(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bursts, "AT_ONCE", 0)
+    faces: list[server.Routes] = []
+    listening = server.listening
+    monkeypatch.setattr(server, "listening", lambda face, *rest: faces.append(face) or listening(face, *rest))
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        node = await filled(home, "first")
+        await home.start()
+        template, pod = test_app.left_to_kube_scheduler("p")
+        await home.create(template, pod | {"spec": pod["spec"] | {"schedulerName": "away"}})
+        await asyncio.sleep(5)
+        pod = (await home.pods())["p"]
+
+        async def body() -> dict[str, Any]:
+            return {"type": "http.request", "body": orjson.dumps({"Pod": pod, "NodeNames": [node]})}
+
+        async def feasible() -> list[str]:
+            answer = await faces[0].filter(requests.Request({"type": "http", "headers": []}, body))
+            return list(orjson.loads(answer.body)["NodeNames"])
+
+        assert not await feasible()
+        await asyncio.sleep(60)
+        await home.api.delete(f"{PATH}/first", grace_s=0)
+        await asyncio.sleep(bursts.PERIOD_S / 4)
+        assert await feasible() == [node]
+        await filled(home, "second")
+        await asyncio.sleep(bursts.PERIOD_S / 4)
+        asked_at = asyncio.get_running_loop().time()
+        assert not await feasible()
+        assert asyncio.get_running_loop().time() == asked_at, "only the first of many questions may wait"
