@@ -65,6 +65,6 @@ class HoldersByPod(Mapping[str, answers.Holder]):
         for ref in pod.claims:
             claim = known.claim(pod.namespace, ref.claim) if ref.claim else None
             if claim is not None and known.gangs.users(claim) == [(pod.namespace, pod.name)]:
-                holders += [f"claim/{claim.uid}/{pool}" for pool in sorted({row.pool for row in claim.rows or ()})]
+                holders += [f"claim/{claim.uid}/{pool}" for pool in sorted(self.loop.foreign.pools.get(claim.uid, ()))]
         grants = (books.taken(holder) for holder in holders)
         yield from (grant for grant in grants if grant is not None)

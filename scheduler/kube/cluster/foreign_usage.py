@@ -116,18 +116,21 @@ class ForeignUsage:
         """Yield what changed about a claim, pool by pool."""
         pools = {} if ours or claim.rows is None else by_pool(claim.rows)
         prefix, had = f"claim/{claim.uid}/", self.pools.pop(claim.uid, frozenset())
-        unknown = {
+        apart = {
             f"{pool}/{gpu}": (pool, use)
             for pool, rows in pools.items()
             for gpu, use in unpublished(live.machine(pool), rows)
         }
-        for name, (pool, use) in unknown.items():
+        for pool, rows in pools.items():
+            pools[pool], shares = _further_shares(live.machine(pool), rows)
+            apart |= {f"{pool}/{gpu}": (pool, use) for gpu, use in shares.items()}
+        for name, (pool, use) in apart.items():
             yield from self._there(prefix + name, pool, use)
-        for pool in sorted(had - pools.keys() - unknown.keys()):
+        for pool in sorted(had - pools.keys() - apart.keys()):
             yield from self._gone(prefix + pool)
         self.users.pop(claim.uid, None)
         if pools:
-            self.pools[claim.uid] = frozenset((*pools, *unknown))
+            self.pools[claim.uid] = frozenset((*pools, *apart))
             made_for = (claim.owner.uid,) if claim.owner.kind == "Pod" else ()
             self.users[claim.uid] = frozenset(claim.reserved or ((claim.uid,) if claim.deleting else made_for))
         for pool, part in pools.items():
@@ -356,6 +359,33 @@ def devices(machine: node_devices.NodeDevices, rows: Iterable[Allocation]) -> sn
     if not (held.gpus or held.partitions or held.nic_mask or held.accelerators):
         return None
     return grant(machine.topology, held)
+
+
+def has_unequal_shares(machine: node_devices.NodeDevices | None, rows: Iterable[Allocation]) -> bool:
+    """Return whether some devices are more of one GPU of a machine than of another, which no grant can say."""
+    return len(set(_milli_by_gpu(machine, rows).values())) > 1
+
+
+def _milli_by_gpu(machine: node_devices.NodeDevices | None, rows: Iterable[Allocation]) -> dict[str, int]:
+    if machine is None:
+        return {}
+    known = machine.devices()
+    held = machine.held([row for row in rows if row.driver == machine.driver and row.device in known])
+    return {machine.topology.gpus[gpu].name: milli for gpu, milli in held.by_gpu.items()}
+
+
+def _further_shares(
+    machine: node_devices.NodeDevices | None, rows: list[Allocation]
+) -> tuple[list[Allocation], dict[str, snapshots.Grant]]:
+    """Part the rows of a claim with shares of several GPUs: those that one grant can hold, and a grant for each other GPU.
+
+    A grant has the same part of each of its GPUs, and the machine counts nothing of one that has less left.
+    """
+    milli = _milli_by_gpu(machine, rows) if len(rows) > 1 else {}
+    if machine is None or all(each == WHOLE_GPU_MILLI for each in milli.values()):
+        return rows, {}
+    further = {gpu: devices(machine, [row for row in rows if row.device == gpu]) for gpu in list(milli)[1:]}
+    return [row for row in rows if row.device not in further], {gpu: use for gpu, use in further.items() if use}
 
 
 def unpublished(

@@ -34,6 +34,8 @@ class Adoptions:
         """
         workload, view, compiled = gang.workload, self.core.view, self.core.compiled
         self._note_nodeless(gang)
+        if self._stays_foreign(workload):
+            return False
         running = workload
         grants = view.grants(workload, compiled) if workload.complete else None
         if grants is None:
@@ -93,6 +95,18 @@ class Adoptions:
         if lost or gang.nodeless:
             planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
             gang.loses_nodes(frozenset(lost | (gang.nodeless - planned) & {pod.uid for pod in bound}))
+
+    def _stays_foreign(self, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether kube-scheduler has given a pod unequal shares.
+
+        As a gang it would hold the largest of each GPU, but kube-scheduler gives the difference to other pods.
+        """
+        if not workload.members or workload.members[0].pod.released or not self.core.view.left_alone(workload):
+            return False
+        own = self.core.view.claims_of(workload.members[0].pod).values()
+        pools = foreign_usage.by_pool(row for claim in own for row in claim.rows or ())
+        machine = self.core.known.live.machine
+        return any(foreign_usage.has_unequal_shares(machine(pool), rows) for pool, rows in pools.items())
 
     def _has_left(self, running: observed_gangs.ObservedGang) -> bool:
         """Return whether all pods count as ending already: others may have been given their devices."""

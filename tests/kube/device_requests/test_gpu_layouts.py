@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import uuid
 from collections import Counter
 from dataclasses import replace
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import Any
 import pytest
 from hypothesis import given, strategies
 
+from scheduler.apiserver import paths
 from scheduler.kube.cluster import fleet
 from scheduler.kube.device_requests import device_assignment, pod_requests
 from scheduler.kube.objects.claims import Spec
@@ -225,3 +227,40 @@ async def test_a_pod_that_waits_gets_the_gpus_that_suit_it_of_a_new_node(tmp_pat
         await home.bound("late")
         assert [int(name[-1]) // 4 for name in (await home.claims())["late"]] == [0, 1]
         assert not [note for note in await notes(home, "late") if "GangRolledBack" in note]
+
+
+async def by_kube_scheduler(home: live.Cluster, name: str, *shares: tuple[int, int]) -> None:
+    """Make a pod that runs with shares, each a GPU and its milli, which Muster has not planned."""
+    [node], _ = await home.api.list(nodes.NODES)
+    node, anything = node["metadata"]["name"], [{"operator": "Exists"}]
+    wanted = [share(f"r{number}", milli) for number, (_, milli) in enumerate(shares)]
+    wanted = [each | {"exactly": each["exactly"] | {"tolerations": anything}} for each in wanted]
+    claim = {"apiVersion": paths.RESOURCE, "kind": "ResourceClaim", "metadata": {"name": name}}
+    await home.create(claim | {"spec": {"devices": {"requests": wanted}}})
+    rows = [
+        {"request": f"r{number}", "driver": GPU, "pool": node, "device": f"gpu-{gpu}", "shareID": str(uuid.uuid4())}
+        | {"consumedCapacity": {"milli": str(milli)}}
+        for number, (gpu, milli) in enumerate(shares)
+    ]
+    path = paths.of(paths.RESOURCE, "resourceclaims", "default", name, "status")
+    await home.api.patch(path, {"status": {"allocation": {"devices": {"results": rows}}}})
+    pod = live.pod(name, gated=False)
+    pod["spec"] |= {"nodeName": node, "resourceClaims": [{"name": "devices", "resourceClaimName": name}]}
+    await home.create(pod)
+    await asyncio.sleep(2)
+
+
+@clocks.virtual
+async def test_unequal_shares_that_kube_scheduler_has_given_count_as_they_are(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await home.start()
+        await by_kube_scheduler(home, "rest", *((gpu, 1000) for gpu in range(3, 8)))
+        await by_kube_scheduler(home, "a", (0, 100), (1, 600))
+        await by_kube_scheduler(home, "b", (0, 550), (2, 1000))
+        await home.create(template("large", share("a", 400, 2)), template("small", share("a", 350, 2)))
+        await home.create(live.pod("large", claim="large"))
+        await asyncio.sleep(10)
+        assert (await home.pods())["large"]["spec"].get("schedulingGates")
+        assert not await notes(home, "b")
+        await home.create(live.pod("small", claim="small"))
+        await home.bound("small")
