@@ -446,6 +446,16 @@ def test_the_marks_of_an_owner_hold_for_its_pods_or_are_said_to_have_no_effect(o
     assert seen.gang and seen.gang.preemptible
 
 
+def test_in_the_words_of_volcano_the_queue_of_a_pod_comes_before_that_of_its_owner() -> None:
+    item = bodies.job("train", bodies.job_spec(2))
+    item["metadata"]["annotations"] = {names.VOLCANO_QUEUE: "of-job"}
+    cluster = bodies.Cluster(item)
+    cluster.items[marks.TENANT, "", "of-job"] = cluster.items[marks.TENANT, "", "of-pod"] = {}
+    for notes, tenant in (({names.VOLCANO_QUEUE: "of-pod"}, "of-pod"), ({}, "of-job")):
+        seen = cluster.gang(*bodies.job_pods("train", range(2), annotations=notes))
+        assert seen.gang and seen.gang.tenant == tenant
+
+
 def test_the_label_of_a_job_comes_before_its_queue() -> None:
     cluster, members = owned("job", {"queue": "q"}, **{names.TENANT: "a"})
     cluster.items[marks.TENANT, "", "q"] = {}

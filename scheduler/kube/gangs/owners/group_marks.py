@@ -175,8 +175,9 @@ def value(items: Sequence[JsonObject], key: str) -> str | None:
 
 
 def queues(items: Sequence[JsonObject]) -> dict[str, str]:
-    """Return the queues that some objects name, by the mark that does."""
-    return {key: queue for key in marks.QUEUES if (queue := value(items, key)) and queue not in DEFAULT_QUEUES}
+    """Return the queues that some objects name, by the mark that does. In KAI the owner's wins, in Volcano the pod's."""
+    named = ((key, value(items if key == marks.KAI_QUEUE else items[::-1], key)) for key in marks.QUEUES)
+    return {key: queue for key, queue in named if queue and queue not in DEFAULT_QUEUES}
 
 
 def protects(item: JsonObject) -> bool:
