@@ -362,7 +362,7 @@ class World:
         before, after = change.before, change.after
         (repelled, wished), (repels, wishes) = _terms(before), _terms(after)
         new = (*self.repelling.change(change.key, repelled, repels), *self.wishing.change(change.key, wished, wishes))
-        spread = (term for _, term in after.wishes_apart) if after is not None and after.claims else ()
+        spread = after.wished_spreads if after is not None and after.claims else ()
         for term in (*new, *spread, *(after.affinity if after is not None and not after.finished else ())):
             self.look_for(node_admission.Admission((node_admission.Requirement(term.topology, "Exists"),)))
         for term in new:  # the gangs that it selects are not sensitive yet
@@ -584,7 +584,7 @@ def _terms(pod: pods.Pod | None) -> tuple[set[pod_spreading.AffinityTerm], set[p
     """Return the terms of a pod that count for others: its required anti-affinity, and its wishes."""
     if pod is None or pod.finished:
         return set(), set()
-    return {term for term in pod.affinity if term.apart}, {term for _, term in pod.wishes}
+    return {term for term in pod.affinity if term.apart}, {term for _, term in (*pod.wishes, *pod.wishes_apart)}
 
 
 def _by_uid(change: mirror.Change) -> dict[str, Any]:

@@ -136,10 +136,14 @@ def wishes(metadata: JsonObject, spec: JsonObject) -> tuple[tuple[int, AffinityT
 
 
 def wishes_apart(metadata: JsonObject, spec: JsonObject) -> tuple[tuple[int, AffinityTerm], ...]:
-    """Return the wishes that `shared_rules` has as terms with weights; a spread has the highest that a term can have."""
-    apart = ((weight, term) for weight, term in _preferred(metadata, spec) if _is_apart_from_like(metadata, term))
+    """Return the preferred anti-affinity of a pod to its like with its weights, which `shared_rules` has too."""
+    return tuple((weight, term) for weight, term in _preferred(metadata, spec) if _is_apart_from_like(metadata, term))
+
+
+def wished_spreads(metadata: JsonObject, spec: JsonObject) -> tuple[AffinityTerm, ...]:
+    """Return which pods each topology spread of a pod counts that does not bind."""
     spreads = _spreads(metadata, spec, "ScheduleAnyway")
-    return (*apart, *((100, AffinityTerm(rule["topologyKey"], selector, apart=True)) for rule, selector in spreads))
+    return tuple(AffinityTerm(rule["topologyKey"], selector, apart=True) for rule, selector in spreads)
 
 
 def _is_apart_from_like(metadata: JsonObject, term: AffinityTerm) -> bool:

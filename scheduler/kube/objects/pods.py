@@ -135,7 +135,9 @@ class Pod:
     wishes : tuple of (int, AffinityTerm)
         Its preferred affinity to other pods with the weights, without what `shared_rules` has.
     wishes_apart : tuple of (int, AffinityTerm)
-        The wishes among its `shared_rules` in that form, for labels that are no level.
+        Its preferred anti-affinity to its like in that form: for labels that are no level, and for pods without that wish.
+    wished_spreads : tuple of AffinityTerm
+        Its topology spreads that do not bind, for labels that are no level.
     """
 
     namespace: str
@@ -186,6 +188,7 @@ class Pod:
     retained: bool = False
     wishes: tuple[tuple[int, pod_spreading.AffinityTerm], ...] = ()
     wishes_apart: tuple[tuple[int, pod_spreading.AffinityTerm], ...] = ()
+    wished_spreads: tuple[pod_spreading.AffinityTerm, ...] = ()
 
     @property
     def key(self) -> str:
@@ -327,6 +330,7 @@ def _read_rules(trimmed: bytes, planned: bool) -> Mapping[str, Any]:
         "affinity": pod_spreading.terms(metadata, spec),
         "wishes": pod_spreading.wishes(metadata, spec),
         "wishes_apart": pod_spreading.wishes_apart(metadata, spec),
+        "wished_spreads": pod_spreading.wished_spreads(metadata, spec),
         "spreads_of_others": pod_spreading.spreads_of_others(metadata, spec),
         "nodes": _nodes(metadata, spec, planned),
     }

@@ -20,6 +20,9 @@ Gang = observed_gangs.Identity | None
 Wish = tuple[int, tuple[Requirement, ...]]
 There = Mapping[str, tuple[str, ...]]
 
+SPREAD_WEIGHT = 100
+"""Of each pod that a wish to spread counts: the highest weight that a term can have."""
+
 DRAWN = "its podAffinity"
 """Begins the reason of a requirement to run beside other pods."""
 
@@ -44,8 +47,8 @@ def requirements(pod: pods.Pod, known: world.World) -> tuple[Requirement, ...]:
 def is_concerned(pod: pods.Pod, known: world.World) -> bool:
     """Return whether the place of a pod depends on where other pods are, or will be."""
     labels = _namespace_labels(pod, known)
-    own = pod.affinity or own_wishes(pod, known)
-    return bool(own or known.repelling.about(pod, labels) or known.wishing.about(pod, labels))
+    own = pod.affinity or own_wishes(pod, known) or _own_spreads(pod, known)
+    return bool(own or known.repelling.about(pod, labels) or _wishes_of_others(pod, known))
 
 
 def own_wishes(pod: pods.Pod, known: world.World) -> tuple[tuple[int, Term], ...]:
@@ -53,16 +56,27 @@ def own_wishes(pod: pods.Pod, known: world.World) -> tuple[tuple[int, Term], ...
     return (*pod.wishes, *(wish for wish in pod.wishes_apart if not known.live.is_level(wish[1].topology)))
 
 
+def _own_spreads(pod: pods.Pod, known: world.World) -> tuple[Term, ...]:
+    return tuple(term for term in pod.wished_spreads if not known.live.is_level(term.topology))
+
+
+def _wishes_of_others(pod: pods.Pod, known: world.World) -> frozenset[Term]:
+    """Return the preferred terms that select a pod; one that it shares with its like is followed as its own."""
+    return known.wishing.about(pod, _namespace_labels(pod, known)) - {term for _, term in pod.wishes_apart}
+
+
 def as_wished(nodes: node_admission.Admission, pod: pods.Pod, known: world.World) -> node_admission.Admission:
     """Return the nodes of a pod with what the preferred affinity between it and the placed pods of other gangs asks.
 
     As in kube-scheduler, all of that weighs as much as all of the pod's preferred node affinity.
     """
-    gang, terms = _gang(pod, known), known.wishing.about(pod, _namespace_labels(pod, known))
-    own = own_wishes(pod, known)
-    if not (own or terms):
+    gang, terms = _gang(pod, known), _wishes_of_others(pod, known)
+    own, spreads = own_wishes(pod, known), _own_spreads(pod, known)
+    if not (own or spreads or terms):
         return nodes
-    wishes, span = known.once(("wished", own, terms, gang), lambda: _wishes(_scores(own, terms, gang, known)))
+    wishes, span = known.once(
+        ("wished", own, spreads, terms, gang), lambda: _wishes(_scores(own, spreads, terms, gang, known), spreads)
+    )
     if not wishes:
         return nodes
     whole = sum(weight for weight, _ in nodes.preferred) or 1
@@ -73,13 +87,15 @@ def as_wished(nodes: node_admission.Admission, pod: pods.Pod, known: world.World
 
 
 def _scores(
-    own: Iterable[tuple[int, Term]], of_others: Iterable[Term], gang: Gang, known: world.World
+    own: Iterable[tuple[int, Term]], spreads: Iterable[Term], of_others: Iterable[Term], gang: Gang, known: world.World
 ) -> Mapping[str, Counter[str]]:
     """Sum weights by node label and value: once for each pod that an own term selects, and that has a term of others."""
     pairs = [(weight, term, other) for weight, term in own for other in _meant((term,), gang, known)]
+    for term in spreads:  # unlike an affinity, a spread does not count pods that end
+        pairs += ((SPREAD_WEIGHT, term, other) for other in _meant((term,), gang, known) if not other.deleting)
     for term in of_others:
         for other in _placed(known.indexed.of(known.wishing[term]), gang, known):
-            pairs += ((weight, term, other) for weight, its in other.wishes if its == term)
+            pairs += ((weight, term, other) for weight, its in (*other.wishes, *other.wishes_apart) if its == term)
     scores: dict[str, Counter[str]] = defaultdict(Counter)
     for weight, term, other in pairs:
         if (value := _value(term.topology, known.node_of(other), known)) is not None:
@@ -87,10 +103,14 @@ def _scores(
     return scores
 
 
-def _wishes(scores: Mapping[str, Counter[str]]) -> tuple[list[Wish], int]:
+def _wishes(scores: Mapping[str, Counter[str]], spreads: Iterable[Term]) -> tuple[list[Wish], int]:
     """Return a wish for the values of a label with one score, and how far the best node can be from the worst."""
     wishes: list[Wish] = []
     span = 0
+    for topology in sorted({term.topology for term in spreads}):  # a node without the label is worse than the fullest
+        worst = min((0, *scores.get(topology, Counter()).values()))
+        wishes.append((SPREAD_WEIGHT - worst, (Requirement(topology, "Exists"),)))
+        span += SPREAD_WEIGHT
     for topology, by_value in scores.items():
         alike = defaultdict(list)
         for value, score in sorted(by_value.items()):

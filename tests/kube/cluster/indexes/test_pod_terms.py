@@ -126,3 +126,48 @@ def test_replicas_that_wish_to_be_apart_over_a_label_that_is_no_level_are_even(
         assert all(nodes) and nodes.count(_names(town)[-1]) == 2
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+def test_the_wish_of_a_running_pod_to_keep_off_its_like_counts_for_one_without_that_wish(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        both = {"matchExpressions": [{"key": "gang", "operator": "In", "values": ["cache", "reader"]}]}
+        wish = {"weight": 10, "podAffinityTerm": _term("") | {"labelSelector": both}}
+        _run(town, "cache", _names(town)[0], podAntiAffinity={PREFERRED: [wish]})
+        assert await _read(town, live.pod("w", claim="gpus-2")) == _names(town)[1]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_a_wish_to_spread_likes_nodes_without_its_label_least(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        town.patch("nodes", _names(town)[1], {"metadata": {"labels": {"capacity": "spot"}}})
+        await asyncio.sleep(5)
+        rule = _term("web") | {"topologyKey": "capacity", "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway"}
+        for number in range(3):
+            pod = live.pod(f"web-{number}", claim="gpus-2")
+            pod["metadata"]["labels"] = {"gang": "web"}
+            town.create("pods", pod | {"spec": pod["spec"] | {"topologySpreadConstraints": [rule]}})
+            await asyncio.sleep(5)
+        assert [pod["spec"].get("nodeName") for pod in town.pods("web")] == [_names(town)[1]] * 3
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_a_wish_to_spread_does_not_count_pods_that_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        for node, kind in zip(_names(town), ("spot", "reserved"), strict=True):
+            town.patch("nodes", node, {"metadata": {"labels": {"capacity": kind}}})
+        for name, place in (("stays", 0), ("ends", 1), ("ends-too", 1)):
+            spec = {"nodeName": _names(town)[place], "containers": [{"name": "c", "image": "c"}]}
+            metadata = {"name": name, "labels": {"gang": "reader"}, "finalizers": ["example.com/keep"]}
+            town.create("pods", {"metadata": metadata, "spec": spec})
+            if place:
+                town.delete("pods", name, grace_s=3600)
+        pod = live.pod("w", claim="gpus-2")
+        rule = _term("reader") | {"topologyKey": "capacity", "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway"}
+        pod["spec"]["topologySpreadConstraints"] = [rule]
+        assert await _read(town, pod) == _names(town)[1]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
