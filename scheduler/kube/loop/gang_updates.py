@@ -131,6 +131,7 @@ class GangUpdates:
         for gang in self._inherited.pass_on(now):
             self._look(identities.base(gang.workload.identity), now)
             self.core.registry.look_again(gang)  # for what protects it, as after any adoption
+        self._inherited.say_excess()
 
     def _only_grows(self, key: str) -> bool:
         """Return whether a gang has its minimum, all of its planned pods run on, and further ones wait."""

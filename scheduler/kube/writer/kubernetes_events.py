@@ -49,6 +49,7 @@ class Reason(enum.Enum):
     LEVEL_MISSING = ("LevelMissing", "Warning", "Reading")
     WHOLE_GPU_ASKED = ("WholeGPUAsked", "Normal", "Reading")
     EVICTIONS_COUNT = ("EvictionsCount", "Warning", "Following")
+    QUOTA_EXCEEDED = ("QuotaExceeded", "Warning", "Following")
     DEVICE_CONFLICT = ("DeviceConflict", "Warning", "Verifying")
     DEVICE_NOT_OWNED = ("DeviceNotOwned", "Warning", "Verifying")
 

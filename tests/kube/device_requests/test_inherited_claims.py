@@ -14,9 +14,9 @@ from tests.kube.loop import test_disruption_budgets, test_kinds_live
 QUOTA = 8
 
 
-def _create(town: towns.Town, name: str, claims: str, priority: int = 0, gang: str = "") -> None:
+def _create(town: towns.Town, name: str, claims: str, priority: int = 0, gang: str = "", tenant: str = "a") -> None:
     pod = test_borrowed_claims._pod(name, claims, gang, 2 if gang else 1)
-    pod["metadata"]["labels"][names.TENANT] = "a"
+    pod["metadata"]["labels"][names.TENANT] = tenant
     pod["spec"]["priority"] = priority
     town.create("pods", pod)
 
@@ -159,4 +159,39 @@ def test_a_pod_that_waits_for_a_newer_one_keeps_no_quota(tmp_path: Path, monkeyp
         await asyncio.sleep(10)
         assert test_later_runs.running(town) == {"b", "old", "new"}
 
+    test_later_runs.live(tmp_path, monkeypatch, play, quotas=True)
+
+
+@pytest.mark.parametrize("leads", [True, False], ids=["watched", "between-leaders"])
+@pytest.mark.parametrize(
+    ("claims", "tenant", "quota", "uses"),
+    [("x", "b", 1, 2), ("xo", "b", 3, 4), ("x", "unnamed", 0, 2), ("xo", "b", 4, 4), ("xo", "a", 4, 4)],
+)
+def test_an_heir_counts_for_its_tenant_and_is_told_if_that_exceeds_the_quota(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, claims: str, tenant: str, quota: int, uses: int, leads: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        _share(town)
+        for name, own, whose in (("first", "x", "a"), ("heir", claims, tenant)):
+            _create(town, name, own, tenant=whose)
+            await asyncio.sleep(5)
+            _bind(town)
+        await asyncio.sleep(5)
+        assert test_later_runs.running(town) == {"first", "heir"}
+        if not leads:
+            await town.home.stop()
+        town.delete("pods", "first")
+        await asyncio.sleep(5)
+        if not leads:
+            await town.home.start(**town.settings)
+        await asyncio.sleep(100)
+        used = test_later_runs.machine(town).ledger.used
+        assert {name: milli for name, milli in used.items() if milli} == {tenant: uses * 1000}
+        told = [each for each in town.of("events") if each["reason"] == "QuotaExceeded"]
+        assert [each["involvedObject"]["name"] for each in told] == ["heir"] * (uses > quota)
+        for each in told:
+            assert f"ResourceClaim default/x counts for tenant {tenant}" in each["message"]
+            assert f"uses {uses} of {quota}+0 GPUs" in each["message"] and not each.get("series")
+
+    monkeypatch.setattr(days, "QUOTAS", {"a": 4, "b": quota})
     test_later_runs.live(tmp_path, monkeypatch, play, quotas=True)

@@ -1,19 +1,20 @@
 """Passes a shared claim on when the pod ends that got its devices.
 
 The gang of its heir is adopted, also if it has a plan already. Until then the claim counts for that gang's tenant under a
-name of its own.
+name of its own. Nobody asks the quota for an heir, since it runs already: an Event says where the quota is exceeded.
 """
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
-from scheduler.gang import events
+from scheduler.gang import events, queue_config
 from scheduler.kube.cluster import shared_claims
 from scheduler.kube.device_requests import pod_requests
 from scheduler.kube.loop import decisions, usage_updates
 from scheduler.kube.objects import claims, pods
 from scheduler.kube.tracking import tracked_gangs
-from scheduler.model import gangs, names
+from scheduler.kube.writer import kubernetes_events
+from scheduler.model import devices, gangs, names
 
 
 @dataclass(slots=True, eq=False)
@@ -24,14 +25,21 @@ class InheritedClaims:
     ----------
     _counted : set of str
         The names under which the machine counts them.
+    _seen : set of (namespace, name)
+        The claims that were looked at in this turn.
+    _told : dict of (namespace, name) to str
+        UID of the pod that has been told that the claim keeps its tenant above the quota.
     """
 
     core: decisions.Decisions
     usage: usage_updates.UsageUpdates
     _counted: set[str] = field(default_factory=set)
+    _seen: set[tuple[str, str]] = field(default_factory=set)
+    _told: dict[tuple[str, str], str] = field(default_factory=dict)
 
     def count(self, now: float) -> None:
         """Count them before the gang of their first pod gives its quota back: a waiting one would start on that."""
+        self._seen |= self.core.known.unsettled
         counted = {gang.name: gang for gang in self._orphans()}
         for name, gang in counted.items():
             if self.core.machine.hidden.get(name) != gang:
@@ -61,6 +69,47 @@ class InheritedClaims:
             self.core.decide(events.GangCancelled(name), now)
             self._counted.remove(name)
             yield gang
+
+    def say_excess(self) -> None:
+        """Tell the first pod of a claim once that its tenant is above the quota; all gangs of the turn have to be counted."""
+        known, quotas = self.core.known, self.core.machine.ledger.quotas
+        seen, self._seen = self._seen, set()
+        self._told = {key: uid for key, uid in self._told.items() if key in known.standalone}
+        for key in sorted(key for key in seen if key in known.standalone) if quotas else ():
+            claim = known.standalone[key]
+            pod, tenant = self._counted_for(claim)
+            if pod is None or self._told.get(key) == pod.uid:
+                continue
+            quota = quotas.get(tenant) or queue_config.Quota(tenant, 0)
+            if (used := self._used_gpus(tenant)) > quota.nominal + quota.borrow:
+                self._told[key] = pod.uid
+                text = (
+                    f"ResourceClaim {claim.key} counts for tenant {tenant}, since {pod.name} is its first pod now; "
+                    f"the tenant uses {used:g} of {quota.nominal}+{quota.borrow} GPUs, and its further gangs wait for "
+                    "quota: raise the quota, or end some of its pods"
+                )
+                subject = kubernetes_events.Subject.pod(pod)
+                self.core.executor.recorder.record(subject, kubernetes_events.Reason.QUOTA_EXCEEDED, text)
+
+    def _counted_for(self, claim: claims.Claim) -> tuple[pods.Pod | None, str]:
+        """Return the pod that stays on a claim and the tenant for which the claim counts; None and "" for no such pod."""
+        known = self.core.known
+        if (orphan := self.core.machine.hidden.get(_name(claim))) is not None:
+            return shared_claims.heir(claim, known), orphan.tenant
+        pod, tenant = known.pod_of(known.receivers.get(claim.uid, "")), self._planned_for(claim)
+        return (pod, tenant) if pod is not None and tenant is not None and shared_claims.stays(pod) else (None, "")
+
+    def _planned_for(self, claim: claims.Claim) -> str | None:
+        """Return the tenant of the gang whose plan has a claim."""
+        key, held = self.core.known.holders.get(claim.uid, ""), self.core.machine.held
+        return held[key].gang.tenant if key in held else None
+
+    def _used_gpus(self, tenant: str) -> float:
+        """Return what a tenant holds. The ledger has a claim twice while its first pod ends and the heir is of the same."""
+        machine = self.core.machine
+        own = (machine.hidden.get(_name(claim)) for claim in self._unsettled() if self._planned_for(claim) == tenant)
+        twice = sum(machine.ledger.need(orphan) for orphan in own if orphan is not None and orphan.tenant == tenant)
+        return (machine.ledger.used.get(tenant, 0) - twice) / devices.WHOLE_GPU_MILLI
 
     def _runs(self, gang: tracked_gangs.TrackedGang) -> bool:
         """Return whether all pods of a gang's plan are bound and stay: an adoption would lose the place of any other."""
