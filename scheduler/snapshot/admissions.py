@@ -79,13 +79,18 @@ def of_any_pod(fleet: topologies.Topology, gang: gangs.Gang) -> Admitted:
     return Admitted(*np.logical_or.reduce([(mask.selected, mask.lasting, mask.both) for mask in masks]))
 
 
+def rows_of(fleet: topologies.Topology, domain: str) -> slice | None:
+    """Return the part of a mask that a domain has; None for a name that the fleet does not have."""
+    vertex = trees.vertices(fleet.tree).get(domain)
+    return None if vertex is None else slice(fleet.tree.first_node[vertex], fleet.tree.last_node[vertex])
+
+
 def _open(fleet: topologies.Topology, closed: Iterable[str]) -> Mask:
     """Return the nodes outside some domains; names that the fleet does not have close nothing."""
-    mask, tree = np.ones(len(fleet.nodes), dtype=np.bool_), fleet.tree
+    mask = np.ones(len(fleet.nodes), dtype=np.bool_)
     for name in closed:
-        vertex = trees.vertices(tree).get(name)
-        if vertex is not None:
-            mask[tree.first_node[vertex] : tree.last_node[vertex]] = False
+        if (there := rows_of(fleet, name)) is not None:
+            mask[there] = False
     return mask
 
 

@@ -53,10 +53,10 @@ def advice(observed: observed_gangs.ObservedGang, fleet: topologies.Topology, sp
     admitted = {role.name: admissions.admitted(fleet, role.request.nodes) for role in roles}
     for assigned in observed.within:
         name = _domain(assigned, fleet, spellings) if assigned.role in admitted else ""
-        vertex = trees.vertices(fleet.tree).get(name) if name else None
-        if vertex is None:
+        there = admissions.rows_of(fleet, name) if name else None
+        if there is None:
             continue
-        own, there = admitted[assigned.role], slice(fleet.tree.first_node[vertex], fleet.tree.last_node[vertex])
+        own = admitted[assigned.role]
         if assigned.node:
             if own.selected.any() and not own.selected[there].any():
                 return (

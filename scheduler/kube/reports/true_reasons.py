@@ -156,11 +156,10 @@ def _of_places(machine: decision_machine.Machine, gang: gangs.Gang, refusal: rea
     fleet = machine.scoring.topology
     for role in gang.roles:
         for name in [place.domain for place in role.places] or [gang.within]:
-            vertex = trees.vertices(fleet.tree).get(name) if name else None
-            if vertex is None:
+            there = admissions.rows_of(fleet, name) if name else None
+            if there is None:
                 continue
             own = admissions.admitted(fleet, role.request.nodes)
-            there = slice(fleet.tree.first_node[vertex], fleet.tree.last_node[vertex])
             if own.lasting.any() and not own.lasting[there].any():
                 reason, verb = (
                     (Reason.TAINTS, "tolerate") if own.selected[there].any() else (Reason.NO_SUCH_NODE, "select")
