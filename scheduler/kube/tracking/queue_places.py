@@ -34,12 +34,15 @@ class _Kept:
         UIDs of which the gang has to have one, else it is other work of the same name; empty where that is settled.
     lasts_s : float or None
         The run time by which it was due under an earlier leader.
+    inherited : bool
+        Whether it stands in a record of an earlier leader.
     """
 
     queued_us: int
     until: float
     owners: frozenset[str] = frozenset()
     lasts_s: float | None = None
+    inherited: bool = False
 
 
 @dataclass(slots=True, eq=False)
@@ -61,7 +64,7 @@ class QueuePlaces:
     def restore(self, recorded: Mapping[str, tuple[float, frozenset[str], float | None]], until: float) -> None:
         """Keep the places on the records of an earlier leader, each with their owners, for gangs that come until some time."""
         for key, (at_s, owners, lasts_s) in recorded.items():
-            self._kept[key] = _Kept(round(at_s * MICROS), until, owners, lasts_s)
+            self._kept[key] = _Kept(round(at_s * MICROS), until, owners, lasts_s, inherited=True)
             self._last_us = max(self._last_us, self._kept[key].queued_us)  # its clock may have been ahead
 
     def meet(self, workload: observed_gangs.ObservedGang, now: float) -> None:
@@ -107,6 +110,10 @@ class QueuePlaces:
     def lasts_s(self, key: str) -> float | None:
         """Return the run time on the record of a gang that has not taken its place again yet."""
         return self._kept[key].lasts_s if key in self._kept else None
+
+    def is_inherited(self, key: str) -> bool:
+        """Return whether a gang has a record of an earlier leader, and this one has neither queued nor adopted it."""
+        return key in self._kept and self._kept[key].inherited
 
     def waited_s(self, key: str) -> float:
         """Return how long ago a gang was queued."""

@@ -43,3 +43,23 @@ async def test_a_gang_that_runs_short_learns_what_others_have_taken_since(tmp_pa
         await asyncio.sleep(60)
         assert "lacks 6 GPUs" in truths.records(town)["gang-elastic"][2]
         assert not any("lacks 6 GPUs" in event["message"] for event in town.of("events"))
+
+
+@clocks.virtual
+async def test_a_new_scheduler_says_at_once_that_it_keeps_no_devices(tmp_path, monkeypatch):
+    """Only the leader before knew which devices were kept for the next pods."""
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=2", {}) as town:
+        town.submit(gang := towns.Gang("ring", "bare", 3, 4))
+        await asyncio.sleep(30)
+        for name in ("ring-1", "ring-2"):
+            town.delete("pods", name, 0)
+        await asyncio.sleep(5)
+        town._make(gang)
+        await asyncio.sleep(1)
+        town.delete("pods", "ring-0", 0)
+        await asyncio.sleep(15)
+        assert "are kept for the next pod" in truths.records(town)["gang-ring"][2]
+        await town.restart()
+        await asyncio.sleep(1)
+        assert truths.records(town)["gang-ring"][2] == "not planned yet: waiting for 2 of 3 pods"

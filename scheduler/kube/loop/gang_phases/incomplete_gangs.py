@@ -58,7 +58,8 @@ class IncompleteGangs:
         soon = waits_for_lost or gang.workload.unbindable or overdue
         overdue_at = since + (patience.BEHIND_S if soon else self.missing.patience.incomplete_s)
         overdue_at = min(overdue_at, max(since, _all_gated_since(gang.workload, now)) + patience.SAY_S)
-        if now >= overdue_at:
+        # The status of an earlier leader may name devices that only it has kept.
+        if now >= overdue_at or self.core.places.is_inherited(gang.key):
             self._say(gang, overdue)
             return
         if not soon:
