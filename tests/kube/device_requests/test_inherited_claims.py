@@ -164,12 +164,14 @@ def test_a_pod_that_waits_for_a_newer_one_keeps_no_quota(tmp_path: Path, monkeyp
 
 @pytest.mark.parametrize("leads", [True, False], ids=["watched", "between-leaders"])
 @pytest.mark.parametrize(
-    ("claims", "tenant", "quota", "uses"),
+    "heir",
     [("x", "b", 1, 2), ("xo", "b", 3, 4), ("x", "unnamed", 0, 2), ("xo", "b", 4, 4), ("xo", "a", 4, 4)],
 )
 def test_an_heir_counts_for_its_tenant_and_is_told_if_that_exceeds_the_quota(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, claims: str, tenant: str, quota: int, uses: int, leads: bool
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, heir: tuple[str, str, int, int], leads: bool
 ) -> None:
+    claims, tenant, quota, uses = heir
+
     async def play(town: towns.Town) -> None:
         _share(town)
         for name, own, whose in (("first", "x", "a"), ("heir", claims, tenant)):
