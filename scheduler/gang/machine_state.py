@@ -501,16 +501,23 @@ class MachineState:
         if shape.refusal is None:
             return None
         kept = shape.refusal.reason is reasons.Reason.CLOSED  # maybe for a gang that has started meanwhile
-        if shape.asked == version and not (asks and kept):
+        if shape.asked == version and not (asks and (kept or shape.kept_nodes != self.nodes_kept_from(entry))):
             return shape.refusal
         if not asks:
             if shape.last_answer[0] != version:
                 shape.last_answer = version, self._refusal_now(entry, shape.refusal)
             return shape.last_answer[1]
-        known = version, self.drain  # nodes are kept, and are kept no more, without a new version
+        # Nodes are kept, and are kept no more, without a new version.
+        known = version, self.drain, self.nodes_kept_from(entry)
         if shape.last_question[0] != known:
             shape.last_question = known, self._refusal_now(entry, shape.refusal)
         return shape.last_question[1]
+
+    def nodes_kept_from(self, entry: queues.Waiting) -> frozenset[str]:
+        """Return the nodes that a gang which waits may not use, since they are kept for another one."""
+        if self.drain is None or not self.is_kept_out(entry.gang, entry.key, entry.shape.lasts_s):
+            return frozenset()
+        return self.drain.nodes
 
     def _refusal_now(self, entry: queues.Waiting, before: reasons.Rejection) -> reasons.Rejection | None:
         """Return why a gang that was refused before has no room now."""

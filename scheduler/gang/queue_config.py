@@ -103,6 +103,8 @@ class QueueConfig:
         - up to 10: of many possible victims more may leave than have to, above all for shares, partitions, CPU and memory.
           Gangs of a tenant that takes back quota leave also where they borrow the same devices at once.
           Less important gangs take the first part of the room for which a gang waits while pods end, and are evicted then.
+        - up to 13: a gang that is due, gets its quota and has no room gets no nodes kept before the next pass. With
+          `patience_s`, busy nodes are kept in place of those whose pods end already.
     """
 
     mode: Mode = "skip"

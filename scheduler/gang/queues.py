@@ -92,6 +92,8 @@ class Shape:
         For how long its gangs are expected to run at most; 0 where the queue does not ask.
     least_milli : int
         What one of its gangs counts at least for the quota of its tenant; -1 before that was asked.
+    kept_nodes : frozenset of str
+        The nodes that were kept from the gang of which `refusal` speaks: they change without a new version.
     """
 
     key: ShapeKey
@@ -105,6 +107,7 @@ class Shape:
     last_question: tuple[object, reasons.Rejection | None] = (-1, None)
     blocked: bool = False
     least_milli: int = -1
+    kept_nodes: frozenset[str] = frozenset()
 
     def head(self) -> Waiting | None:
         """Return the first gang of the shape."""
@@ -112,9 +115,9 @@ class Shape:
             heapq.heappop(self.heap)
         return self.heap[0][2] if self.heap else None
 
-    def block(self, refused: reasons.Rejection, version: int) -> None:
+    def block(self, refused: reasons.Rejection, version: int, kept_nodes: frozenset[str] = frozenset()) -> None:
         """Remember why gangs of the shape do not fit on a version of the snapshot."""
-        self.refusal, self.asked, self.blocked = refused, version, True
+        self.refusal, self.asked, self.blocked, self.kept_nodes = refused, version, True, kept_nodes
 
     def closed(self, free_gpus: int) -> bool:
         """Return whether the engine would refuse the shape again, as far as that is certain without asking."""

@@ -72,16 +72,20 @@ class Service:
             self._serve()
 
     def _is_open_again(self) -> bool:
-        """Return whether others may have what was kept for a gang: it has started, or can't start whatever its quota."""
-        state = self.state
+        """Return whether others may have what was kept for a gang: it has started, or can't start whatever its quota.
+
+        One that has got its quota and was refused for want of room needs nodes now: the next pass may be hours away.
+        """
+        state, before = self.state, self.state.kept_quotas
         state.kept_quotas = kept_quotas.of(state)
+        refused = any(name in state.queue.waiting and name not in state.kept_quotas for name in before)
         served = self.left_quota_to - state.kept_quotas.keys()
         self.left_quota_to -= served
         if state.drain is not None and state.drain.gang not in state.queue.waiting:
             state.drain = None
             state.queue.unblock(state.snapshot.free_gpus)
             return True
-        return bool(served)
+        return bool(served) or (refused and state.drain is None and state.config.edition > 13)
 
     def _keep(self) -> None:
         """Keep quota and nodes: no nodes for those whose quota is kept for others, and quota for those who get nodes."""
@@ -108,9 +112,19 @@ class Service:
                 asked = state.ledger.startable(entry.gang)
                 asked = self._kept_for(entry) if state.config.edition > 4 else asked
                 allowed = replace(entry, gang=asked, key=state.standing(entry.gang, entry.key))
-                state.drain = closed_domains.drain(state.search, allowed, state.held, state.hidden_grants())
+                state.drain = closed_domains.drain(
+                    self._search_to_keep(asked), allowed, state.held, state.hidden_grants()
+                )
                 if state.drain is not None:
                     return
+
+    def _search_to_keep(self, gang: gangs.Gang) -> searches.Search:
+        """Return where nodes are chosen to be kept: those of pods that end now get free first, and would go to later gangs."""
+        state = self.state
+        if state.config.edition <= 13 or not state.foreign.ending:
+            return state.search
+        hidden = {holder for holders, _ in state.hidden_as.values() for holder in holders}  # they end with their gangs
+        return state.search.on(state.open_soon(gang, but=hidden))
 
     def _keep_for_due(self) -> None:
         """Keep nodes for the first gang that is due and has no room, until the time when it should have it."""
@@ -278,7 +292,7 @@ class Service:
             state.drop(entry, answer)
         else:
             answer = with_ending_pods(state, entry, answer)
-            entry.shape.block(answer, state.snapshot.version)
+            entry.shape.block(answer, state.snapshot.version, state.nodes_kept_from(entry))
             state.say(entry, answer)
         return None
 

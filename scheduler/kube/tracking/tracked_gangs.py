@@ -191,7 +191,8 @@ class TrackedGang:
         """Return whether it was evicted for good: its pods go, and no other ones come by themselves."""
         if self.evicted_at is None:  # by a leader before, of whose plan only the marks on the pods tell
             return self.plan is None and self.bare and all(member.pod.evicted for member in self.workload.members)
-        return self.bare and set(self.uids) <= set(self.ranked)
+        ranked = set(self.ranked)  # a driver, or a pod that had no devices yet, has only the mark
+        return self.bare and all(member.pod.uid in ranked or member.pod.evicted for member in self.workload.members)
 
     @property
     def has_old_pods(self) -> bool:

@@ -125,6 +125,45 @@ KNOWN = {
         + [("submit", Gang("waits", "bare", 2, 2, tenant="a")), ("settle",)],
         {"quotas": True, "patience_s": 600.0},
     ),
+    "a-small-gang-leaves-the-quota-to-one-that-has-waited-too-long": days.Day(
+        "hgx-h100=3",
+        [("submit", Gang("runs", "bare", 1, 8, tenant="a")), ("submit", Gang("wide", "bare", 2, 8, tenant="a"))]
+        + [("pause", 400), ("submit", Gang("small", "bare", 1, 8, tenant="a")), ("settle",)],
+        {"quotas": True, "patience_s": 100.0},
+    ),
+    "a-gang-that-has-waited-too-long-gets-its-quota-by-the-loss-of-a-node": days.Day(
+        "hgx-h100=3",
+        [
+            ("submit", Gang("short", "owned", 2, 8, tenant="a")),
+            ("pause", 30),
+            ("submit", Gang("runs", "bare", 1, 4, 0, "b")),
+        ]
+        + [("submit", Gang("waits", "bare", 2, 4, tenant="a")), ("pause", 400), ("remove", N1), ("settle",)],
+        {"quotas": True, "patience_s": 100.0},
+    ),
+    "the-driver-of-an-evicted-gang-without-a-controller-hangs": days.Day(
+        "hgx-h100=5",
+        [
+            ("submit", Gang("small", "bare", 3, 1, 0, "b", level="rack")),
+            ("submit", Gang("gone", "bare", 4, 8, 0, "b", 2, True)),
+        ]
+        + [("pause", 0.02), ("ready", N2, False), ("pause", 400), ("succeed", "gone", 1), ("ready", N0, False)]
+        + [("remove", N1), ("settle",)],
+        {"quotas": True},
+    ),
+    "nodes-are-kept-after-a-later-gang-was-refused": days.Day(
+        "hgx-h100=2",
+        [("submit", Gang("runs", "bare", 2, 4)), ("pause", 5), ("submit", Gang("half", "bare", 1, 4)), ("pause", 5)]
+        + [("submit", Gang("first", "bare", 2, 4)), ("pause", 5), ("submit", Gang("later", "bare", 2, 8)), ("settle",)],
+        {"patience_s": 100.0},
+    ),
+    "a-gang-that-has-waited-too-long-gets-its-quota-from-pods-that-still-end": days.Day(
+        "hgx-h100=3",
+        [("submit", Gang("ends", "bare", 1, 8, tenant="a")), ("submit", Gang("runs", "bare", 2, 8, tenant="b"))]
+        + [("pause", 30), ("submit", Gang("wide", "bare", 2, 8, tenant="a")), ("pause", 400), ("end", "ends")]
+        + [("settle",)],
+        {"quotas": True, "patience_s": 100.0},
+    ),
     "an-evicted-pod-without-a-controller-hangs": days.Day(
         "hgx-h100=2",
         [*FULL, ("ready", N1, False), ("submit", Gang("vip", "bare", 1, 8, 1000)), ("settle",)],

@@ -308,10 +308,27 @@ def _waits_in_vain(town: towns.Town, waiting: list[Any]) -> Iterator[str]:
         need = 1 if running else gang.least or len(wait)
         if town.settings["queue"] == "fifo" and len(waiting) > 1:
             continue
+        if _leaves_quota(town, gang, len(wait), waiting):
+            continue
         if fits(town, gang, need) and quota_left(town, gang.tenant) >= len(wait) * gang.gpus:
             rooms = {node: len(devices) for node, devices in free(town).items()}
             record = records(town).get(record_of(town, gang))
             yield f"{gang.name}: waits though {need} pods of it fit: {record}; free: {rooms}"
+
+
+def _leaves_quota(town: towns.Town, gang: towns.Gang, count: int, waiting: list[Any]) -> bool:
+    """Return whether so many pods of a gang would use up the quota of an earlier one that has waited too long."""
+    if not town.settings["patience_s"] or gang.tenant not in town.quotas:
+        return False
+    left, order = quota_left(town, gang.tenant), list(town.gangs)
+    for other, wait, workers in waiting:
+        earlier = (-other.priority, order.index(other.name)) < (-gang.priority, order.index(gang.name))
+        need = (other.least or other.size) * other.gpus
+        queued = len(wait) == len(workers) >= (other.least or other.size) and need <= town.quotas[gang.tenant]
+        helps = left < need or bool(kept_nodes(town))
+        if earlier and queued and helps and other.tenant == gang.tenant and left - count * gang.gpus < need:
+            return True
+    return False
 
 
 def differences(before: dict[Any, Any], after: dict[Any, Any]) -> Iterator[str]:
