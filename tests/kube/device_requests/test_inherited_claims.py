@@ -189,9 +189,9 @@ def test_an_heir_counts_for_its_tenant_and_is_told_if_that_exceeds_the_quota(
         await asyncio.sleep(100)
         used = test_later_runs.machine(town).ledger.used
         assert {name: milli for name, milli in used.items() if milli} == {tenant: uses * 1000}
-        told = [each for each in town.of("events") if each["reason"] == "QuotaExceeded"]
-        assert [each["involvedObject"]["name"] for each in told] == ["heir"] * (uses > quota)
-        for each in told:
+        warnings = [each for each in town.of("events") if each["reason"] == "QuotaExceeded"]
+        assert [each["involvedObject"]["name"] for each in warnings] == ["heir"] * (uses > quota)
+        for each in warnings:
             assert f"ResourceClaim default/x counts for tenant {tenant}" in each["message"]
             assert f"uses {uses} of {quota}+0 GPUs" in each["message"] and not each.get("series")
 
