@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.gang import events
 from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs, outlines, recognition
-from scheduler.kube.gangs.owners import marked_groups, pod_groups
+from scheduler.kube.gangs.owners import jobsets, marked_groups, pod_groups
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import kueue
 from scheduler.kube.tracking import group_minimums, messages, tracked_gangs
@@ -64,7 +64,7 @@ class MissingPods:
             if ends:
                 self.say_end(gang, overdue)
             else:
-                text = messages.short(gang, lost, kept_s, self._nodeless(gang))
+                text = messages.short(gang, lost, kept_s, self._nodeless(gang), self.former_pods(gang))
                 full = "" if gang.growth else used_quotas.in_the_way(self.core.view, gang.workload)
                 quota = f"; {full}; raise it, or wait until others end" if full else ""
                 self.core.executor.say_short(gang, text + quota + overdue + self.blocked_names(gang))
@@ -88,6 +88,16 @@ class MissingPods:
         if not ended or not all(pod is not None and outlines.has_succeeded(pod) for pod in ended):
             return False
         return self.hold_only(gang, self.core.view.remaining(_planned(gang), self.core.compiled), now)
+
+    def former_pods(self, gang: tracked_gangs.TrackedGang) -> str:
+        """Say which pods of an earlier attempt hold up the missing ones of a JobSet, and which hang; "" for none."""
+        identity = identities.base(gang.workload.identity)
+        if identity.kind != marks.JOBSET or not gang.workload.missing:
+            return ""
+        item = self.core.view.object(identity.kind, identity.namespace, identity.owner)
+        everyone = self.core.known.gangs.members(identity.key)
+        former = jobsets.former(everyone, item["metadata"].get("uid", "")) if item else []
+        return messages.former_pods(former) + self.core.overdue.text(former)
 
     def blocked_names(self, gang: tracked_gangs.TrackedGang) -> str:
         """Say after a semicolon which ended pods keep the names that missing ones need; "" for none."""

@@ -306,10 +306,12 @@ def unbound_count(waiting: list[pods.Pod]) -> str:
     return f"{count}, {_some([pod.name for pod in waiting])}"
 
 
-def short(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float, nodeless: Container[str] = ()) -> str:
+def short(
+    gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float, nodeless: Container[str] = (), cause: str = ""
+) -> str:
     """Say which pods a gang lacks that has its devices, and for how long those of lost pods are kept.
 
-    The devices of the pods in `nodeless` have left the cluster with their nodes.
+    The devices of the pods in `nodeless` have left the cluster with their nodes. A known `cause` replaces the hint.
     """
     workload = gang.workload
     planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
@@ -326,7 +328,7 @@ def short(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float, nodel
         text = "all pods that are left of the gang are being deleted"
     elif workload.missing and any(run) and all(beside) and not lost:  # maybe for good: it was made smaller
         text = f"the gang runs with {len(run)} of {len(run) + workload.missing} pods; more join it when they are made"
-    hint = unmade(gang) if lost and workload.missing and not gang.growth else ""
+    hint = cause or (unmade(gang) if lost and workload.missing and not gang.growth else "")
     return text + kept(gang, [name for name in lost if name not in nodeless], kept_s) + (hint and f"; {hint}")
 
 
@@ -338,6 +340,15 @@ def unmade(gang: tracked_gangs.TrackedGang) -> str:
         return ""
     of_jobs = " or JobCreationFailed" if gang.workload.identity.kind == marks.JOBSET else ""
     return f"if no more pods come, look for Events FailedCreate{of_jobs} in the namespace"
+
+
+def former_pods(former: list[pods.Pod]) -> str:
+    """Say which pods from before a restart keep a JobSet from making the next ones; "" for none."""
+    if not former:
+        return ""
+    left = reasons.counted(len(former), "pod from before the restart has", "pods from before the restart have")
+    which = _some(sorted(pod.name for pod in former))
+    return f"{left} not ended, {which}: the JobSet makes a Job anew only when its old pods are gone"
 
 
 def blocked_names(members: list[pods.Pod]) -> str:

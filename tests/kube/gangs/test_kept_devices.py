@@ -11,6 +11,7 @@ from scheduler.apiserver import client, paths
 from scheduler.kube.gangs import marks
 from scheduler.kube.gangs.owners import leader_worker_sets
 from scheduler.kube.loop import patience
+from scheduler.kube.tracking import overdue_pods
 from tests.demo import jobset
 from tests.kube import live
 from tests.kube.kueue_admission import test_kueue_whole
@@ -169,3 +170,39 @@ async def test_nothing_is_kept_for_long_where_no_pod_runs_and_the_next_ones_cann
         await home.api.delete(f"{PODS}/old", grace_s=0)
         await home.create(new, live.pod("other"))
         await home.bound("other")
+
+
+@pytest.mark.parametrize("ran", [True, False])
+async def test_a_jobset_that_restarts_names_the_old_pods_for_which_it_waits(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ran: bool
+) -> None:
+    """One Job is back, and the pod of the other ends slowly and then hangs. A new leader has not seen the gang run."""
+    monkeypatch.setattr(overdue_pods, "LATE_S", 50.0 - live.LONG_S)
+    async with live.cluster(tmp_path, "hgx-h100=2") as home:
+        await jobset.define(home.api)
+        await home.start()
+        each = {"completionMode": "Indexed", "template": {"spec": live.pod("x", gated=False)["spec"]}}
+        roles = [{"name": "work", "replicas": 2, "template": {"spec": each}}]
+        owner = await created(home, f"jobset.x-k8s.io/{jobset.VERSION}", marks.JOBSET, {"replicatedJobs": roles})
+
+        def pod(job: int, attempt: int) -> dict[str, Any]:
+            labels = {marks.JOBSET_NAME: "first", marks.JOBSET_ROLE: "work", marks.COMPLETION_INDEX: "0"}
+            labels |= {marks.JOBSET_JOB: str(job), marks.JOBSET_ATTEMPT: str(attempt)}
+            return member(f"job-{job}-attempt-{attempt}", owner, labels)
+
+        await home.create(pod(0, 0), pod(1, 0))
+        await home.bound("job-0-attempt-0", "job-1-attempt-0")
+        if not ran:
+            await home.stop()
+        await home.api.delete(f"{PODS}/job-1-attempt-0", grace_s=live.LONG_S)
+        await home.api.delete(f"{PODS}/job-0-attempt-0", grace_s=0)
+        await home.create(pod(0, 1))
+        if not ran:
+            await home.start()
+
+        async def says(words: str) -> bool:
+            message = (await home.placement("jobset-first") or {}).get("status", {}).get("message", "")
+            return words in message and "FailedCreate" not in message
+
+        await home.until(lambda: says("1 pod from before the restart has not ended, job-1-attempt-0: the JobSet"))
+        await home.until(lambda: says("pod default/job-1-attempt-0 should have ended at"), wait_s=120)

@@ -151,6 +151,16 @@ def _followed(
     return replace(first, parts=tuple(parts))
 
 
+def former(members: Sequence[pods.Pod], uid: str) -> list[pods.Pod]:
+    """Return the pods of a JobSet's earlier attempts that have not ended.
+
+    The JobSet deletes their Jobs in the foreground, and the next Jobs need the same names.
+    """
+    current = {pod.uid for pod in _current(members, uid)}
+    own = (pod for pod in members if pod.labels.get(marks.JOBSET_UID, uid) == uid)
+    return [pod for pod in own if pod.uid not in current and not pod.finished]
+
+
 def _current(members: Sequence[pods.Pod], uid: str) -> list[pods.Pod]:
     """Return the pods of this JobSet's present attempt, and of each Job's.
 

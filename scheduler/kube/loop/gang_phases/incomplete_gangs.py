@@ -78,7 +78,7 @@ class IncompleteGangs:
         if gang.workload.missing and not why:
             why = (self.missing.blocked_names(gang) or group_minimums.remedy(gang)).removeprefix("; ")
             why = why or marked_groups.disagreement(gang.workload, self.core.view.object)
-            why = why or messages.unmade(gang)
+            why = why or self.missing.former_pods(gang) or messages.unmade(gang)
         kept = "devices are kept for it meanwhile" if gang.reserver and gang.placement is not None else ""
         self.core.executor.say_lacks(gang, "; ".join(filter(None, (why, kept))))
 
