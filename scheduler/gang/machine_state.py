@@ -546,7 +546,8 @@ class MachineState:
             return refused
         # Of alternatives the engine says only what the first one lacks.
         fleet = self.scoring.topology
-        return role_pools.never(fleet, gang) or refused or followed_gangs.never(gang, fleet)
+        refused = role_pools.never(fleet, gang) or refused or followed_gangs.never(gang, fleet)
+        return refused or (separate_roles.never(self.search, gang) if self.config.edition > 13 else None)
 
     def enqueue(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Queue a gang; its reason to wait is given at the end of the event."""

@@ -112,8 +112,9 @@ class Service:
                 asked = state.ledger.startable(entry.gang)
                 asked = self._kept_for(entry) if state.config.edition > 4 else asked
                 allowed = replace(entry, gang=asked, key=state.standing(entry.gang, entry.key))
+                parted = separate_roles.parted if state.config.edition > 13 else None
                 state.drain = closed_domains.drain(
-                    self._search_to_keep(asked), allowed, state.held, state.hidden_grants()
+                    self._search_to_keep(asked), allowed, state.held, state.hidden_grants(), parted
                 )
                 if state.drain is not None:
                     return
@@ -137,6 +138,7 @@ class Service:
         state.drain = None
         if first is not None:
             asked = self._kept_for(first)
+            asked = asked if state.config.edition > 13 else replace(asked, roles_apart=())
             first = replace(first, key=state.standing(first.gang, first.key))
             state.drain = kept_nodes.keep(state.search, first, asked, self._ends(), self.now)
 

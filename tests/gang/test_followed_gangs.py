@@ -183,9 +183,10 @@ def test_pods_that_end_are_still_enough_when_other_room_is_taken() -> None:
 
 
 def test_pods_that_end_are_not_enough_for_roles_that_lack_domains() -> None:
-    machine, asked = core(), gang("g", 1, within="b0/r0")
-    machine.handle(events.Occupied("claim/r1n0", "r1n0", gpus(0b1111, pods=0)), 0)
-    machine.handle(events.Ending("claim/r1n0"), 1)
+    machine, asked = core(), gang("g", 1)
+    machine.handle(events.GangSubmitted(gang("other", 3, within="b0/r1")), 0)
+    machine.handle(events.Occupied("claim/r0n0", "r0n0", gpus(0b1111, pods=0)), 0)
+    machine.handle(events.Ending("claim/r0n0"), 1)
     roles = tuple(replace(asked.roles[0], name=name) for name in "ab")
     machine.handle(
         events.GangSubmitted(replace(asked, roles=roles, roles_apart=(gangs.RolesApart("rack", ("a", "b")),))), 2

@@ -3,13 +3,15 @@
 import itertools
 from collections import Counter
 from dataclasses import replace
+from typing import Any
 
+import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.gang import events
+from scheduler.gang import effects, events
 from scheduler.model import gangs, requests
 from tests.gang.test_even_domains import GPUS, domain
-from tests.gang.test_machine_live import NAMES, core
+from tests.gang.test_machine_live import NAMES, core, only
 
 
 def can_start(asked: gangs.Gang, free: dict[str, int]) -> bool:
@@ -61,6 +63,7 @@ def test_a_gang_starts_exactly_if_its_roles_can_be_apart(wanted: list[gangs.Gang
         machine.check_invariants()
         if asked.name not in machine.held:
             assert not can_start(asked, free), str(machine.why(asked.name))
+            assert machine.never(asked) is None or not can_start(asked, dict.fromkeys(NAMES, GPUS))
             machine.handle(events.GangCancelled(asked.name), number)
             continue
         grants = machine.held[asked.name].placement.grants
@@ -94,3 +97,44 @@ def test_a_gang_that_cannot_keep_its_roles_apart_holds_up_none_that_need_not() -
     machine.handle(events.GangSubmitted(of("apart", roles, ("rack", "server", "worker"))), 1)
     machine.handle(events.GangSubmitted(of("anywhere", roles)), 2)
     assert "anywhere" in machine.held and "apart" in machine.queue.waiting
+
+
+def exclusive_beside_others(leaders: int, rest: int = 1) -> gangs.Gang:
+    """Return Jobs that each want a rack for themselves, and a role that may be in none of these."""
+    spread, followers = gangs.Spread("rack", 1), gangs.Followers("rack", 1)
+    jobs = gangs.Role("jobs", leaders, requests.PodRequest(gpus=2), spread=spread, followers=followers)
+    roles = jobs, gangs.Role("rest", rest, requests.PodRequest(gpus=4))
+    return gangs.Gang("mixed", roles, roles_apart=(gangs.RolesApart("rack", ("jobs", "rest")),))
+
+
+@pytest.mark.parametrize(
+    "asked",
+    [
+        exclusive_beside_others(2),
+        exclusive_beside_others(2, rest=3),  # fills a rack, so that the engine proves nothing for both roles
+        of("mixed", {"jobs": (4, 4), "rest": (1, 1)}, ("rack", "jobs", "rest")),
+    ],
+)
+def test_roles_that_the_empty_fleet_cannot_keep_apart_are_rejected(asked: gangs.Gang) -> None:
+    refusal = only(core().handle(events.GangSubmitted(asked), 0), effects.Reject).rejection
+    words = "the fleet cannot hold gang mixed even when empty (its roles jobs and rest may not share one rack)"
+    assert str(refusal) == f"SpreadLimit: {words}"
+    only(core(edition=13).handle(events.GangSubmitted(asked), 0), effects.Wait)
+
+
+def test_roles_wait_that_only_closed_domains_keep_from_being_apart() -> None:
+    machine = core()
+    only(machine.handle(events.GangSubmitted(gangs.closed_to(exclusive_beside_others(1), NAMES[3:])), 0), effects.Wait)
+    only(machine.handle(events.GangSubmitted(replace(exclusive_beside_others(1), name="open")), 1), effects.Start)
+
+
+@pytest.mark.parametrize("queue", [{"mode": "quick"}, {"mode": "skip", "patience_s": 60.0}])
+def test_nodes_are_kept_where_the_roles_are_apart(queue: dict[str, Any]) -> None:
+    """One node has room for both roles, and the gang could never start there."""
+    machine = core(**queue)
+    for name in NAMES:
+        machine.handle(events.GangSubmitted(of(name, {"all": (1, 4)})), 0)
+    machine.handle(events.GangSubmitted(of("apart", {"a": (1, 2), "b": (1, 2)}, ("rack", "a", "b"))), 1)
+    machine.handle(events.GangSubmitted(of("later", {"all": (1, 4)})), 100_000)
+    assert machine.drain is not None and machine.drain.gang == "apart"
+    assert sorted(node[:2] for node in machine.drain.nodes) == ["r0", "r1"]

@@ -5,7 +5,7 @@ import math
 from collections.abc import Iterable, Sequence
 
 from scheduler.gang import backfill, machine_state, queues
-from scheduler.gang.node_choice import closed_domains, label_values
+from scheduler.gang.node_choice import closed_domains, label_values, separate_roles
 from scheduler.model import gangs
 from scheduler.placement import engine, placements, searches
 from scheduler.snapshot import bulk, snapshots
@@ -27,8 +27,8 @@ def keep(
     asked : Gang
         The gang as the engine is asked for it.
     """
-    if asked.label_rules:
-        time, answer = _first_by_labels(search, asked, list(ends))
+    if asked.label_rules or asked.roles_apart:
+        time, answer = _first_by_own_rules(search, asked, list(ends))
     else:
         ahead = backfill.shadow(search.snapshot, asked, ends, search.score, search.tiers)
         time = ahead.time
@@ -39,15 +39,15 @@ def keep(
     return closed_domains.Drain(entry.gang.name, entry.key, names, time)
 
 
-def _first_by_labels(
+def _first_by_own_rules(
     search: searches.Search, asked: gangs.Gang, ends: Sequence[End]
 ) -> tuple[float, label_values.Answer | None]:
-    """Return the first end of others after which a gang can keep its rules over labels, and its places then."""
+    """Return the first end of others after which a gang can keep the rules among its pods, and its places then."""
 
     def place(time: float) -> label_values.Answer:
         room = search.snapshot.copy()
         bulk.release_all(room, [grant for end, grants in ends if end <= time for grant in grants])
-        return label_values.place(search.on(room), asked)
+        return separate_roles.place_later(search.on(room), asked)
 
     times = sorted({end for end, _ in ends if end < math.inf})
     first = bisect.bisect(times, False, key=lambda time: isinstance(place(time), placements.Placement))

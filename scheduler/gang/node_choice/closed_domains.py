@@ -2,7 +2,7 @@
 
 import heapq
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -10,7 +10,7 @@ import numpy as np
 from scheduler.gang import holdings, queues
 from scheduler.gang.node_choice import label_values
 from scheduler.model import gangs, node_admission, reasons
-from scheduler.placement import searches
+from scheduler.placement import placements, searches
 from scheduler.placement.evictions import preemption, victim_search
 from scheduler.snapshot import admissions, snapshots, topologies, trees
 
@@ -138,6 +138,7 @@ def drain(
     entry: queues.Waiting,
     held: Iterable[holdings.Holding],
     hidden: Iterable[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]] = (),
+    parted: Callable[[searches.Search, gangs.Gang, placements.Placement], label_values.Answer] | None = None,
 ) -> Drain | None:
     """Choose nodes for a gang as if the fewest GPUs' worth of gangs had ended that have to.
 
@@ -145,6 +146,8 @@ def drain(
     ----------
     hidden : iterable of (Gang, tuple of Grant)
         Gangs that are not adopted yet, with what their end gives back.
+    parted : callable, optional
+        Returns a placement, or another one if it has roles in a domain that they may not share.
 
     Returns
     -------
@@ -162,6 +165,11 @@ def drain(
     fleet, answer = search.snapshot.topology, plan.placement
     if label_values.is_broken(fleet, entry.gang, answer):
         other = label_values.place(search.on(victim_search.without(search.snapshot, running)), entry.gang)
+        if isinstance(other, reasons.Rejection):
+            return None
+        answer = other
+    if parted is not None and entry.gang.roles_apart:
+        other = parted(search.on(victim_search.without(search.snapshot, running)), entry.gang, answer)
         if isinstance(other, reasons.Rejection):
             return None
         answer = other

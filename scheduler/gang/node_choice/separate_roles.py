@@ -7,9 +7,10 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from scheduler.gang import holdings
-from scheduler.gang.node_choice import even_domains, label_values
+from scheduler.gang.node_choice import even_domains, followed_gangs, label_values
 from scheduler.model import gangs, reasons
-from scheduler.placement import placements, searches
+from scheduler.placement import engine, placements, searches
+from scheduler.placement.feasibility import node_capacity, refusals
 from scheduler.snapshot import topologies
 
 TRIES = 64
@@ -37,6 +38,62 @@ def place(
     return answer
 
 
+def place_later(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:
+    """Place a gang by the rules among its own pods: nobody knows which others will run when it starts."""
+    return place(search, replace(gang, balances=()), ()) if gang.roles_apart else label_values.place(search, gang)
+
+
+def parted(search: searches.Search, gang: gangs.Gang, answer: placements.Placement) -> label_values.Answer:
+    """Return a placement if it keeps the roles of its gang apart, else what `place_later` finds."""
+    return answer if _shared(search.snapshot.topology, gang, answer) is None else place_later(search, gang)
+
+
+def never(search: searches.Search, gang: gangs.Gang) -> reasons.Rejection | None:
+    """Return the permanent refusal of a gang whose roles can't keep apart in the empty fleet; None where that is not proven.
+
+    Rules that count the pods of others are left out: these come and go.
+    """
+    if not gang.roles_apart or gang.minimum < gang.size:
+        return None
+    fleet = search.snapshot.topology
+    empty, broken = search.on(node_capacity.empty_fleet(fleet)), set[gangs.RolesApart]()
+    ways = [refusals.lasting(followed_gangs.beside_leaders(gang, fleet))]
+    for _ in range(TRIES):
+        way = ways.pop()
+        answer = engine.place(empty.snapshot, way, search.score, search.tiers)
+        if isinstance(answer, reasons.Rejection) and answer.reason is reasons.Reason.SEARCH_LIMIT:
+            answer = _one_by_one(empty, way)
+        if isinstance(answer, placements.Placement):
+            shared = _shared(fleet, way, answer)
+            if shared is None:
+                return None
+            rule, domain = shared
+            broken.add(rule)
+            ways += [gangs.closed_to(way, (domain,), role) for role in rule.roles]
+        elif answer.reason is reasons.Reason.SEARCH_LIMIT or not broken:
+            return None
+        if not ways:
+            detail = "; ".join(map(_words, sorted(broken)))
+            return reasons.Rejection(gang.name, reasons.Reason.SPREAD, missing=1, permanent=True, detail=detail)
+    return None
+
+
+def _one_by_one(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:
+    """Place each role as if the others took no devices: the engine can prove more of one role than of several."""
+    placed = []
+    for role in gang.roles:
+        alone = gangs.Gang(gang.name, (role,), constraint=gang.constraint, within=gang.within)
+        answer = engine.place(search.snapshot, alone, search.score, search.tiers)
+        if isinstance(answer, reasons.Rejection):
+            return answer
+        placed.append(answer)
+    return replace(placed[0], gang=gang, grants=tuple(grant for each in placed for grant in each.grants))
+
+
+def _words(rule: gangs.RolesApart) -> str:
+    return f"its roles {' and '.join(rule.roles)} may not share one {rule.level}"
+
+
 def _search(
     search: searches.Search, gang: gangs.Gang, others: list[holdings.Holding], stays: bool
 ) -> tuple[placements.Placement | reasons.Rejection, bool]:
@@ -56,8 +113,7 @@ def _search(
             ways += [gangs.closed_to(way, (domain,), role) for role in rule.roles]
             if stays:
                 ways.append(_staying(search.snapshot.topology, way, answer, rule))
-            detail = f"its roles {' and '.join(rule.roles)} may not share one {rule.level}"
-            uneven = reasons.Rejection(gang.name, reasons.Reason.SPREAD, rule.level, missing=1, detail=detail)
+            uneven = reasons.Rejection(gang.name, reasons.Reason.SPREAD, rule.level, missing=1, detail=_words(rule))
             refused = refused or uneven
         if not ways:
             break
