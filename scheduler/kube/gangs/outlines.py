@@ -88,6 +88,8 @@ class RoleOutline:
         The gang may start without any of these pods, if it is one of the `GangOutline.spare_parts`.
     task_minimums : Mapping
         So many pods of each task have to start with the gang; only where `role` is "".
+    optional_tasks : frozenset of str
+        Those of the tasks without which the gang may start. Each joins with its minimum, or not at all.
     """
 
     role: str
@@ -109,6 +111,7 @@ class RoleOutline:
     followed_by: "RoleOutline | None" = None
     optional: bool = False
     task_minimums: Mapping[str, int] = field(default_factory=dict)
+    optional_tasks: frozenset[str] = frozenset()
 
     @property
     def annotations(self) -> Mapping[str, str]:

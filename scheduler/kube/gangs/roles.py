@@ -90,7 +90,7 @@ def of(outline: outlines.GangOutline, request_of: RequestOf, hopeless: Hopeless 
         if len(placed) > before:
             first += part.span or len(part.slots)
     placed = _with_tasks(_with_minimums(placed, outline))
-    extra = _left_out(placed, outline, hopeless)
+    extra = _left_out(placed, outline, hopeless) or _of_optional_tasks(placed, owner)
     needed = [role for role in placed if role.name not in extra] or others
     return (*_spare_last(needed, owner), *_whole_or_not(extra.values(), owner))
 
@@ -205,6 +205,25 @@ def _left_out(several: Sequence[Role], outline: outlines.GangOutline, hopeless: 
     able = [role for role in several if role.part.optional and parts[role.part.role] == 1]
     able = sorted((role for role in able if _asked(role, owner).segment is None), key=size)
     return {role.name: role for role in able[max(0, len(able) - min(most, len(several) - 1)) :]}
+
+
+def _of_optional_tasks(several: Sequence[Role], owner: topology_requests.Notes) -> dict[str, Role]:
+    """Return by name the roles of the tasks without which a group may start; one role stays needed.
+
+    So does a task that is not exactly one role, or that has segments of its own.
+    """
+    if not several or not (optional := several[0].part.optional_tasks):
+        return {}
+    task_of = {seat.pod.uid: seat.task for seat in several[0].part.seated}
+    tasks = {role.name: {task_of[pod.uid] for pod in role.seats.values()} for role in several}
+    shared = {task for task, count in Counter(itertools.chain(*tasks.values())).items() if count > 1}
+    able = [
+        role
+        for role in several
+        if len(tasks[role.name]) == 1 and tasks[role.name] <= optional - shared
+        if role.request is not None and role.spare < role.count and _asked(role, owner).segment is None
+    ]
+    return {role.name: role for role in able[len(able) == len(several) :]}
 
 
 def _least_gpus(role: Role) -> int:

@@ -260,6 +260,10 @@ class Executor(gang_reports.GangReports):
             text = f"PodGroup {pod.namespace}/{pod.group} has fewer pods than its minCount; the other groups go on without it"
             self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INCOMPLETE, text)
             return
+        if identity.kind == marks.MARKED_GROUP and (subgroup := pod.labels.get(marks.KAI_SUBGROUP)):
+            text = f"subgroup {subgroup} or one above it lacks pods for its minimum; the others go on without it"
+            self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INCOMPLETE, text)
+            return
         why = f"{identity.where} has no such index to run now, or a newer pod has it"
         text = f"pod {pod.name} has no rank and keeps its gate: {why}; delete the pod, or scale the {identity.kind}"
         self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INVALID, text)

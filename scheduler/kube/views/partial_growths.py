@@ -79,6 +79,11 @@ def _has_segments(role: gangs.Role) -> bool:
     return role.segment not in (None, gangs.Segment(role.count, roles.ANYWHERE))
 
 
+def _whole_roles(gang: gangs.Gang) -> dict[str, int]:
+    """Return by name the sizes of the roles that start whole or not at all."""
+    return {role.name: role.count for role in gang.roles if role.segment and not _has_segments(role)}
+
+
 def _fits(
     machine: decision_machine.Machine, gang: tracked_gangs.TrackedGang, part: observed_gangs.ObservedGang
 ) -> bool:
@@ -98,8 +103,8 @@ def _fits(
 def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int) -> Iterator[list[Members]]:
     """Yield for each role, whose pods are alike, the pods that have devices with ever fewer of its new ones.
 
-    A PodGroup below another group of which no pod runs counts as one role: it starts with its own minimum. Segments join
-    whole, and only after those that run have all their pods.
+    A PodGroup below another group of which no pod runs counts as one role: it starts with its own minimum. So does a
+    subgroup without which its group has started. Segments join whole, and only after those that run have all their pods.
     """
     assert seen.gang is not None
     steps = {role.name: role.segment.size for role in seen.gang.roles if role.segment and _has_segments(role)}
@@ -108,13 +113,16 @@ def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int)
     stay = [member for member in seen.members if segments[member.rank] in begun]
     running = {member.role for member in stay} | {member.pod.group for member in stay} - {""}
     units: dict[str, list[observed_gangs.Member]] = {}
+    optional = _whole_roles(seen.gang) if seen.identity.kind == marks.MARKED_GROUP else {}
+    optional = {name: count for name, count in optional.items() if name not in running}
     for member in seen.members if stay else ():
         if segments[member.rank] not in begun:
             lost = seen.identity.kind == marks.COMPOSITE_POD_GROUP and member.pod.group not in running
-            units.setdefault((lost and member.pod.group) or member.role, []).append(member)
+            first = roles.origin(member.role) if roles.origin(member.role) in optional else member.role
+            units.setdefault((lost and member.pod.group) or first, []).append(member)
     for several in units.values():
         together = seen.identity.kind in WHOLE and running.isdisjoint((several[0].role, several[0].pod.group))
-        fewest = max(_needed(seen, several) if together else 1, least - len(stay))
+        fewest = max(_needed(seen, several) if together else optional.get(several[0].role, 1), least - len(stay))
         step = steps.get(several[0].role, 1)
         if any(steps.get(member.role, 1) > 1 and member.role != several[0].role for member in several):
             step = len(several)
@@ -133,5 +141,5 @@ def _needed(seen: observed_gangs.ObservedGang, several: list[observed_gangs.Memb
         return len(several)
     names = {member.role for member in several}
     counts = zip(seen.gang.roles, refusals.smallest(seen.gang), strict=True)
-    whole = {role.name: role.count for role in seen.gang.roles if role.segment and not _has_segments(role)}
+    whole = _whole_roles(seen.gang)
     return max(1, sum(whole.get(role.name, count) for role, count in counts if role.name in names))

@@ -3,6 +3,7 @@
 Where the cluster does not serve such a kind, or Muster may not watch it, the mark makes no gang.
 """
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -32,8 +33,40 @@ PROTECTION = ("preemptibility", marks.KAI_PROTECTED)
 
 LEVEL = "requiredTopologyLevel"
 
+LEAST_SUBGROUPS = "minSubGroup"
+
+MINIMUMS = ("minMember", LEAST_SUBGROUPS)
+
 SYSTEM_CLASSES = "system-"
 """Clusters keep these classes from users by a ResourceQuota, which sees only pods."""
+
+
+@dataclass(frozen=True, slots=True)
+class Subgroup:
+    """A PodGroup of KAI, or one of its subgroups.
+
+    Attributes
+    ----------
+    least : int
+        So many of its `children` have to start; so many pods where it has none.
+    """
+
+    name: str
+    least: int
+    children: tuple["Subgroup", ...] = ()
+
+    def innermost(self) -> Iterator["Subgroup"]:
+        """Yield the subgroups that have the pods."""
+        if not self.children:
+            yield self
+        for child in self.children:
+            yield from child.innermost()
+
+    def has_choice(self, of_nested: bool = False) -> bool:
+        """Return whether it, or one below, needs only some of its children; with `of_nested`, of some that have children."""
+        among = not of_nested or any(child.children for child in self.children)
+        own = self.least < len(self.children) and among
+        return own or any(child.has_choice(of_nested) for child in self.children)
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +138,30 @@ class Group:
         }
         return tasks if sum(tasks.values()) <= self._written() else dict.fromkeys(tasks, 0)
 
+    def subgroups(self) -> Subgroup | None:
+        """Return the tree of its subgroups if it needs only some of them; None where it needs all.
+
+        Raises
+        ------
+        BadInput
+        """
+        if self.kind != marks.KAI_POD_GROUP or not (listed := self._subgroups()):
+            return None
+        minimums, below = self.tasks(), defaultdict(list)
+        for each in listed:
+            below[str(each.get("parent") or "").lower()].append(each)
+
+        def read(name: str, item: JsonObject, field: str) -> Subgroup:
+            # Each list of children is taken once, so a name that stands twice makes no circle.
+            children = tuple(read(each["name"], each, "spec.subGroups[]") for each in below.pop(name, ()))
+            if not children:
+                return Subgroup(name, minimums.get(name, 0))
+            least = outlines.amount(item.get(LEAST_SUBGROUPS), len(children), self.where, f"{field}.{LEAST_SUBGROUPS}")
+            return Subgroup(name, least, children)
+
+        root = read("", self.spec, "spec")
+        return root if root.has_choice() else None
+
     def task_of(self, pod: pods.Pod) -> str:
         """Return the task or subgroup of a pod, "" for none."""
         if self.kind == marks.KAI_POD_GROUP:
@@ -118,15 +175,17 @@ class Group:
         ------
         BadInput
         """
+        if (root := self.subgroups()) and (not planned or root.has_choice(of_nested=True)):
+            yield LEAST_SUBGROUPS + (" for subgroups with subgroups (those that have their pods are needed)" * planned)
         for key, value in sorted(self.spec.items()):
-            if not value or key == "minMember" or key in BOOKKEEPING or (key, value) in (*WITHOUT_WISH, PROTECTION):
+            if not value or key in (*MINIMUMS, *BOOKKEEPING) or (key, value) in (*WITHOUT_WISH, PROTECTION):
                 continue
             if key == "topologyConstraint":
                 read = ("topology", LEVEL) if planned and self.level else ("topology",)
                 yield from (f"spec.{key}.{each}" for each in sorted(value) if value[each] and each not in read)
             elif key == "subGroups":
                 others = {each for group in self._subgroups() for each in group if group[each]}
-                yield from (f"spec.{key}[].{each}" for each in sorted(others - {"name", "minMember", "parent"}))
+                yield from (f"spec.{key}[].{each}" for each in sorted(others - {"name", "parent", *MINIMUMS}))
             elif key != "minTaskMember":
                 yield f"spec.{key}"
             elif any(value.values()) and not any(self.tasks().values()):

@@ -79,6 +79,8 @@ def read(
     edited = any(group.item["metadata"].get("generation") != 1 for group in groups if group.item)
     said = {(linked_groups.name_of(pod), least) for pod in living if (least := group_marks.least(pod)) is not None}
     edited |= len(said) > len(dict(said))
+    if (tasks := needs.tasks) and tasks.short:
+        members = [pod for pod in members if tasks.of(pod) not in tasks.short]
     whole = pod_groups.grown(identity, members, where, needs.least or 1, edited=edited)
     whole = task_minimums.applied(whole, needs.tasks or task_minimums.of_ray(members, needs.least), needs.beside)
     if only and only.item:
@@ -140,9 +142,13 @@ def _needs(identity: observed_gangs.Identity, members: Sequence[pods.Pod], objec
     [group, *_] = groups
     if group.item is None:
         return Needs(0, group.where)
+    placed = sum(bool(pod.place) for pod in beside)
+    if root := group.subgroups():
+        chosen = task_minimums.of_subgroups(root, group.task_of, members, beside)
+        return Needs(max(1, chosen.least - placed), tasks=chosen, beside=beside)
     noun, minimums = "subgroup" if group.kind == marks.KAI_POD_GROUP else "task", group.tasks()
     tasks = task_minimums.Tasks(noun, minimums, group.task_of) if minimums else None
-    return Needs(max(1, group.least() - sum(bool(pod.place) for pod in beside)), tasks=tasks, beside=beside)
+    return Needs(max(1, group.least() - placed), tasks=tasks, beside=beside)
 
 
 def _task_groups(members: Sequence[pods.Pod], least: int) -> task_minimums.Tasks | None:

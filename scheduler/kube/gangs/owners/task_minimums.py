@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.kube.gangs import marks, outlines, ranks, topology_requests
+from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.objects import pods
 from scheduler.model import names, reasons
 
@@ -27,12 +28,23 @@ class Tasks:
         Returns the part of a pod, "" for none.
     awaited : Mapping
         Words for what a part waits for, where a number of pods would not be the whole truth.
+    optional : frozenset of str
+        Parts without which the group may start.
+    short : frozenset of str
+        Parts that the group does not need, and that lack pods for their minimums: those that exist are not in its gang.
     """
 
     noun: str
     minimums: Mapping[str, int]
     of: Callable[[pods.Pod], str]
     awaited: Mapping[str, str] = field(default_factory=dict)
+    optional: frozenset[str] = frozenset()
+    short: frozenset[str] = frozenset()
+
+    @property
+    def least(self) -> int:
+        """Return the sum of the minimums that the group needs."""
+        return sum(least for name, least in self.minimums.items() if name not in self.optional)
 
 
 def applied(whole: outlines.GangOutline, tasks: Tasks | None, beside: Iterable[pods.Pod] = ()) -> outlines.GangOutline:
@@ -46,6 +58,7 @@ def applied(whole: outlines.GangOutline, tasks: Tasks | None, beside: Iterable[p
     needs = Counter(tasks.minimums) - Counter(map(tasks.of, done))
     seated = tuple(replace(seat, task=tasks.of(seat.pod), parted=_may_part(seat.pod)) for seat in part.seated)
     part = replace(part, seated=seated, task_minimums={name: needs[name] for name in tasks.minimums})
+    part = replace(part, optional_tasks=tasks.optional)
     lacks = needs - Counter(map(tasks.of, living))
     words = ", ".join(
         tasks.awaited.get(name) or f"{_some_of(lacks[name], tasks.minimums[name])} of {tasks.noun} {name}"
@@ -77,6 +90,58 @@ def _only_spare_wait(living: Sequence[pods.Pod], needs: Counter[str], tasks: Tas
     unmet = needs - Counter(tasks.of(pod) for pod in living if pod.place)
     waiting = {tasks.of(pod) for pod in living if pod.claims and not pod.place}
     return bool(waiting) and waiting.isdisjoint(unmet)
+
+
+def of_subgroups(
+    root: batch_pod_groups.Subgroup,
+    of: Callable[[pods.Pod], str],
+    members: Sequence[pods.Pod],
+    beside: Iterable[pods.Pod],
+) -> Tasks:
+    """Return the subgroups of a PodGroup of KAI that needs only some of them.
+
+    Needed are those that have started, then those that lack the fewest pods, the smallest first. One with several
+    innermost subgroups is needed as soon as it has its pods: nothing lets several roles join together.
+    """
+    there = [pod for pod in members if not pod.gone or outlines.has_succeeded(pod)]
+    placed = [pod for pod in beside if pod.place]
+    has = Counter(map(of, (*there, *placed)))
+    started = {of(pod) for pod in (*there, *placed) if pod.released or pod.node}
+
+    def lacks(group: batch_pod_groups.Subgroup) -> int:
+        if not group.children:
+            return max(0, group.least - has[group.name])
+        return sum(sorted(map(lacks, group.children))[: group.least])
+
+    def order(group: batch_pod_groups.Subgroup) -> tuple[bool, int, bool, int]:
+        inner = list(group.innermost())
+        waits = started.isdisjoint(each.name for each in inner)
+        return waits, lacks(group), len(inner) == 1, sum(each.least for each in inner)
+
+    minimums: dict[str, int] = {}
+    optional: set[str] = set()
+    short: set[str] = set()
+
+    def take(group: batch_pod_groups.Subgroup, needed: bool) -> None:
+        if not group.children:
+            minimums[group.name] = group.least
+            optional.update(() if needed or not group.least else (group.name,))
+        for index, child in enumerate(sorted(group.children, key=order)):
+            waits, lacking_pods, single, _ = order(child)
+            if index < group.least or not waits:
+                take(child, needed)
+            elif lacking_pods:
+                short.update(each.name for each in child.innermost())
+            else:
+                take(child, needed and not single)
+
+    take(root, needed=True)
+    living = {of(pod) for pod in members if not pod.gone}
+    if living and living <= short:  # a gang without pods would count as ended
+        first = min(living)
+        minimums[first] = next(each.least for each in root.innermost() if each.name == first)
+        short.remove(first)
+    return Tasks("subgroup", minimums, of, optional=frozenset(optional), short=frozenset(short))
 
 
 def of_ray(members: Sequence[pods.Pod], least: int) -> Tasks | None:

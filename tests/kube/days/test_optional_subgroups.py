@@ -1,0 +1,146 @@
+"""A PodGroup of KAI with ``minSubGroup`` starts with some of its subgroups, and the others join whole."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from scheduler.apiserver.json_objects import JsonDict
+from scheduler.kube.gangs.owners import marked_groups
+from tests.kube import live
+from tests.kube.days import test_later_runs, towns
+from tests.kube.gangs import bodies
+from tests.kube.tracking.groups import job
+from tests.kube.views.test_batch_pod_groups import (
+    KAI,
+    STORAGE,
+    group,
+    make,
+    marked,
+    needed,
+    of_tasks,
+    said,
+    serve,
+    started,
+)
+
+
+def pairs(called: str, **more: str) -> list[JsonDict]:
+    return [{"name": name, "minMember": 2, **more} for name in called]
+
+
+ONE_OF_THREE: JsonDict = {"minSubGroup": 1, "subGroups": pairs("abc")}
+ONE_OF_EACH: JsonDict = {
+    "subGroups": [
+        {"name": "prefill", "minSubGroup": 1},
+        {"name": "decode", "minSubGroup": 1},
+        *pairs("ab", parent="prefill"),
+        *pairs("cd", parent="decode"),
+    ]
+}
+NESTED: JsonDict = {
+    "minSubGroup": 1,
+    "subGroups": [{"name": "x"}, {"name": "y"}, *pairs("ab", parent="x"), *pairs("cd", parent="y")],
+}
+
+
+@pytest.mark.parametrize(
+    ("spec", "tasks", "wanted", "size"),
+    [
+        (ONE_OF_THREE, "aabbcc", "aa", 6),
+        (ONE_OF_THREE, "aaabbb", "aa", 6),
+        (ONE_OF_THREE, "abb", "bb", 2),
+        (ONE_OF_THREE | {"minSubGroup": 2}, "aabcc", "aacc", 4),
+        (ONE_OF_THREE | {"minSubGroup": 3}, "aabbcc", "aabbcc", 6),
+        (ONE_OF_THREE | {"minSubGroup": 0}, "bbcc", "bb", 4),
+        (ONE_OF_EACH, "aabbdd", "aadd", 6),
+        (NESTED, "aaccdd", "ccdd", 4),
+        (NESTED, "aabbccdd", "aabbccdd", 8),
+    ],
+)
+def test_only_so_many_subgroups_are_needed(spec: JsonDict, tasks: str, wanted: str, size: int) -> None:
+    cluster = bodies.Cluster(group(KAI, spec))
+    seen = cluster.gang(*of_tasks(KAI, tasks))
+    assert (needed(seen), len(seen.members)) == (wanted, size)
+    assert ("minSubGroup" in "".join(marked_groups.unread(seen, cluster.find))) == (spec is NESTED)
+
+
+@pytest.mark.parametrize(
+    ("spec", "tasks", "words"),
+    [
+        (ONE_OF_THREE, "b", "1 of 2 pods of subgroup b"),
+        (ONE_OF_THREE | {"minSubGroup": 0}, "b", "1 of 2 pods of subgroup b"),
+        (ONE_OF_EACH, "aabb", "2 pods of subgroup c"),
+    ],
+)
+def test_a_group_with_too_few_whole_subgroups_waits(spec: JsonDict, tasks: str, words: str) -> None:
+    assert bodies.Cluster(group(KAI, spec)).gang(*of_tasks(KAI, tasks)).waiting_for == words
+
+
+def test_a_subgroup_that_is_its_own_parent_makes_no_circle() -> None:
+    spec = {"minSubGroup": 1, "subGroups": [*pairs("ab"), *pairs("b", parent="b")]}
+    assert needed(bodies.Cluster(group(KAI, spec)).gang(*of_tasks(KAI, "aa"))) == "aa"
+
+
+@pytest.mark.parametrize(("nodes", "wanted"), [(3, "aa"), (4, "aabb"), (5, "aabbb")])
+def test_pods_above_a_minimum_do_not_start_before_their_subgroup(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, nodes: int, wanted: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, KAI)
+        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": ONE_OF_THREE})
+        for name in ("a-0", "a-1"):
+            make(town, name, marked(KAI, "a"))
+        await asyncio.sleep(20)
+        for index in range(4):
+            make(town, f"b-{index}", marked(KAI, "b"))
+        await asyncio.sleep(60)
+        assert started(town) == wanted
+
+    test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={nodes}")
+
+
+def test_an_important_gang_takes_no_subgroup_below_its_minimum(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, KAI)
+        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": ONE_OF_THREE})
+        for name in ("a-0", "a-1", "b-0", "b-1"):
+            make(town, name, marked(KAI, name[0]))
+        await asyncio.sleep(20)
+        assert started(town) == "aabb"
+        urgent = live.pod("urgent")
+        urgent["metadata"]["labels"], urgent["spec"]["priority"] = {"gang": "urgent"}, 9
+        town.create("pods", urgent)
+        await asyncio.sleep(90)
+        assert started(town, "urgent") == "u" and started(town) in ("", "aa", "bb")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+
+
+def test_subgroups_join_whole_and_leave_without_the_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, KAI)
+        await job(town, "first")
+        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": ONE_OF_THREE})
+        for name in ("a-0", "a-1", "b-0", "b-1", "c-0"):
+            make(town, name, marked(KAI, name[0]))
+        await asyncio.sleep(40)
+        assert started(town) == "aa" and "subgroup c or one above it lacks pods" in said(town)
+        uids = {pod["metadata"]["uid"] for pod in town.pods("g")}
+        await town.restart()
+        await asyncio.sleep(40)
+        assert started(town) == "aa"
+        town.delete("jobs.batch", "first")
+        del town.gangs["first"]
+        town.delete("pods", town.pods("first")[0]["metadata"]["name"])
+        await asyncio.sleep(60)
+        assert started(town) == "aabb"
+        make(town, "c-1", marked(KAI, "c"))
+        await asyncio.sleep(40)
+        assert started(town) == "aabb" and uids < {pod["metadata"]["uid"] for pod in town.pods("g")}
+        town.delete("pods", "a-0")
+        town.delete("pods", "a-1")
+        await asyncio.sleep(60)
+        assert started(town) == "bbcc"
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
