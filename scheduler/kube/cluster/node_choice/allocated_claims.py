@@ -52,6 +52,15 @@ def counted_with_others(pod: pods.Pod, known: world.World) -> set[str]:
     return names
 
 
+def undecided(pod: pods.Pod, known: world.World) -> Iterator[tuple[list[tuple[str, ...]], list[pods.Pod]]]:
+    """Yield for each claim that a pod's node would tie to some nodes of several sets: these sets, and its other pods."""
+    for claim in _unallocated(pod, known):
+        others = list(_others(claim, pod, known))
+        reaches = sorted({each.nodes for each in _groups(claim, known) if each.remote and each.nodes})
+        if len(reaches) > 1 and not any(_is_placed(other, known) for other in others):
+            yield reaches, others
+
+
 def confined(
     seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:

@@ -1,13 +1,15 @@
-"""Pods with a required affinity to their own kind: the first chooses the domain for all, and those that run tie the rest."""
+"""Pods that an affinity or a claim draws to their own kind: the first chooses the domain, and those that run tie the rest."""
 
 import bisect
+import functools
+import itertools
 from collections import Counter
-from collections.abc import Hashable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import replace
 
 from scheduler.gang import effects, events
 from scheduler.kube.cluster import world
-from scheduler.kube.cluster.node_choice import pod_affinity
+from scheduler.kube.cluster.node_choice import allocated_claims, pod_affinity
 from scheduler.kube.gangs import assigned_domains, identities, observed_gangs
 from scheduler.kube.loop import decisions
 from scheduler.kube.objects import pods
@@ -19,6 +21,9 @@ from scheduler.snapshot import snapshots
 
 FELLOWS = 64
 """Pods for which the first one looks for room at most."""
+
+Tie = Callable[[gangs.Gang], gangs.Gang]
+"""Returns a gang with a rule that keeps its pods together."""
 
 
 def untie(core: decisions.Decisions, gang: tracked_gangs.TrackedGang, now: float) -> None:
@@ -73,18 +78,17 @@ def with_room_for_fellows(
 ) -> observed_gangs.ObservedGang:
     """Return a lone pod that is the first of its kind with a wish for nodes where the most of those fit that wait for it."""
     gang, known = workload.gang, core.known
-    if gang is None or not workload.members or not workload.lone:
+    if gang is None or workload.identity.kind != "Pod" or len(workload.members) != 1:
         return workload
     pod = workload.members[0].pod
-    if not pod.drawn or known.node_of(pod) or not pod_affinity.beside(pod, pod, known):
+    if known.node_of(pod) or (tied := _by_affinity(core, pod) or _by_claim(core, pod)) is None:
         return workload
     tracked = core.registry.gangs.get(gang.name)
     succeeds = tracked is not None and tracked.plan is not None and pod.uid not in tracked.ranked
-    if (gang.name in core.machine.held and not succeeds) or pod_affinity.is_drawn(pod, known):
+    if gang.name in core.machine.held and not succeeds:
         return workload
-    waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.drawn)
-    fellows = [other for other in waiting if other.uid != pod.uid and pod_affinity.beside(other, pod, known)]
-    nodes = _roomiest(core, gang, pod, [*fellows, *_unmade(pod, known)][: FELLOWS - 1])
+    ties, fellows = tied
+    nodes = _roomiest(core, gang, pod, list(itertools.islice(fellows, FELLOWS - 1)), ties)
     if not nodes:
         return workload
     [role] = gang.roles
@@ -93,6 +97,46 @@ def with_room_for_fellows(
     wish = 1 + sum(weight for weight, _ in own.preferred), (there,)
     request = replace(role.request, nodes=replace(own, preferred=(*own.preferred, wish)))
     return replace(workload, gang=replace(gang, roles=(replace(role, request=request),)))
+
+
+def _by_affinity(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
+    """Return the ties and the fellows of a pod that is the first with an affinity to its kind."""
+    known, tree = core.known, core.compiled.topology.tree
+    if not pod.drawn or not pod_affinity.beside(pod, pod, known) or pod_affinity.is_drawn(pod, known):
+        return None
+    asked = (
+        assigned_domains.level_of(term.topology, core.compiled.spellings) for term in pod.affinity if not term.apart
+    )
+    depths = {level: depth for level in asked if (depth := tree.level_index(level)) is not None}
+    if not depths:
+        return None
+    together = gangs.TopologyConstraint(max(depths, key=depths.__getitem__))
+    waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.drawn)
+    fellows = (other for other in waiting if other.uid != pod.uid and pod_affinity.beside(other, pod, known))
+    return [lambda gang: replace(gang, constraint=together)], itertools.chain(fellows, _unmade(pod, known))
+
+
+def _by_claim(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
+    """Return the ties and the fellows of a pod that is the first of a claim for devices which only some nodes reach."""
+    found = next(allocated_claims.undecided(pod, core.known), None)
+    if found is None:
+        return None
+    reaches, others = found
+    # These controllers make their first pod before the others, and each later one names the claim too.
+    grows = pod.owner.api_version == "apps/v1" and pod.owner.kind in ("ReplicaSet", "StatefulSet")
+    ties: list[Tie] = [functools.partial(_within, nodes) for nodes in reaches]
+    return ties, itertools.chain(others, itertools.repeat(pod) if grows else ())
+
+
+def _within(nodes: tuple[str, ...], gang: gangs.Gang) -> gangs.Gang:
+    """Return a gang that keeps to some nodes."""
+    there = node_admission.Requirement(node_admission.NAME, "In", nodes, field=True)
+
+    def kept(pod: requests.PodRequest) -> requests.PodRequest:
+        own = replace(pod.nodes, selector=tuple(sorted({*pod.nodes.selector, there})))
+        return replace(pod, nodes=own, alternatives=tuple(map(kept, pod.alternatives)))
+
+    return replace(gang, roles=tuple(replace(role, request=kept(role.request)) for role in gang.roles))
 
 
 def _unmade(pod: pods.Pod, known: world.World) -> Iterator[pods.Pod]:
@@ -138,35 +182,39 @@ def _kept_for(core: decisions.Decisions, waiting: Iterable[pods.Pod]) -> list[sn
     return [grants[0] for grants in held if len(grants) == 1]
 
 
-def _roomiest(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod, fellows: list[pods.Pod]) -> tuple[str, ...]:
+def _roomiest(
+    core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod, fellows: list[pods.Pod], ties: Iterable[Tie]
+) -> tuple[str, ...]:
     """Return the nodes on which a lone pod would run together with the most of its fellows; none where that is with none."""
     machine, fleet = core.machine, core.compiled.topology
-    asked = (
-        assigned_domains.level_of(term.topology, core.compiled.spellings) for term in pod.affinity if not term.apart
-    )
-    depths = {level: depth for level in asked if (depth := fleet.tree.level_index(level)) is not None}
-    if not depths:
-        return ()
-    together = gangs.TopologyConstraint(max(depths, key=depths.__getitem__))
     room = machine.open_to(gang, _kept_for(core, [pod, *fellows]))
 
     [first] = gang.roles
 
-    def beside(some: list[requests.PodRequest]) -> gangs.Gang:
+    def beside(some: list[requests.PodRequest], tie: Tie) -> gangs.Gang:
         counts = enumerate(Counter([first.request, *some]).items())
         roles = tuple(replace(first, name=f"pod-{n}", request=request, count=count) for n, (request, count) in counts)
-        return machine.asked(pod_affinity.undrawn(replace(gang, roles=roles, constraint=together)))
+        return machine.asked(pod_affinity.undrawn(tie(replace(gang, roles=roles))))
 
-    def fit(some: list[requests.PodRequest]) -> bool:
-        return engine.fits(room, beside(some), machine.scoring, machine.tiers)
+    def fit(some: list[requests.PodRequest], tie: Tie) -> bool:
+        return engine.fits(room, beside(some, tie), machine.scoring, machine.tiers)
 
     wanted = list(_requests(core, pod, first.request, fellows))
-    possible = {request for request in set(wanted) if fit([request])}
-    able = [request for request in wanted if request in possible]
-    most = bisect.bisect(range(1, len(able) + 1), False, key=lambda count: not fit(able[:count]))
-    if not most:
-        return ()
-    asking = beside(able[:most])
-    answer = engine.place(room, asking, machine.scoring, machine.tiers)
-    rows = answer.nodes[: asking.roles[0].count] if isinstance(answer, placements.Placement) else ()
+
+    def with_most(tie: Tie, least: int) -> gangs.Gang | None:
+        """Return the pod with as many fellows as fit, if these are so many pods at least."""
+        possible = {request for request in set(wanted) if fit([request], tie)}
+        able = [request for request in wanted if request in possible]
+        if len(able) < least - 1 or not fit(able[: least - 1], tie):
+            return None
+        counts = range(1, len(able) + 1)
+        return beside(able[: bisect.bisect(counts, False, least - 1, key=lambda n: not fit(able[:n], tie))], tie)
+
+    best = None
+    for tie in ties if wanted and fit([], lambda alone: alone) else ():
+        best = with_most(tie, best.size + 1 if best else 2) or best
+        if best and best.size > len(wanted):
+            break
+    answer = engine.place(room, best, machine.scoring, machine.tiers) if best else None
+    rows = answer.nodes[: best.roles[0].count] if best and isinstance(answer, placements.Placement) else ()
     return tuple(sorted({fleet.nodes[row].name for row in rows}))

@@ -158,3 +158,33 @@ async def test_a_list_of_choices_needs_a_node_with_one_of_them(home: live.Cluste
     await home.start()
     await home.create(listed, with_port("w", resourceClaimTemplateName="listed"))
     assert await pinned(home, "w") == node
+
+
+@pytest.mark.usefixtures("virtual_time")
+@pytest.mark.parametrize("key", [RACK, test_other_drivers.SWITCH], ids=["a level", "another label"])
+@pytest.mark.parametrize("replicas", [True, False], ids=["replicas that come one by one", "pods that wait"])
+async def test_the_first_pod_of_a_shared_claim_goes_where_the_others_have_room(
+    home: live.Cluster, key: str, replicas: bool
+) -> None:
+    first, second, third = await nodes(home)
+    await label(home, key, n0="a", n1="b", n2="b")
+    for value in "ab":
+        await publish(home, value, nodeSelector=selecting(key, value))
+    await claim(home, "p")
+    other, pods = live.pod("other", claim="two"), [with_port(f"w-{i}", "four", resourceClaimName="p") for i in range(3)]
+    other["spec"]["nodeSelector"] = {"kubernetes.io/hostname": first}  # which makes it the node that a lone pod fills
+    await home.start()
+    await home.create(other)
+    await home.bound("other")
+    if replicas:
+        uid = (await home.api.get(f"{CLAIMS}/p"))["metadata"]["uid"]  # pods go whose owner's UID nothing has
+        owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "w", "uid": uid, "controller": True}
+        for pod in pods:
+            pod["metadata"]["ownerReferences"] = [owner]
+            await home.create(pod)
+            assert await pinned(home, pod["metadata"]["name"]) in (second, third)
+    else:
+        await home.stop()
+        await home.create(*pods)
+        await home.start()
+        assert {await pinned(home, f"w-{i}") for i in range(3)} == {second, third}
