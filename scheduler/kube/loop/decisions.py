@@ -312,7 +312,7 @@ class Decisions:
         asked = gang.workload.gang
         if refusal.reason is reasons.Reason.QUOTA and asked and asked.tenant not in self.machine.ledger.quotas:
             return f"; --quotas names no tenant {asked.tenant}: add it there, or choose one by the label {names.TENANT}"
-        rules = pod_rule_advice.text(self.compiled.topology, gang.workload, refusal)
+        rules = pod_rule_advice.text(self.compiled.topology, gang.workload, refusal, self.known)
         if refusal.permanent or refusal.reason in (reasons.Reason.CPU, reasons.Reason.MEMORY):
             rules += shared_claims.advice([member.pod for member in gang.workload.members], self.known)
         silent = silent_nodes.text(self.known.live, self.compiled.topology, asked, refusal) if asked else ""

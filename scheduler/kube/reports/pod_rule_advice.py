@@ -2,17 +2,35 @@
 
 from collections.abc import Iterator
 
+from scheduler.kube.cluster import world
+from scheduler.kube.cluster.node_choice import pod_affinity
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import pods
 from scheduler.model import levels, names, reasons
 from scheduler.snapshot import admissions, topologies
 
 
-def text(fleet: topologies.Topology, workload: observed_gangs.ObservedGang, refusal: reasons.Rejection) -> str:
+def text(
+    fleet: topologies.Topology,
+    workload: observed_gangs.ObservedGang,
+    refusal: reasons.Rejection,
+    known: world.World | None = None,
+) -> str:
     """Name the rules of a gang that its refusal comes from; "" for none."""
     ruled = (member.pod for member in workload.members if member.pod.nodes.selector or member.pod.caps)
     rules = "".join(sorted({f"; {words}" for pod in ruled for words in _rules(fleet, pod, refusal)}))
-    return rules + _one_by_one(workload, refusal)
+    advice = _one_by_one(workload, refusal)
+    if advice and known is not None and _tied_by_ending_pods(workload.members[0].pod, known):
+        advice = "; the pods that it has to run beside are ending, and it may go elsewhere when they are gone"
+    return rules + advice
+
+
+def _tied_by_ending_pods(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether all placed pods beside which a pod has to run are being deleted."""
+    term = next(term for term in pod.affinity if not term.apart)
+    placed = (other for other in known.indexed.selected(term.pods) if known.node_of(other) and not other.finished)
+    ending = [other.deleting for other in placed if pod_affinity.beside(pod, other, known)]
+    return bool(ending) and all(ending)
 
 
 def _one_by_one(workload: observed_gangs.ObservedGang, refusal: reasons.Rejection) -> str:

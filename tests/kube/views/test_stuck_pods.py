@@ -338,3 +338,22 @@ def test_a_pod_whose_fellow_came_first_and_runs_far_from_its_volume_hears_what_h
         assert _nodes(town, "near") == [other, other]
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_a_pod_that_only_an_ending_one_ties_is_told_to_wait(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        old = _drawn(live.pod("near-0", claim="gpus-2"), "near")
+        old["metadata"]["finalizers"] = ["example.com/slow"]
+        town.create("pods", old)
+        await asyncio.sleep(5)
+        [node] = _nodes(town, "near")
+        town.patch("nodes", node, {"spec": {"unschedulable": True}})
+        town.delete("pods", "near-0", grace_s=live.LONG_S)
+        await asyncio.sleep(1)
+        town.create("pods", _drawn(live.pod("near-1", claim="gpus-2"), "near"))
+        await asyncio.sleep(5)
+        said = (await notes(town.home, "near-1"))[-1]
+        assert "are ending" in said
+        assert "delete those" not in said
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
