@@ -1,7 +1,7 @@
 """One machine: its devices and how they are wired, as values."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from scheduler.model import devices, distances, node_admission
 
@@ -169,10 +169,10 @@ def _problems(node: NodeTopology) -> Iterable[str]:
     for field in ("nics", "accelerators"):
         if len({d.device_name for d in getattr(node, field)}) != len(getattr(node, field)):
             yield f"{field}: two have one name"
-    models = {
-        id(gpu.model): gpu.model for gpu in node.gpus
-    }.values()  # fewer than GPUs, and hashing a MIG table is slow
-    if len({model.name for model in models}) != len(set(models)):
+    models = {id(gpu.model): gpu.model for gpu in node.gpus}.values()  # fewer than GPUs
+    # Each GPU with static partitions has a MIG table of its own.
+    products = {replace(model, mig=(), compute_slices=0) for model in models}
+    if len({model.name for model in products}) != len(products):
         yield "gpus: two models of one name differ"
     for field in ("labels", "resources"):
         if len({name for name, _ in getattr(node, field)}) != len(getattr(node, field)):

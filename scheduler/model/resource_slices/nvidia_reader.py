@@ -11,7 +11,7 @@ kubernetes-sigs/dra-driver-nvidia-gpu: device names ``gpu-MINOR`` and ``gpu-MINO
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from scheduler.model import devices, nodes
@@ -43,7 +43,8 @@ def topology(name: str, published: Sequence[fields.PublishedDevice]) -> nodes.No
         else:
             whole[int(match[1])] = d
     minors = sorted({*whole, *parts})
-    gpus = tuple(_gpu(i, minor, whole.get(minor), parts.get(minor, [])) for i, minor in enumerate(minors))
+    memory = {d.text("productName"): d.mib("memory") for d in whole.values()}
+    gpus = tuple(_gpu(i, minor, whole.get(minor), parts.get(minor, []), memory) for i, minor in enumerate(minors))
     try:
         return nodes.NodeTopology(name=name, gpus=gpus)
     except ValueError as error:
@@ -51,13 +52,17 @@ def topology(name: str, published: Sequence[fields.PublishedDevice]) -> nodes.No
 
 
 def _gpu(
-    index: int, minor: int, whole: fields.PublishedDevice | None, parts: list[fields.PublishedDevice]
+    index: int,
+    minor: int,
+    whole: fields.PublishedDevice | None,
+    parts: list[fields.PublishedDevice],
+    memory: Mapping[str, int],
 ) -> devices.Gpu:
-    """Return a GPU from its own entry, or from those of its partitions."""
+    """Return a GPU from its own entry, or from those of its partitions and the `memory` of whole GPUs by product."""
     entry = whole or parts[0]
     return devices.Gpu(
         index=index,
-        model=_model(entry, whole, parts),
+        model=_model(entry, whole.mib("memory") if whole else memory.get(entry.text("productName"), 0), parts),
         uuid=entry.text("uuid") if whole else entry.text("parentUUID"),
         **muster_reader.position(entry),
         mig_enabled=bool(parts),
@@ -66,12 +71,9 @@ def _gpu(
     )
 
 
-def _model(
-    entry: fields.PublishedDevice, whole: fields.PublishedDevice | None, parts: list[fields.PublishedDevice]
-) -> devices.GpuModel:
+def _model(entry: fields.PublishedDevice, memory_mib: int, parts: list[fields.PublishedDevice]) -> devices.GpuModel:
     """Return the product; what the slices say goes before what is known about it."""
     known = gpu_models.of_product(entry.text("productName"))
-    memory_mib = whole.mib("memory") if whole else 0
     model = replace(
         known, architecture=entry.text("architecture", known.architecture), memory_mib=memory_mib or known.memory_mib
     )
