@@ -55,8 +55,8 @@ class _Deal:
         gpus = self.matched.get((need.claim, need.request), self.gpus)
         pile = {"gpu": gpus, "mig": self.partitions, "nic": self.nics}.get(need.kind)
         pile = self.accelerators.get(need.sort, []) if pile is None else pile
-        if len(pile) < need.count:
-            problem = f"it needs {reasons.counted(need.count, 'device')} of type {need.kind}, and the plan has {len(pile)} left"
+        if len(pile) < need.rows:
+            problem = f"it needs {reasons.counted(need.rows, 'device')} of type {need.kind}, and the plan has {len(pile)} left"
             raise needs.RequestError(need.where, problem, passing=True)
         return pile
 
@@ -163,7 +163,7 @@ def _rows(node: _Node, wanted: Sequence[needs.Need], deal: _Deal) -> dict[str, t
     rows: dict[str, list[claims.Allocation]] = {name: [] for name in node.specs}
     for need in wanted:
         own_rows, pile = rows[need.claim], deal.pile(need)
-        for _ in range(need.count):
+        for _ in range(need.rows):
             name = deal.take(pile, partial(node.agrees, need, rows=own_rows))
             _check_suits(need, node.shape, node.own, name)
             own_rows.append(_row(need, node.shape, node.own, name, deal.share_ids))
@@ -265,7 +265,7 @@ def _partitions(
     ------
     ClaimError
     """
-    profiles = [need.sort for need in wanted if need.kind == "mig" for _ in range(need.count)]
+    profiles = [each for need in wanted if need.kind == "mig" for each in need.sort.split(devices.BESIDE) * need.count]
     places = list(grant.partitions)
     if len(set(profiles)) < 2 or not places:
         return [claims.find_partition(machine, gpu, next(iter(profiles), ""), slices) for gpu, slices in places]

@@ -5,7 +5,7 @@ selector on every device of every shape of machine; each answer is kept.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from fractions import Fraction
 
 from scheduler.kube.device_requests import cel, cel_device, request_policies
@@ -56,7 +56,11 @@ class PublishedDevice:
         return amount / offered if offered else Fraction(0)
 
     def serves(self, wanted: "DeviceFilter") -> bool:
-        """Return whether its request policies have an amount for each capacity that is asked for."""
+        """Return whether it is of the profile, and its request policies have an amount for each capacity that is asked for."""
+        if wanted.profile and not (
+            isinstance(self.real, claims.Partition) and self.real.profile.name == wanted.profile
+        ):
+            return False
         return not wanted.capacity or request_policies.consumed(self.divided, wanted.capacity) is not None
 
 
@@ -110,10 +114,11 @@ class ForeignDevices:
 
 @dataclass(frozen=True, slots=True)
 class DeviceFilter:
-    """What makes a device suit a request: selectors that hold, and capacities that it has at least."""
+    """What makes a device suit a request: selectors that hold, capacities that it has at least, and its MIG profile if set."""
 
     selectors: tuple[str, ...]
     capacity: tuple[tuple[str, Fraction], ...] = ()
+    profile: str = ""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -131,12 +136,15 @@ class Match:
     problem : SelectorError or None
         Of the first device that lacks what a selector reads. kube-scheduler asks only for the devices of nodes that the pod
         may use, and gives up at such a device; here it only does not suit.
+    profiles : tuple of str
+        Of the devices, the smallest first, if all of them are MIG partitions.
     """
 
     devices: tuple[frozenset[str], ...]
     read: frozenset[str]
     own: Mapping[str, frozenset[str]] = field(default_factory=dict)
     problem: SelectorError | None = None
+    profiles: tuple[str, ...] = ()
 
     @property
     def most(self) -> int:
@@ -203,10 +211,17 @@ class Catalog:
                 if not isinstance(error.__cause__, cel_device.IdentityRead):
                     raise
                 match = self._by_node(wanted)
-            self._matches[wanted] = match
+            match = self._matches[wanted] = replace(match, profiles=self._profiles(match))
         if match.problem and not match.most:
             raise match.problem
         return match
+
+    def _profiles(self, match: Match) -> tuple[str, ...]:
+        own = zip(self.shapes, match.devices, strict=True)
+        suit = [shape.devices[name].real for shape, names in own for name in names]
+        parts = [device.profile for device in suit if isinstance(device, claims.Partition)]
+        sizes = sorted({(part.memory_slices, part.compute, part.name) for part in parts})
+        return tuple(dict.fromkeys(name for *_, name in sizes)) if len(parts) == len(suit) else ()
 
     def _by_shape(self, wanted: DeviceFilter) -> Match:
         seen = _Evaluation({name for name, _ in wanted.capacity})

@@ -49,7 +49,7 @@ class Need:
     models : tuple of str or None
         GPU models that suit, sorted; None for any.
     sort : str
-        MIG profile, or kind of accelerator.
+        MIG profile, or kind of accelerator. Several profiles, joined by `devices.BESIDE`, are one in `count`.
     milli : int
         Of each GPU.
     consumed : tuple of (str, Fraction)
@@ -74,6 +74,11 @@ class Need:
     wanted: device_catalog.DeviceFilter
     closed: tuple[str, ...] = ()
     sized: bool = True
+
+    @property
+    def rows(self) -> int:
+        """Return how many devices it means."""
+        return self.count * (self.sort.count(devices.BESIDE) + 1 if self.kind == "mig" else 1)
 
     @property
     def where(self) -> str:
@@ -119,7 +124,7 @@ def choices_of(
         problem = "mixes admin access with devices of its own: can't be planned by Muster; use two claims"
         raise RequestError(f"claim {name}", problem)
     each = tuple(_choices(name, request, classes, catalog) for request in spec.requests if not request.admin)
-    least = sum(min(need.count for need in choices) for choices in each)
+    least = sum(min(need.rows for need in choices) for choices in each)
     if least > MAX_RESULTS:
         raise RequestError(f"claim {name}", f"{least} devices, a claim can have {MAX_RESULTS}: use several claims")
     return each
@@ -157,7 +162,8 @@ def exact_choices(
 ) -> tuple[Need, ...]:
     """Return the needs of a request of one class.
 
-    There is one; or one for each number of devices that "all of a node" means, or for each size of a share.
+    There is one; or one for each number of devices that "all of a node" means, for each size of a share, or for each MIG
+    profile that suits.
 
     Raises
     ------
@@ -178,6 +184,73 @@ def exact_choices(
         raise RequestError(
             where, f"can't be planned by Muster; {owner}: {shown!r}: {error}; write it otherwise"
         ) from error
+    if len(match.profiles) < 2:
+        return _of_filter(name, request, wanted, milli, catalog)
+    each = (_of_filter(name, request, replace(wanted, profile=profile), milli, catalog) for profile in match.profiles)
+    alike = tuple(itertools.chain.from_iterable(each))
+    return tuple(_all_partitions(alike, wanted, catalog)) if request.mode == "All" else alike
+
+
+def _all_partitions(
+    alike: Sequence[Need], wanted: device_catalog.DeviceFilter, catalog: device_catalog.Catalog
+) -> Iterator[Need]:
+    """Yield the needs for all partitions of a node, from those for all of each profile.
+
+    Raises
+    ------
+    RequestError
+    """
+    match, mixed = catalog.match(wanted), dict[tuple[str, int], set[str]]()
+    for shape, names, machines in zip(catalog.shapes, match.devices, catalog.machines, strict=True):
+        for node in (machine.topology.name for machine in machines):
+            if layout := _mixed_layout(alike[0].where, shape, match.own.get(node, names), node):
+                mixed.setdefault(layout, set()).add(node)
+    for (profiles, gpus), own in sorted(mixed.items()):
+        closed = tuple(sorted(set(catalog.nodes) - own))
+        yield replace(alike[0], count=gpus, sort=profiles, models=None, wanted=wanted, closed=closed)
+    for need in alike:
+        closed = tuple(sorted(set(need.closed).union(*mixed.values())))
+        suiting = zip(catalog.match(need.wanted).devices, catalog.machines, strict=True)
+        if any(machine.topology.name not in closed for names, machines in suiting if names for machine in machines):
+            yield replace(need, closed=closed)
+
+
+def _mixed_layout(where: str, shape: device_catalog.Shape, names: frozenset[str], node: str) -> tuple[str, int] | None:
+    """Return the profiles of each GPU, and for how many GPUs, where partitions of several profiles of a node suit.
+
+    Raises
+    ------
+    RequestError
+        A plan gives a pod the same partitions of each of its GPUs, and tells none of one GPU apart.
+    """
+    parts = {name: device.real for name, device in shape.devices.items() if isinstance(device.real, Partition)}
+    profiles = sorted({parts[name].profile.name for name in names})
+    if len(profiles) < 2:
+        return None
+    by_gpu: dict[str, set[tuple[str, int]]] = {}
+    for part in parts.values():
+        by_gpu.setdefault(part.gpu.name, set()).add((part.profile.name, part.slices))
+    first, *others = by_gpu.values()
+    if any(one & other for (_, one), (_, other) in itertools.combinations(first, 2)):
+        why = "which overlap"
+    elif len(names) < len(parts) or any(other != first for other in others):
+        why = "and Muster plans several only as all partitions of GPUs that are partitioned alike"
+    else:
+        return devices.BESIDE.join(sorted(profile for profile, _ in first)), len(by_gpu)
+    problem = f"allocationMode All means MIG profiles {', '.join(profiles)} on node {node}, {why}"
+    raise RequestError(where, f"{problem}; give a count, or select one by device.attributes[...].profile == '...'")
+
+
+def _of_filter(
+    name: str, request: claims.Request, wanted: device_catalog.DeviceFilter, milli: int, catalog: device_catalog.Catalog
+) -> tuple[Need, ...]:
+    """Return the needs of a request whose partitions, if it is for any, are of one profile.
+
+    Raises
+    ------
+    RequestError
+    """
+    where, match = place(name, request.name), catalog.match(wanted)
     if wanted not in catalog.meanings:
         catalog.meanings[wanted] = _meaning(where, match, catalog)
     kind, sorts, profile, closed = catalog.meanings[wanted]
@@ -193,7 +266,7 @@ def exact_choices(
         models=None if kind in ("nic", "accelerator") else sorts,
         sort=profile,
         milli=milli or devices.WHOLE_GPU_MILLI,
-        consumed=rest,
+        consumed=wanted.capacity,
         wanted=wanted,
         closed=closed,
     )
@@ -289,13 +362,7 @@ def _meaning(
             where, f"means devices of types {' and '.join(kinds)}: select one by device.attributes[...].type"
         )
     (kind,) = kinds
-    profiles = sorted({device.real.profile.name for device in suit if isinstance(device.real, Partition)})
-    if len(profiles) > 1:
-        several = ", ".join(profiles)
-        raise RequestError(
-            where, f"means MIG profiles {several}: select one by device.attributes[...].profile == '...'"
-        )
-    profile = profiles[0] if profiles else ""
+    profile = next(iter(match.profiles), "")
     taken, left = _sorted(where, kind, profile, match, catalog)
     if kind == "accelerator":
         if len(taken) > 1:

@@ -2,11 +2,14 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
 from scheduler.gang import quotas
+from scheduler.kube.cluster.fleet import Fleet
 from scheduler.kube.device_requests import device_assignment, pod_requests
+from scheduler.kube.objects import nodes, resource_slices
 from scheduler.kube.objects.claims import Spec
 from scheduler.model import claims, gangs
 from scheduler.placement import device_choice, scoring_policies
@@ -66,3 +69,92 @@ def test_the_quota_counts_all_of_them() -> None:
 def test_without_the_constraint_the_refusal_names_it() -> None:
     with pytest.raises(pod_requests.RequestError, match="matchAttribute on parentUUID"):
         asks(claim(("1g.10gb", "3g.40gb"), together=False))
+
+
+@pytest.mark.parametrize(("memory", "first"), [("1Gi", "1g.10gb"), ("30Gi", "3g.40gb")])
+def test_a_request_that_names_no_profile_gets_the_smallest_that_suits_or_another(memory: str, first: str) -> None:
+    fleet = fleets.told(cut("a0"))
+    large = f"device.capacity['gpu.muster.dev'].memory.compareTo(quantity('{memory}')) >= 0"
+    specs = {"c": fleets.spec(fleets.exactly("m", MIG, 1, large))}
+    wanted, own = asks(specs["c"], of=fleet), fleet.machine("a0")
+    assert own is not None
+    assert (wanted.mig, wanted.alternatives[-1].mig) == (first, "7g.80gb")
+    snapshot = snapshots.empty(fleet.compile(MUSTER).topology)
+    for way in (wanted, *wanted.alternatives):
+        demand = demands.compile_demand(snapshot.topology, replace(way, alternatives=(), mixes=False))
+        [grant] = device_choice.grants(snapshot, demand, 0, 1, "first-fit")
+        granted = device_assignment.Granted(grant, [])
+        rows = device_assignment.assign(specs, fleets.device_classes(), fleet.catalog(), own, granted)["c"]
+        assert claims.held(own.topology, rows).partitions == grant.partitions
+
+
+MIXED = (("2g.20gb", 14, 0, 2), ("1g.10gb", 19, 2, 1), ("1g.10gb", 19, 3, 1), ("3g.40gb", 9, 4, 4))
+"""Profile, its id, first memory slice and number of slices."""
+
+
+def partitioned(**layouts: Sequence[Sequence[tuple[str, int, int, int]]]) -> Fleet:
+    """Return nodes of which NVIDIA's driver publishes fixed partitions, GPU by GPU; one without any is whole."""
+
+    def device(gpu: int, node: str, profile: str, number: int, start: int, size: int) -> dict[str, Any]:
+        texts = {"type": "mig", "profile": profile, "parentUUID": f"GPU-{node}-{gpu}"}
+        attributes = {key: {"string": text} for key, text in (texts | {"productName": "NVIDIA A100 80GB PCIe"}).items()}
+        slices = {f"memorySlice{each}": {"value": "1"} for each in range(start, start + size)}
+        capacity = {"memory": {"value": f"{9728 * size}Mi"}, **slices}
+        return {"name": f"gpu-{gpu}-mig-{number}-{start}-{size}", "attributes": attributes, "capacity": capacity}
+
+    def whole(gpu: int, node: str) -> dict[str, Any]:
+        texts = {"type": "gpu", "uuid": f"GPU-{node}-{gpu}", "productName": "NVIDIA A100 80GB PCIe"}
+        attributes = {key: {"string": text} for key, text in texts.items()}
+        return {"name": f"gpu-{gpu}", "attributes": attributes, "capacity": {"memory": {"value": "81000Mi"}}}
+
+    made = Fleet()
+    for name, gpus in layouts.items():
+        listed = [device(gpu, name, *part) for gpu, parts in enumerate(gpus) for part in parts]
+        listed += [whole(gpu, name) for gpu, parts in enumerate(gpus) if not parts]
+        pool = {"name": name, "generation": 1, "resourceSliceCount": 1}
+        body = {"driver": "gpu.nvidia.com", "nodeName": name, "pool": pool, "devices": listed}
+        made.update(nodes.read(fleets.node_object(name)))
+        made.update(resource_slices.read({"metadata": {"name": name}, "spec": body}))
+    made.refresh()
+    return made
+
+
+EVERY = fleets.spec(fleets.exactly("m", "mig.nvidia.com", allocationMode="All"))
+
+
+def test_all_partitions_of_a_node_are_those_of_each_profile() -> None:
+    fleet = partitioned(mixed=[MIXED] * 2, one=[MIXED], small=[MIXED[1:3]] * 2)
+    wanted, given = asks(EVERY, of=fleet), []
+    snapshot = snapshots.empty(fleet.compile(MUSTER).topology)
+    for way in (wanted, *wanted.alternatives):
+        demand = demands.compile_demand(snapshot.topology, replace(way, alternatives=(), mixes=False))
+        for row, node in enumerate(snapshot.topology.nodes):
+            if node.name not in way.nodes.closed and (own := fleet.machine(node.name)):
+                assert device_capacity.devices_that_fit(snapshot, demand)[row] == 1
+                [grant] = device_choice.grants(snapshot, demand, row, 1, "first-fit")
+                granted = device_assignment.Granted(grant, [])
+                rows = device_assignment.assign({"c": EVERY}, fleets.device_classes(), fleet.catalog(), own, granted)
+                given.append((node.name, len({row.device for row in rows["c"]})))
+    assert sorted(given) == [("mixed", 8), ("one", 4), ("small", 4)]
+
+
+def test_all_partitions_of_gpus_that_differ_are_refused() -> None:
+    with pytest.raises(pod_requests.RequestError, match=r"on node odd, .* partitioned alike; give a count"):
+        asks(EVERY, of=partitioned(odd=[MIXED, MIXED[1:]]))
+
+
+@pytest.mark.parametrize(("profile", "count"), [("1g.10gb", 4), ("2g.20gb", 1), ("3g.40gb", 2), ("", 1)])
+def test_each_gpu_of_a_node_may_be_partitioned_in_its_own_way_or_be_whole(profile: str, count: int) -> None:
+    fleet = partitioned(odd=[MIXED, MIXED[1:], ()])
+    own, compiled = fleet.machine("odd"), fleet.compile(MUSTER)
+    assert own is not None, compiled.rejected
+    that = f"device.attributes['gpu.nvidia.com'].profile == '{profile}'"
+    one = fleets.exactly("m", "mig.nvidia.com", 1, that) if profile else fleets.exactly("g", "gpu.nvidia.com")
+    specs, snapshot = {"c": fleets.spec(one)}, snapshots.empty(compiled.topology)
+    demand = demands.compile_demand(snapshot.topology, asks(specs["c"], of=fleet))
+    assert device_capacity.devices_that_fit(snapshot, demand).tolist() == [count]
+    grants = (
+        device_assignment.Granted(each, []) for each in device_choice.grants(snapshot, demand, 0, count, "first-fit")
+    )
+    rows = [device_assignment.assign(specs, fleets.device_classes(), fleet.catalog(), own, each) for each in grants]
+    assert len({row.device for each in rows for row in each["c"]}) == count

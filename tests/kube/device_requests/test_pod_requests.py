@@ -236,7 +236,11 @@ REFUSALS: list[tuple[Spec, str, bool]] = [
         False,
     ),
     (spec(exactly("g", "any.muster.dev")), "means devices of types accelerator and gpu and mig and nic", False),
-    (spec(exactly("g", MIG)), "means MIG profiles 1g.10gb, 1g.10gb.me, 1g.20gb, .*: select one", False),
+    (
+        spec(exactly("g", MIG, allocationMode="All")),
+        "All means MIG profiles 1g.10gb, .* on node a0, which overlap; give a count",
+        False,
+    ),
     (
         spec(exactly("g", MIG, 1, f"{OURS}.profile == '1g.10gb' && {OURS}.start == 0")),
         "tell apart partitions of one GPU .*; select them by profile, or by what their GPU is",
