@@ -230,10 +230,10 @@ def _mixed_layout(where: str, shape: device_catalog.Shape, names: frozenset[str]
     by_gpu: dict[str, set[tuple[str, int]]] = {}
     for part in parts.values():
         by_gpu.setdefault(part.gpu.name, set()).add((part.profile.name, part.slices))
-    first, *others = by_gpu.values()
-    if any(one & other for (_, one), (_, other) in itertools.combinations(first, 2)):
+    first, *rest = by_gpu.values()
+    if any(slices & others for (_, slices), (_, others) in itertools.combinations(first, 2)):
         why = "which overlap"
-    elif len(names) < len(parts) or any(other != first for other in others):
+    elif len(names) < len(parts) or any(layout != first for layout in rest):
         why = "and Muster plans several only as all partitions of GPUs that are partitioned alike"
     else:
         return devices.BESIDE.join(sorted(profile for profile, _ in first)), len(by_gpu)

@@ -149,8 +149,8 @@ def test_each_gpu_of_a_node_may_be_partitioned_in_its_own_way_or_be_whole(profil
     own, compiled = fleet.machine("odd"), fleet.compile(MUSTER)
     assert own is not None, compiled.rejected
     that = f"device.attributes['gpu.nvidia.com'].profile == '{profile}'"
-    one = fleets.exactly("m", "mig.nvidia.com", 1, that) if profile else fleets.exactly("g", "gpu.nvidia.com")
-    specs, snapshot = {"c": fleets.spec(one)}, snapshots.empty(compiled.topology)
+    request = fleets.exactly("m", "mig.nvidia.com", 1, that) if profile else fleets.exactly("g", "gpu.nvidia.com")
+    specs, snapshot = {"c": fleets.spec(request)}, snapshots.empty(compiled.topology)
     demand = demands.compile_demand(snapshot.topology, asks(specs["c"], of=fleet))
     assert device_capacity.devices_that_fit(snapshot, demand).tolist() == [count]
     grants = (

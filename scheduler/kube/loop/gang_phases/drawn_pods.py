@@ -118,10 +118,10 @@ def _by_affinity(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], I
 
 def _by_claim(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
     """Return the ties and the fellows of a pod that is the first of a claim for devices which only some nodes reach."""
-    found = next(allocated_claims.undecided(pod, core.known), None)
-    if found is None:
+    undecided = next(allocated_claims.undecided(pod, core.known), None)
+    if undecided is None:
         return None
-    reaches, others = found
+    reaches, others = undecided
     # These controllers make their first pod before the others, and each later one names the claim too.
     grows = pod.owner.api_version == "apps/v1" and pod.owner.kind in ("ReplicaSet", "StatefulSet")
     ties: list[Tie] = [functools.partial(_within, nodes) for nodes in reaches]
