@@ -244,9 +244,11 @@ async def _prepare(api: client.Client, namespace: str, managed: bool, claim: dic
 
 async def clear(api: client.Client, namespace: str) -> None:
     """Delete the namespace and wait until it is gone, so that no claim of it holds a GPU any more."""
-    await api.delete(f"{NAMESPACES}/{namespace}/pods", grace_s=0)
-    await api.delete(f"{NAMESPACES}/{namespace}")
     async with asyncio.timeout(CLEARED_S):
+        while (await api.get(f"{NAMESPACES}/{namespace}/pods", limit="1"))["items"]:
+            with contextlib.suppress(TimeoutError):  # a busy machine needs longer than one request may take
+                await api.delete(f"{NAMESPACES}/{namespace}/pods", grace_s=0)
+        await api.delete(f"{NAMESPACES}/{namespace}")
         while await _exists(api, f"{NAMESPACES}/{namespace}"):
             await asyncio.sleep(0.25)
 
