@@ -2,6 +2,7 @@
 
 import itertools
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
@@ -9,9 +10,13 @@ import pytest
 from hypothesis import given, settings, strategies
 
 from scheduler.gang import effects, events
-from scheduler.model import gangs, requests
+from scheduler.gang.node_choice import separate_roles
+from scheduler.model import gangs, reasons, requests
+from scheduler.placement import engine, searches
+from scheduler.snapshot import snapshots
 from tests.gang.test_even_domains import GPUS, domain
 from tests.gang.test_machine_live import NAMES, core, only
+from tests.placement import fleets
 
 
 def can_start(asked: gangs.Gang, free: dict[str, int]) -> bool:
@@ -138,3 +143,29 @@ def test_nodes_are_kept_where_the_roles_are_apart(queue: dict[str, Any]) -> None
     machine.handle(events.GangSubmitted(of("later", {"all": (1, 4)})), 100_000)
     assert machine.drain is not None and machine.drain.gang == "apart"
     assert sorted(node[:2] for node in machine.drain.nodes) == ["r0", "r1"]
+
+
+@pytest.mark.parametrize("question", [separate_roles.never, separate_roles.place_later])
+def test_roles_that_many_racks_could_hold_together_are_parted_in_few_searches(
+    monkeypatch: pytest.MonkeyPatch, question: Callable[..., object]
+) -> None:
+    score, searched, place = fleets.compiled(fleets.racks(*[2] * 80)), [], engine.place
+    search = searches.Search(snapshots.empty(score.topology), score)
+    monkeypatch.setattr(engine, "place", lambda *given: searched.append(given) or place(*given))
+    answer = question(search, of("g", {"a": (1, 2), "b": (1, 2)}, ("rack", "a", "b")))
+    assert not isinstance(answer, reasons.Rejection) and len(searched) == 2
+
+
+def test_the_empty_fleet_is_searched_once_for_equal_gangs(monkeypatch: pytest.MonkeyPatch) -> None:
+    machine = core()
+    assert machine.never(exclusive_beside_others(2)) is not None
+    monkeypatch.delattr(engine, "place")
+    refusal = machine.never(replace(exclusive_beside_others(2), name="next", priority=3))
+    assert refusal is not None and refusal.gang == "next"
+
+
+@pytest.mark.parametrize(("jobs", "rest", "rejected"), [(80, 1, True), (79, 3, True), (79, 2, False)])
+def test_roles_are_rejected_that_lack_one_of_many_racks(jobs: int, rest: int, rejected: bool) -> None:
+    score = fleets.compiled(fleets.racks(*[2] * 80))
+    search = searches.Search(snapshots.empty(score.topology), score)
+    assert (separate_roles.never(search, exclusive_beside_others(jobs, rest)) is not None) == rejected

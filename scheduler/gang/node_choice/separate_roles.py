@@ -6,21 +6,28 @@ Leaders of exclusive Jobs keep off each other so, and servers off the workers th
 from collections.abc import Iterable
 from dataclasses import replace
 
+import numpy as np
+
 from scheduler.gang import holdings
 from scheduler.gang.node_choice import even_domains, followed_gangs, label_values
 from scheduler.model import gangs, reasons
-from scheduler.placement import engine, placements, searches
+from scheduler.placement import bandwidths, engine, placements, scorings, searches
 from scheduler.placement.feasibility import node_capacity, refusals
-from scheduler.snapshot import topologies
+from scheduler.snapshot import fleet_caches, topologies
 
 TRIES = 64
 """Ways to keep roles out of domains that are tried for one gang."""
 
 
 def place(
-    search: searches.Search, gang: gangs.Gang, held: Iterable[holdings.Holding]
+    search: searches.Search, gang: gangs.Gang, held: Iterable[holdings.Holding], quick: bool = False
 ) -> placements.Placement | reasons.Rejection:
     """Place a gang so that kube-scheduler can bind all of its pods.
+
+    Parameters
+    ----------
+    quick : bool
+        Whether the second search comes first. It needs few tries where there is much room, and may find worse places.
 
     Notes
     -----
@@ -30,17 +37,21 @@ def place(
     """
     others = list(held)
     if gang.label_rules:
-        return label_values.place(search, gang, lambda room, way: place(room, replace(way, label_rules=()), others))
-    answer, exhausted = _search(search, gang, others, stays=False)
+        return label_values.place(
+            search, gang, lambda room, way: place(room, replace(way, label_rules=()), others, quick)
+        )
+    answer, exhausted = _search(search, gang, others, stays=quick)
     if exhausted:
-        second, _ = _search(search, gang, others, stays=True)
+        second, _ = _search(search, gang, others, stays=not quick)
         return second if isinstance(second, placements.Placement) else answer
     return answer
 
 
 def place_later(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:
     """Place a gang by the rules among its own pods: nobody knows which others will run when it starts."""
-    return place(search, replace(gang, balances=()), ()) if gang.roles_apart else label_values.place(search, gang)
+    if not gang.roles_apart:
+        return label_values.place(search, gang)
+    return place(search, replace(gang, balances=()), (), quick=True)
 
 
 def parted(search: searches.Search, gang: gangs.Gang, answer: placements.Placement) -> label_values.Answer:
@@ -56,26 +67,65 @@ def never(search: searches.Search, gang: gangs.Gang) -> reasons.Rejection | None
     if not gang.roles_apart or gang.minimum < gang.size:
         return None
     fleet = search.snapshot.topology
-    empty, broken = search.on(node_capacity.empty_fleet(fleet)), set[gangs.RolesApart]()
-    ways = [refusals.lasting(followed_gangs.beside_leaders(gang, fleet))]
+    whole = refusals.lasting(followed_gangs.beside_leaders(gang, fleet))
+    anonymous = gangs.Gang("", whole.roles, constraint=gang.constraint, within=gang.within, alike=gang.alike)
+    detail = _unkept_rules(fleet, replace(anonymous, roles_apart=gang.roles_apart), search.score, search.tiers)
+    return (
+        reasons.Rejection(gang.name, reasons.Reason.SPREAD, missing=1, permanent=True, detail=detail)
+        if detail
+        else None
+    )
+
+
+@fleet_caches.per_fleet(1024)
+def _unkept_rules(
+    fleet: topologies.Topology, gang: gangs.Gang, score: scorings.Scoring, tiers: bandwidths.Tiers
+) -> str:
+    """Name the rules of which each placement in the empty fleet breaks one; "" where that is not proven."""
+    empty, broken = searches.Search(node_capacity.empty_fleet(fleet), score, tiers), set[gangs.RolesApart]()
+    if counted := [rule for rule in gang.roles_apart if _lacks_domains(empty, gang, rule)]:
+        return _words(counted[0])
+    # The proof would use all of its tries on a large fleet: the roles move on together from one domain to the next.
+    if isinstance(_search(empty, gang, [], stays=True)[0], placements.Placement):
+        return ""
+    ways = [gang]
     for _ in range(TRIES):
         way = ways.pop()
-        answer = engine.place(empty.snapshot, way, search.score, search.tiers)
+        answer = engine.place(empty.snapshot, way, score, tiers)
         if isinstance(answer, reasons.Rejection) and answer.reason is reasons.Reason.SEARCH_LIMIT:
             answer = _one_by_one(empty, way)
         if isinstance(answer, placements.Placement):
             shared = _shared(fleet, way, answer)
             if shared is None:
-                return None
+                return ""
             rule, domain = shared
             broken.add(rule)
             ways += [gangs.closed_to(way, (domain,), role) for role in rule.roles]
         elif answer.reason is reasons.Reason.SEARCH_LIMIT or not broken:
-            return None
+            return ""
         if not ways:
-            detail = "; ".join(map(_words, sorted(broken)))
-            return reasons.Rejection(gang.name, reasons.Reason.SPREAD, missing=1, permanent=True, detail=detail)
-    return None
+            return "; ".join(map(_words, sorted(broken)))
+    return ""
+
+
+def _lacks_domains(search: searches.Search, gang: gangs.Gang, rule: gangs.RolesApart) -> bool:
+    """Return whether two roles each fit alone, and need more domains in sum than have room for a pod of either."""
+    level = search.tree.level_index(rule.level)
+    roles = [role for role in gang.roles if role.name in rule.roles]
+    if level is None or len(roles) < 2:
+        return False
+    above, usable, needed = search.tree.ancestor[level], set[int](), 0
+    for role in roles:
+        fit = node_capacity.pods_at_most(search.snapshot, role.request, search.score.demand)
+        if fit[above < 0].any():  # nodes outside all domains may hold both roles
+            return False
+        room = np.bincount(above[above >= 0], fit[above >= 0])
+        room = np.minimum(room, role.spread.max_pods) if role.spread and role.spread.level == rule.level else room
+        if room.sum() < role.count:
+            return False
+        usable.update(np.flatnonzero(room).tolist())
+        needed += 1 + int(np.searchsorted(np.sort(room)[::-1].cumsum(), role.count))
+    return needed > len(usable)
 
 
 def _one_by_one(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:

@@ -3,7 +3,7 @@
 Nothing here chooses: these are the counts from which infeasibility is proved and capacities of domains are summed.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import lru_cache
 
@@ -89,6 +89,14 @@ def pods_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, lo: int = 0
     np.maximum(fit, 0, out=fit)
     fit *= snapshot.up[part]
     return fit.astype(np.int32)
+
+
+def pods_at_most(
+    snapshot: snapshots.Snapshot, pod: requests.PodRequest, compiled: Callable[[requests.PodRequest], demands.Demand]
+) -> Counts:
+    """Return a bound of the pods that every node can take, whichever of their alternatives they get."""
+    first, *others = (pods_that_fit(snapshot, compiled(way)) for way in (pod, *pod.alternatives))
+    return sum(others, first)
 
 
 def limits(snapshot: snapshots.Snapshot, pod: demands.Demand) -> Iterator[Limit]:
