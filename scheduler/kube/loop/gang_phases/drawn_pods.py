@@ -1,11 +1,10 @@
 """Pods that an affinity or a claim draws to their own kind: the first chooses the domain, and those that run tie the rest."""
 
 import bisect
-import functools
 import itertools
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Iterator
-from dataclasses import replace
+from collections.abc import Hashable, Iterable, Iterator
+from dataclasses import dataclass, replace
 
 from scheduler.gang import effects, events
 from scheduler.kube.cluster import world
@@ -17,13 +16,25 @@ from scheduler.kube.reports import true_reasons
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.model import gangs, node_admission, requests
 from scheduler.placement import engine, placements
+from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import snapshots
 
 FELLOWS = 64
 """Pods for which the first one looks for room at most."""
 
-Tie = Callable[[gangs.Gang], gangs.Gang]
-"""Returns a gang with a rule that keeps its pods together."""
+
+@dataclass(frozen=True, slots=True)
+class Tie:
+    """What keeps pods together: one domain of a level, or some nodes; nothing by default."""
+
+    level: str = ""
+    nodes: tuple[str, ...] = ()
+
+    def applied(self, gang: gangs.Gang) -> gangs.Gang:
+        """Return a gang that keeps to it."""
+        if self.level:
+            return replace(gang, constraint=gangs.TopologyConstraint(self.level))
+        return _within(self.nodes, gang) if self.nodes else gang
 
 
 def untie(core: decisions.Decisions, gang: tracked_gangs.TrackedGang, now: float) -> None:
@@ -110,10 +121,9 @@ def _by_affinity(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], I
     depths = {level: depth for level in asked if (depth := tree.level_index(level)) is not None}
     if not depths:
         return None
-    together = gangs.TopologyConstraint(max(depths, key=depths.__getitem__))
     waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.drawn)
     fellows = (other for other in waiting if other.uid != pod.uid and pod_affinity.beside(other, pod, known))
-    return [lambda gang: replace(gang, constraint=together)], itertools.chain(fellows, _unmade(pod, known))
+    return [Tie(max(depths, key=depths.__getitem__))], itertools.chain(fellows, _unmade(pod, known))
 
 
 def _by_claim(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
@@ -124,8 +134,7 @@ def _by_claim(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], Iter
     reaches, others = undecided
     # These controllers make their first pod before the others, and each later one names the claim too.
     grows = pod.owner.api_version == "apps/v1" and pod.owner.kind in ("ReplicaSet", "StatefulSet")
-    ties: list[Tie] = [functools.partial(_within, nodes) for nodes in reaches]
-    return ties, itertools.chain(others, itertools.repeat(pod) if grows else ())
+    return [Tie(nodes=nodes) for nodes in reaches], itertools.chain(others, itertools.repeat(pod) if grows else ())
 
 
 def _within(nodes: tuple[str, ...], gang: gangs.Gang) -> gangs.Gang:
@@ -194,7 +203,7 @@ def _roomiest(
     def beside(some: list[requests.PodRequest], tie: Tie) -> gangs.Gang:
         counts = enumerate(Counter([first.request, *some]).items())
         roles = tuple(replace(first, name=f"pod-{n}", request=request, count=count) for n, (request, count) in counts)
-        return machine.asked(pod_affinity.undrawn(tie(replace(gang, roles=roles))))
+        return machine.asked(pod_affinity.undrawn(tie.applied(replace(gang, roles=roles))))
 
     def fit(some: list[requests.PodRequest], tie: Tie) -> bool:
         return engine.fits(room, beside(some, tie), machine.scoring, machine.tiers)
@@ -210,11 +219,23 @@ def _roomiest(
         counts = range(1, len(able) + 1)
         return beside(able[: bisect.bisect(counts, False, least - 1, key=lambda n: not fit(able[:n], tie))], tie)
 
-    best = None
-    for tie in ties if wanted and fit([], lambda alone: alone) else ():
-        best = with_most(tie, best.size + 1 if best else 2) or best
-        if best and best.size > len(wanted):
+    if not wanted or not fit([], Tie()):
+        return ()
+    best, everyone = None, beside(wanted, Tie())
+    by_node = [
+        (role.count, node_capacity.pods_at_most(room, role.request, machine.scoring.demand)) for role in everyone.roles
+    ]
+
+    def at_most(tie: Tie) -> int:
+        """Return a bound from counts alone: a fleet may have hundreds of ties, and each search reads all of its nodes."""
+        rows = [fleet.row[node] for node in tie.nodes if node in fleet.row]
+        return sum(min(count, int(fitting[rows].sum())) for count, fitting in by_node) if tie.nodes else everyone.size
+
+    for most, tie in sorted(((at_most(tie), tie) for tie in ties), key=lambda pair: -pair[0]):
+        least = best.size + 1 if best else 2
+        if most < least:
             break
+        best = with_most(tie, least) or best
     answer = engine.place(room, best, machine.scoring, machine.tiers) if best else None
     rows = answer.nodes[: best.roles[0].count] if best and isinstance(answer, placements.Placement) else ()
     return tuple(sorted({fleet.nodes[row].name for row in rows}))

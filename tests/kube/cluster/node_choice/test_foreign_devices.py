@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from scheduler.apiserver import client, paths
+from scheduler.kube.loop.gang_phases import drawn_pods
 from tests.kube import live
 from tests.kube.cluster.node_choice import test_other_drivers
 from tests.kube.cluster.node_choice.test_other_drivers import DRIVER, pinned, publish, with_port
@@ -188,3 +189,18 @@ async def test_the_first_pod_of_a_shared_claim_goes_where_the_others_have_room(
         await home.create(*pods)
         await home.start()
         assert {await pinned(home, f"w-{i}") for i in range(3)} == {second, third}
+
+
+@pytest.mark.usefixtures("virtual_time")
+async def test_the_first_pod_of_a_shared_claim_searches_no_nodes_that_have_no_more_room(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await label(home, test_other_drivers.SWITCH, n0="a", n1="b", n2="c")
+    for value in "abc":
+        await publish(home, value, nodeSelector=selecting(test_other_drivers.SWITCH, value))
+    await claim(home, "p")
+    searched, within = set(), drawn_pods._within
+    monkeypatch.setattr(drawn_pods, "_within", lambda names, gang: searched.add(names) or within(names, gang))
+    await home.create(*(with_port(f"w-{i}", "four", resourceClaimName="p") for i in range(3)))
+    await home.start()
+    assert searched == {(await pinned(home, "w-0"),)}
