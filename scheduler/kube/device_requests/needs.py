@@ -124,10 +124,15 @@ def choices_of(
         problem = "mixes admin access with devices of its own: can't be planned by Muster; use two claims"
         raise RequestError(f"claim {name}", problem)
     each = tuple(_choices(name, request, classes, catalog) for request in spec.requests if not request.admin)
-    least = sum(min(need.rows for need in choices) for choices in each)
+    fewest = [min(need.rows for need in choices) for choices in each]
+    least = sum(fewest)
     if least > MAX_RESULTS:
         raise RequestError(f"claim {name}", f"{least} devices, a claim can have {MAX_RESULTS}: use several claims")
-    return each
+    # The API server takes no longer allocation, so kube-scheduler too passes over such nodes and alternatives.
+    return tuple(
+        tuple(need for need in choices if least - own + need.rows <= MAX_RESULTS)
+        for choices, own in zip(each, fewest, strict=True)
+    )
 
 
 def _choices(name: str, request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> tuple[Need, ...]:
@@ -202,17 +207,20 @@ def _all_partitions(
     """
     match, mixed = catalog.match(wanted), dict[tuple[str, int], set[str]]()
     for shape, names, machines in zip(catalog.shapes, match.devices, catalog.machines, strict=True):
+        nodes: dict[frozenset[str], list[str]] = {}
         for node in (machine.topology.name for machine in machines):
-            if layout := _mixed_layout(alike[0].where, shape, match.own.get(node, names), node):
-                mixed.setdefault(layout, set()).add(node)
+            nodes.setdefault(match.own.get(node, names), []).append(node)
+        for partitions, several in nodes.items():
+            if layout := _mixed_layout(alike[0].where, shape, partitions, several[0]):
+                mixed.setdefault(layout, set()).update(several)
     for (profiles, gpus), own in sorted(mixed.items()):
         closed = tuple(sorted(set(catalog.nodes) - own))
         yield replace(alike[0], count=gpus, sort=profiles, models=None, wanted=wanted, closed=closed)
     for need in alike:
-        closed = tuple(sorted(set(need.closed).union(*mixed.values())))
+        others = set(need.closed).union(*mixed.values())
         suiting = zip(catalog.match(need.wanted).devices, catalog.machines, strict=True)
-        if any(machine.topology.name not in closed for names, machines in suiting if names for machine in machines):
-            yield replace(need, closed=closed)
+        if any(machine.topology.name not in others for names, machines in suiting if names for machine in machines):
+            yield replace(need, closed=tuple(sorted(others)))
 
 
 def _mixed_layout(where: str, shape: device_catalog.Shape, names: frozenset[str], node: str) -> tuple[str, int] | None:

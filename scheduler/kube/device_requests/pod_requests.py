@@ -133,8 +133,15 @@ def choices(
     for place in of_gpus:
         each[place] = needs.as_published(each[place], catalog, only=len(of_gpus) == 1)
     every = itertools.islice(itertools.product(*each), MAX_CHOICES**2)
-    possible = (wanted for wanted in every if gpu_layouts.are_possible(wanted, catalog))
+    possible = (way for way in every if _profiles_agree(specs, way) and gpu_layouts.are_possible(way, catalog))
     return tuple(itertools.islice(possible, MAX_CHOICES)) or (tuple(ways[0] for ways in each),)
+
+
+def _profiles_agree(specs: Specs, wanted: Sequence[needs.Need]) -> bool:
+    """Return whether a plan can have the MIG profiles that were chosen for requests which several suit."""
+    if not any(need.wanted.profile for need in wanted):
+        return True
+    return len({need.sort for need in wanted if need.kind == "mig"}) == 1 or constraints.on_one_gpu(specs, wanted)
 
 
 def _bounded(pod: pods.Pod, limits: claim_drivers.Limits) -> pods.Pod:
