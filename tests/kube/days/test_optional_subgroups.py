@@ -144,3 +144,40 @@ def test_subgroups_join_whole_and_leave_without_the_others(tmp_path: Path, monke
         assert started(town) == "bbcc"
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+
+
+def test_a_pod_without_devices_does_not_make_its_subgroup_needed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each subgroup has a router and a server, and there is room for one server."""
+
+    async def play(town: towns.Town) -> None:
+        await serve(town, KAI)
+        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": ONE_OF_THREE})
+        for subgroup in "ab":
+            router, metadata = live.pod(f"router-{subgroup}", gated=False), marked(KAI, subgroup)
+            del router["spec"]["resourceClaims"]
+            router["spec"]["nodeName"] = town.of("nodes")[0]["metadata"]["name"]
+            router["metadata"] |= metadata | {"labels": {"gang": "routers", **metadata["labels"]}}
+            town.create("pods", router)
+        await asyncio.sleep(10)
+        for subgroup in "ab":
+            make(town, f"{subgroup}-0", marked(KAI, subgroup))
+        await asyncio.sleep(60)
+        assert started(town) == "a"
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [
+        {"minSubGroup": 3, "subGroups": pairs("ab")},
+        {"subGroups": [{"name": "x", "minSubGroup": 3}, *pairs("ab", parent="x")]},
+        {"minSubGroup": 2},
+    ],
+)
+def test_a_minimum_above_the_number_of_subgroups_is_named(spec: JsonDict) -> None:
+    cluster = bodies.Cluster(group(KAI, spec))
+    seen = cluster.gang(*of_tasks(KAI, "aabb"))
+    assert "minSubGroup (above the number of subgroups)" in "".join(marked_groups.unread(seen, cluster.find))

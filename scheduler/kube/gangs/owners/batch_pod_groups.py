@@ -68,6 +68,10 @@ class Subgroup:
         own = self.least < len(self.children) and among
         return own or any(child.has_choice(of_nested) for child in self.children)
 
+    def lacks_children(self) -> bool:
+        """Return whether it, or one below, needs more children than it has: KAI then waits for more to be listed."""
+        return 0 < len(self.children) < self.least or any(child.lacks_children() for child in self.children)
+
 
 @dataclass(frozen=True, slots=True)
 class Group:
@@ -145,6 +149,10 @@ class Group:
         ------
         BadInput
         """
+        root = self._tree()
+        return root if root is not None and root.has_choice() else None
+
+    def _tree(self) -> Subgroup | None:
         if self.kind != marks.KAI_POD_GROUP or not (listed := self._subgroups()):
             return None
         minimums, below = self.tasks(), defaultdict(list)
@@ -159,8 +167,7 @@ class Group:
             least = outlines.amount(item.get(LEAST_SUBGROUPS), len(children), self.where, f"{field}.{LEAST_SUBGROUPS}")
             return Subgroup(name, least, children)
 
-        root = read("", self.spec, "spec")
-        return root if root.has_choice() else None
+        return read("", self.spec, "spec")
 
     def task_of(self, pod: pods.Pod) -> str:
         """Return the task or subgroup of a pod, "" for none."""
@@ -177,6 +184,8 @@ class Group:
         """
         if (root := self.subgroups()) and (not planned or root.has_choice(of_nested=True)):
             yield LEAST_SUBGROUPS + (" for subgroups with subgroups (those that have their pods are needed)" * planned)
+        elif tree.lacks_children() if (tree := self._tree()) else self.spec.get(LEAST_SUBGROUPS):
+            yield f"{LEAST_SUBGROUPS} (above the number of subgroups)"
         for key, value in sorted(self.spec.items()):
             if not value or key in (*MINIMUMS, *BOOKKEEPING) or (key, value) in (*WITHOUT_WISH, PROTECTION):
                 continue

@@ -106,7 +106,8 @@ def of_subgroups(
     there = [pod for pod in members if not pod.gone or outlines.has_succeeded(pod)]
     placed = [pod for pod in beside if pod.place]
     has = Counter(map(of, (*there, *placed)))
-    started = {of(pod) for pod in (*there, *placed) if pod.released or pod.node}
+    # A pod without devices gets its node whether or not its subgroup has room.
+    started = {of(pod) for pod in (*there, *placed) if pod.released or (pod.node and pod.claims)}
 
     def lacks(group: batch_pod_groups.Subgroup) -> int:
         if not group.children:
