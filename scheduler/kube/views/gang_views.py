@@ -1,6 +1,7 @@
 """What the mirror shows of one gang: its workload, and which devices its pods have already."""
 
 import functools
+import contextlib
 import math
 from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -404,6 +405,15 @@ class GangView:
         owner = outlines.labels(self._owner(identity)).get(names.TENANT)
         owner = owner or batch_pod_groups.tenant((member.pod for member in workload.members), self.object)
         return tenants.of(identity.namespace, above, named, owner)
+
+    def tenant_of(self, pod: pods.Pod) -> str:
+        """Return whose a pod is whose gang has no devices: its owner, its queue or its PodGroup may say it."""
+        identity = self.known.gangs.gang_of((pod.namespace, pod.name))
+        if identity is not None:
+            with contextlib.suppress(ValueError):  # its gang is refused for that
+                alone = (observed_gangs.Member(0, "", 0, pod),)
+                return self._tenant(observed_gangs.ObservedGang(identity, pods.Owner(), None, alone))
+        return self.known.tenant(pod.namespace, pod.labels.get(names.TENANT, ""))
 
     def _owner(self, identity: observed_gangs.Identity) -> Mapping[str, Any]:
         """Return the object that describes a gang; empty where there is none."""

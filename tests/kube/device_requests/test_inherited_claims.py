@@ -1,15 +1,21 @@
 """A shared claim whose first pod has ended counts for a tenant, and can be freed, whoever leads."""
 
 import asyncio
+import json
 import random
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from scheduler.model import names
+from tests.kube import live
+from tests.kube.cluster.test_not_ours import share, sharing
+from tests.kube.cluster.test_pods_beside_others import notes
 from tests.kube.days import days, test_later_runs, towns
 from tests.kube.device_requests import test_borrowed_claims
 from tests.kube.loop import test_disruption_budgets, test_kinds_live
+from tests.kube.tracking.test_standalone_claims import delete, run
 
 QUOTA = 8
 
@@ -197,3 +203,27 @@ def test_an_heir_counts_for_its_tenant_and_is_told_if_that_exceeds_the_quota(
 
     monkeypatch.setattr(days, "QUOTAS", {"a": 4, "b": quota})
     test_later_runs.live(tmp_path, monkeypatch, play, quotas=True)
+
+
+@pytest.mark.parametrize("mark", [names.TENANT, names.KAI_QUEUE, names.VOLCANO_QUEUE])
+async def test_a_claim_counts_for_the_tenant_that_its_pods_name_while_it_passes_on(tmp_path: Path, mark: str) -> None:
+    def marked(pod: dict[str, Any]) -> dict[str, Any]:
+        return pod | {"metadata": pod["metadata"] | {"labels": {mark: "team"}}}
+
+    spec = {"tenants": [{"name": "team", "nominal": 8}]}
+    (tmp_path / "quotas.yaml").write_text(json.dumps({"apiVersion": names.API_VERSION, "kind": "Quotas", "spec": spec}))
+    async with live.cluster(tmp_path, "hgx-h100=2") as home:
+        await share(home)
+        await home.start(quotas=str(tmp_path / "quotas.yaml"))
+        await run(home, marked(sharing("a")), marked(sharing("b")))
+        await home.create(marked(live.pod("next")))
+        assert "TenantQuotaExceeded" in " ".join(await home.until(lambda: notes(home, "next")))
+        assert home.scheduler and home.scheduler.loop
+        machine = home.scheduler.loop.machine
+
+        async def passed_on() -> bool:
+            return "default/pod-b" in machine.held
+
+        await delete(home, "a")
+        await home.until(passed_on)
+        assert "default/pod-next" not in machine.held and machine.ledger.used["team"] == 8000

@@ -14,7 +14,7 @@ from scheduler.kube.loop import decisions, usage_updates
 from scheduler.kube.objects import claims, pods
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.kube.writer import kubernetes_events
-from scheduler.model import devices, gangs, names
+from scheduler.model import devices, gangs
 
 
 @dataclass(slots=True, eq=False)
@@ -142,8 +142,7 @@ class InheritedClaims:
             key = known.holders.get(pod.uid, "")
             passes = key in held or claim.uid in known.receivers or _name(claim) in self._counted
             if passes and (role := self._role(claim, pod)) is not None:
-                named = pod.labels.get(names.TENANT, "")
-                tenant = held[key].gang.tenant if key in held else known.tenant(pod.namespace, named)
+                tenant = held[key].gang.tenant if key in held else self.core.view.tenant_of(pod)
                 yield gangs.Gang(_name(claim), (role,), priority=pod.priority, tenant=tenant)
 
     def _role(self, claim: claims.Claim, pod: pods.Pod) -> gangs.Role | None:
