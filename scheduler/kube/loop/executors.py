@@ -67,6 +67,8 @@ class Executor(gang_reports.GangReports):
         Tasks that have written nothing yet, since others may still have the devices, with the plan that stands meanwhile.
     late : set of str
         Gangs whose devices somebody else has for longer than others do.
+    abandoned : set of str
+        UIDs of gated pods whose claims are being freed, since their gang has ended without them.
     overdue : callable
         Says which of some pods should have ended, and what helps.
     """
@@ -82,6 +84,7 @@ class Executor(gang_reports.GangReports):
     _done: list[WriteResult] = field(default_factory=list)
     reword: Callable[[str, str], None] = field(default=lambda _uid, _message: None, kw_only=True)
     overdue: Callable[[Sequence[pods.Pod]], str] = field(default=lambda _: "", init=False)
+    abandoned: set[str] = field(default_factory=set, init=False)
     _still_gated: set[str] = field(default_factory=set, init=False)
 
     def __post_init__(self) -> None:
@@ -182,6 +185,33 @@ class Executor(gang_reports.GangReports):
         """The gang had its devices already, and a record if an earlier leader has made one."""
         gang.gets_record()
         self.say_bound(gang)
+
+    def abandon(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Take back the plan of a gang that ends before any pod is released, where pods live on in another gang.
+
+        That gang may be incomplete, and no plan of it would know of these devices.
+        """
+        plan = gang.plan
+        if plan is None or gang.task in self.unbegun:
+            return
+        there = (self.known.pod_of(planned.uid) for planned in plan.pods)
+        living = [pod for pod in there if pod is not None and not (pod.gone or pod.deleting)]
+        if not living or any(names.GATE not in pod.gates for pod in living):
+            return
+
+        async def take_back() -> None:
+            try:
+                await asyncio.sleep(patience.LOOK_S)  # requests of the write that is cancelled may be on their way
+                if not await self.writer.pods.any_released(plan):
+                    await self.writer.claims.take_back(plan.identity.namespace, plan.pods)
+            finally:
+                self.abandoned.difference_update(pod.uid for pod in living)
+                for identity in filter(None, (self.known.gangs.gang_of((pod.namespace, pod.name)) for pod in living)):
+                    self.known.gangs.mark(identity.key)
+                self.known.wake.set()
+
+        self.abandoned.update(pod.uid for pod in living)
+        self._later(f"abandon {gang.key}", take_back())
 
     def finished(self, gang: tracked_gangs.TrackedGang) -> None:
         """The gang is gone."""

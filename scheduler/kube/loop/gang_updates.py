@@ -306,6 +306,8 @@ class GangUpdates:
         workload = self.refused.apply(self.priorities.apply(workload), now)
         workload = drawn_pods.with_room_for_fellows(self.core, workload)
         self._take_over(workload, now)
+        if not self.core.executor.abandoned.isdisjoint(member.pod.uid for member in workload.members):
+            return  # it is looked at again when these pods have given their devices back
         gang = self.track(workload)
         self.core.places.meet(workload, now)
         if gang.plan is None and workload.gang is not None:

@@ -878,3 +878,33 @@ async def test_a_gang_whose_pods_may_not_be_changed_says_why_and_gives_its_devic
 
     await home.until(gone)
     await home.until(lambda: true(free_gpus(home) == 32))
+
+
+@pytest.mark.parametrize(("before", "size"), [(1, 3), (1, 2), (2, 4)])
+async def test_pods_that_join_another_gang_before_their_release_give_their_devices_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before: int, size: int
+) -> None:
+    """Volcano's controller writes the name of their group on pods that exist already."""
+    release_all, stalled = pod_writer.PodWriter.release_all, asyncio.Event()
+
+    async def stall_once(self: pod_writer.PodWriter, *what: Any) -> None:
+        if not stalled.is_set():
+            stalled.set()
+            await asyncio.sleep(3600)
+        await release_all(self, *what)
+
+    monkeypatch.setattr(pod_writer.PodWriter, "release_all", stall_once)
+    async with live.cluster(tmp_path) as home:
+        await home.start()
+        early = [f"early-{index}" for index in range(before)]
+        await home.create(live.pod("g-0", "g", size), *(live.pod(name, "old" * (before > 1), before) for name in early))
+        await asyncio.wait_for(stalled.wait(), 30)
+        assert sorted(await home.claims()) == early
+        for name in early:
+            marks = {"annotations": {names.GANG_NAME: "g", names.GANG_SIZE: str(size)}}
+            await home.api.patch(paths.of("v1", "pods", "default", name), {"metadata": marks})
+        await asyncio.sleep(20)
+        assert len(await home.claims()) == (size if before + 1 == size else 0)
+        later = [f"g-{index}" for index in range(1, size - before)]
+        await home.create(*(live.pod(name, "g", size) for name in later))
+        await home.bound("g-0", *early, *later)

@@ -33,6 +33,8 @@ class GangEnds:
         untold = gang.plan is None or runs_on or serves or suspended or self._failed_early(gang, now)
         self.core.registry.forget(gang)
         self.core.executor.observer.ended(gang.key)
+        if not keep_record:
+            self.core.executor.abandon(gang)
         self.core.drop_plan(gang)
         self.usage.update_foreign_usage(now)
         self.core.room_appeared = True
