@@ -267,3 +267,14 @@ def test_pods_of_one_group_with_different_minimums_are_told(
         assert running(town) == started and bool(messages) == bool(words) and all(words in text for text in messages)
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+@pytest.mark.parametrize(
+    ("named", "waits"), [("x", "1 of 2 pods"), ("xx", ""), ("ax", "1 of 2 pods of task group a"), ("aax", "")]
+)
+def test_pods_of_a_task_group_that_is_not_listed_are_told_and_start_without_others(named: str, waits: str) -> None:
+    claims, cluster = (pods.ClaimRef("devices", "claim"),), bodies.Cluster()
+    members = [bodies.pod(f"p{index}", annotations=tasks(own, a=2), claims=claims) for index, own in enumerate(named)]
+    seen = cluster.gang(*members)
+    assert seen.waiting_for == waits
+    assert f"is x, but {names.TASK_GROUPS} lists only a;" in "".join(marked_groups.unread(seen, cluster.find))

@@ -153,15 +153,37 @@ def _needs(identity: observed_gangs.Identity, members: Sequence[pods.Pod], objec
 
 def _task_groups(members: Sequence[pods.Pod], least: int) -> task_minimums.Tasks | None:
     """Return the task groups of YuniKorn if there are several; once a gang has started, only within its minimum."""
-    minimums: dict[str, int] = {}
-    for pod in members:
-        for name, count in group_marks.task_groups(pod).items() if not pod.finished or pod.ended else ():
-            minimums[name] = max(count, minimums.get(name, 0))
-    if len({*minimums, *map(_task_group, members)} - {""}) < 2:
+    minimums, named = _listed(members), set(map(_task_group, members)) - {""}
+    # YuniKorn starts a pod of a task group that is not listed as any other pod: those that are listed may never come.
+    if len({*minimums, *named}) < 2 or (named and named.isdisjoint(minimums)):
         return None
     if sum(minimums.values()) > least and any(pod.released for pod in members if not pod.gone):
         minimums = dict.fromkeys(minimums, 0)
     return task_minimums.Tasks("task group", minimums, _task_group)
+
+
+def _listed(members: Sequence[pods.Pod]) -> dict[str, int]:
+    """Return the largest minimum that some pods list for each task group."""
+    minimums: dict[str, int] = {}
+    for pod in members:
+        for name, count in group_marks.task_groups(pod).items() if not pod.finished or pod.ended else ():
+            minimums[name] = max(count, minimums.get(name, 0))
+    return minimums
+
+
+def _unlisted(members: Sequence[pods.Pod]) -> Iterator[str]:
+    """Yield a sentence if pods name task groups that none of them lists; a driver of Spark may list more than counts."""
+    if any(pod.claims and pod.labels.get(marks.SPARK_ROLE) == "driver" for pod in members):
+        return
+    try:
+        listed = _listed(members)
+    except ValueError:
+        return  # the gang is refused for it
+    if listed and (others := sorted(set(map(_task_group, members)) - {"", *listed})):
+        yield (
+            f"{names.TASK_GROUP} is {others[0]}, but {names.TASK_GROUPS} lists only {', '.join(sorted(listed))}; "
+            "such pods count for no task group's minimum: write the same name in both"
+        )
 
 
 def _task_group(pod: pods.Pod) -> str:
@@ -209,6 +231,7 @@ def unread(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> 
         return
     if differing := disagreement(workload, objects):
         yield differing
+    yield from _unlisted(members) if identity.kind == marks.MARKED_GROUP else ()
     for each in _pod_groups(members, objects):
         yield from _unread_fields(workload, each, objects)
     size = len(members) + workload.missing
