@@ -1,7 +1,7 @@
 """What the mirror shows of one gang: its workload, and which devices its pods have already."""
 
-import functools
 import contextlib
+import functools
 import math
 from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
