@@ -149,7 +149,7 @@ bench-time: $(STAMP) ## answers about capacity, and waits beside those of other 
 bench-core: $(STAMP) ## speed and memory of the core; writes build/bench/core.json
 	$(BIN)/python -m tests.bench core --check
 
-bench-live: $(STAMP) ## Muster beside stock kube-scheduler on one control plane; writes build/bench/live.json
+bench-live: $(STAMP) ## Muster beside stock kube-scheduler, on real control planes; writes build/bench/live.json
 	$(BIN)/python -m tests.bench live --check
 
 bench-stock: $(STAMP) ## stock kube-scheduler's own DRA throughput on simulated nodes; writes build/bench/stock.json

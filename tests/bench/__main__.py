@@ -106,7 +106,7 @@ def run_stock(version: str, nodes: str | None, check: bool) -> None:
 @click.option("--unclaimed", is_flag=True, help="Only pods without claims, which takes minutes.")
 @click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
 def run_live(version: str, nodes: str | None, rounds: int, unclaimed: bool, check: bool) -> None:
-    """Take Muster on simulated nodes beside stock kube-scheduler on the same control plane, and the extender's latency."""
+    """Take Muster on simulated nodes beside stock kube-scheduler, and the extender's latency."""
     fleets = tuple(fleet for fleet in live.FLEETS if nodes in (None, str(len(fleet))))
     with live.Bench(version, rounds=rounds, unclaimed=unclaimed) as made:
         figures = list(progress(figure.take("live", live.measurements(made, fleets))))

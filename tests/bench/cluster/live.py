@@ -10,6 +10,8 @@ and allocation of the claim, which the API takes in two, the binding, two states
 Muster (the patch that lets the pod go, an Event of its plan), and the webhook's review. Stock adds its search for devices
 over all slices, in one thread of kube-scheduler: where that thread is the limit and not the cores, pods that the cores
 would allow are not bound.
+
+Pods without claims differ too little for such rounds: `unclaimed_pods` measures them.
 """
 
 import asyncio

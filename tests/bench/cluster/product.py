@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import aiohttp
 import psutil
 from prometheus_client import parser
 
 from scheduler.apiserver import client, watch
 from scheduler.kube.cluster import mirror
 from tests.bench import figure
+from tests.bench.cluster import stock
 from tests.kube import live
 from tests.live import sites
 from tests.testbed import clusters
@@ -26,6 +26,7 @@ from tests.testbed.fleet import presets
 from tests.testbed.machine import process
 
 NAME = sites.NAME
+PODS = "/api/v1/pods"
 SYNC_S = 240.0
 NOBODY = presets.Fleet("none", ())
 """The bench has made the nodes already."""
@@ -60,7 +61,7 @@ class Product:
         began = time.monotonic()
         home.parts.start(NAME, argv, COMPILED, self._leads, SYNC_S, sites.ROOT)
         sync_s = time.monotonic() - began
-        self._schedule({"extenders": self.site.extenders()})
+        self.schedule({"extenders": self.site.extenders()})
         return sync_s
 
     async def off(self) -> None:
@@ -68,22 +69,21 @@ class Product:
         self.site.stop_muster()
         for rule in self._rules():
             await self.api.delete(f"/apis/{rule['apiVersion']}/{rule['kind'].lower()}s/{rule['metadata']['name']}")
-        self._schedule({})
+        self.schedule({})
 
     @contextlib.asynccontextmanager
     async def idle(self) -> AsyncIterator[None]:
         """Cost the control plane what Muster does, without its process: webhooks, extenders, a watch of all pods."""
         await manifests.apply(self.api, self._rules())
-        self._schedule({"extenders": self.site.extenders()})
-        async with await self.api.open("GET", "/api/v1/pods", params={"watch": "1"}) as response:
-            dropping = asyncio.create_task(_drop(response))
-            try:
-                yield
-                if dropping.done():
-                    raise figure.Missing("the watch of all pods ended early")
-            finally:
-                dropping.cancel()
-                await asyncio.gather(dropping, return_exceptions=True)
+        self.schedule({"extenders": self.site.extenders()})
+        dropping = asyncio.create_task(_drop_pods(self.api))
+        try:
+            yield
+            if dropping.done():
+                raise figure.Missing(f"the watch of all pods failed: {dropping.exception()!r}")
+        finally:
+            dropping.cancel()
+            await asyncio.gather(dropping, return_exceptions=True)
 
     @property
     def part(self) -> process.Process:
@@ -108,6 +108,11 @@ class Product:
             for sample in each.samples
         }
 
+    def schedule(self, changes: Mapping[str, object]) -> None:
+        """Start kube-scheduler anew with a changed configuration."""
+        self.site.home.parts.stop("kube-scheduler")
+        self.site.home.control.start_scheduler(changes)
+
     def _rules(self) -> list[dict[str, Any]]:
         """Return the objects that change what the control plane does: the webhooks, and the rule that owns the devices."""
         authority = self.site.home.authority.ca.read_bytes()
@@ -117,17 +122,16 @@ class Product:
     def _leads(self) -> bool:
         return self.site.ready() and self.metrics()["muster_leader", ()] == 1.0
 
-    def _schedule(self, changes: Mapping[str, object]) -> None:
-        """Start kube-scheduler anew with a changed configuration."""
-        self.site.home.parts.stop("kube-scheduler")
-        self.site.home.control.start_scheduler(changes)
 
-
-async def _drop(response: aiohttp.ClientResponse) -> None:
-    """Take the bytes of a watch without reading them."""
-    while chunk := await response.content.readany():
-        if len(chunk) < watch.BACKLOG:
-            await watch.gather(response, mirror.GATHER_S)
+async def _drop_pods(api: client.Client) -> None:
+    """Take the bytes of a watch of all pods without reading them; the server ends a watch that falls behind."""
+    while True:
+        version = (await api.get(PODS, limit="1"))["metadata"]["resourceVersion"]
+        async with await api.open("GET", PODS, params={"watch": "1", "resourceVersion": version}) as response:
+            while chunk := await response.content.readany():
+                if len(chunk) < watch.BACKLOG:
+                    await watch.gather(response, mirror.GATHER_S)
+        stock.say("the watch of all pods has ended, and is begun anew")
 
 
 def grown(before: Metrics, after: Metrics, name: str, **labels: str) -> float:

@@ -75,6 +75,7 @@ async def take(pair: Sequence[clusters.Cluster], rounds: int) -> Rounds:
 
 
 async def _rounds(name: str, plain: product.Product, ours: product.Product, count: int) -> list[Round]:
+    plain.schedule({})  # the other kube-scheduler has just started: both are to have cold caches and small heaps
     await _round(f"{name}-warm", (plain, ours), WARM_PODS)
     return [await _round(f"{name}-{number}", (plain, ours), PODS) for number in range(count)]
 
