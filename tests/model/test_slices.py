@@ -411,6 +411,35 @@ def test_static_partitions_of_nvidias_bring_back_their_gpu_and_its_table() -> No
     assert table == {"1g.5gb": (19, 1, 1, (0, 1, 2)), "2g.10gb": (14, 2, 2, (4,))}
 
 
+def dynamic(profile: str, number: int, start: int, width: int) -> dict[str, Any]:
+    """Return a partition that NVIDIA's driver would make on demand."""
+    slots = {f"memory-slice-{i}": {"value": "1"} for i in range(start, start + width)}
+    use = {"counterSet": "gpu-0-counter-set", "counters": {"memory": {"value": "4864Mi"}, **slots}}
+    return nvidia_mig(0, profile, number, start, 0) | {"consumesCounters": [use]}
+
+
+def test_dynamic_partitions_of_nvidias_have_the_memory_slices_of_their_counters() -> None:
+    parts = [dynamic("1g.5gb", 19, 3, 1), dynamic("2g.10gb", 14, 2, 2), dynamic("4g.20gb", 5, 0, 4)]
+    (gpu,) = node_slices.decode(nvidia_pool(*parts)).gpus
+    assert [part.profile.mask(part.start) for part in claims.partitions_of(gpu)] == [0b1000, 0b1100, 0b1111]
+
+
+def test_the_size_of_a_partition_is_not_guessed_where_the_server_dropped_its_counters() -> None:
+    part = nvidia_mig(0, "3g.20gb", 9, 4, 0)
+    with pytest.raises(fields.SliceError, match=r"consumesCounters: missing; .* DRAPartitionableDevices"):
+        node_slices.decode(nvidia_pool(part))
+    static = part | {"attributes": part["attributes"] | {"uuid": {"string": "MIG-0"}}}
+    assert node_slices.decode(nvidia_pool(static)).gpus[0].mig_enabled
+    part["attributes"]["productName"] = {"string": "NVIDIA A100-SXM4-40GB"}
+    assert [profile.memory_slices for profile in node_slices.decode(nvidia_pool(part)).gpus[0].model.mig] == [4]
+
+
+@pytest.mark.parametrize("uses", [7, ["a"], [{"counterSet": "a", "counters": 7}]])
+def test_counters_of_the_wrong_form_are_named(uses: object) -> None:
+    with pytest.raises(fields.SliceError, match="device gpu-0: consumesCounters"):
+        node_slices.decode(nvidia_pool(nvidia_gpu(0) | {"consumesCounters": uses}))
+
+
 def test_nvidia_names_of_another_form_are_refused() -> None:
     with pytest.raises(fields.SliceError, match="device mig-0: name: not that of a device of type gpu"):
         node_slices.decode(nvidia_pool(nvidia_gpu(0) | {"name": "mig-0"}))

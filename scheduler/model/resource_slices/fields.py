@@ -28,6 +28,8 @@ class PublishedDevice:
         As in the API, keys with or without the domain of the driver.
     multiple : bool
         Whether it allows several allocations.
+    counters : tuple of str
+        Names of the counters that it draws on, of whichever set.
     """
 
     slice_name: str
@@ -36,6 +38,7 @@ class PublishedDevice:
     attributes: Mapping[str, Any]
     capacity: Mapping[str, Any]
     multiple: bool = False
+    counters: tuple[str, ...] = ()
 
     def text(self, name: str, default: str = "") -> str:
         """Return a string or version attribute."""
@@ -183,4 +186,8 @@ def _device(item: Mapping[str, Any], entry: Any) -> PublishedDevice:
     if not isinstance(attributes, dict) or not isinstance(capacity, dict):
         raise SliceError(f"slice {slice_name(item)}: device {entry['name']}: attributes or capacity: not a mapping")
     driver, multiple = str(item["spec"].get("driver", "")), bool(body.get("allowMultipleAllocations"))
-    return PublishedDevice(slice_name(item), driver, entry["name"], attributes, capacity, multiple)
+    try:
+        counters = tuple(str(name) for use in body.get("consumesCounters") or () for name in use.get("counters") or ())
+    except (AttributeError, TypeError) as error:
+        raise SliceError(f"slice {slice_name(item)}: device {entry['name']}: consumesCounters: malformed") from error
+    return PublishedDevice(slice_name(item), driver, entry["name"], attributes, capacity, multiple, counters)

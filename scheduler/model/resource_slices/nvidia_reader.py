@@ -2,12 +2,13 @@
 
 They carry products, uuids, PCIe and NUMA, and memory. They carry no NVLinks and no PCIe switches: `catalog.assume`
 supplies those of a known machine where that is wanted. A GPU that is cut into static MIG partitions is published by its
-partitions alone.
+partitions alone. With the feature gate DynamicMIG, every partition that could be made is published, so they overlap.
 
 References
 ----------
 kubernetes-sigs/dra-driver-nvidia-gpu: device names ``gpu-MINOR`` and ``gpu-MINOR-mig-PROFILE-ID-START`` (before 25.12
-``gpu-MINOR-mig-ID-START-SIZE``), attributes, capacities ``memory`` and ``memorySliceN``.
+``gpu-MINOR-mig-ID-START-SIZE``), attributes, capacities ``memory`` and ``memorySliceN``, counters
+``memory-slice-N``.
 """
 
 import re
@@ -89,13 +90,30 @@ def _completed(d: fields.PublishedDevice) -> fields.PublishedDevice:
     match = _NAME.fullmatch(d.name)
     if match is None:
         raise d.error("name", "not that of a MIG partition")
-    width = sum(key.rpartition("/")[2].startswith("memorySlice") for key in d.capacity)
     compute = re.match(r"(?:\d+c\.)?(\d+)g", d.text("profile"))
     number, start = (match[2], match[3]) if match[2].isdecimal() else (match[3], match[4])
     known = {
         "profileId": {"int": int(number)},
         "start": {"int": int(start)},
-        "memorySlices": {"int": max(1, width)},
+        "memorySlices": {"int": _width(d)},
         "computeSlices": {"int": int(compute[1]) if compute else 1},
     }
     return replace(d, attributes={**d.attributes, **known})
+
+
+def _width(d: fields.PublishedDevice) -> int:
+    """Return how many memory slices a partition has: a static one lists them as capacities, a dynamic one as counters.
+
+    Raises
+    ------
+    SliceError
+        Nothing says it of a dynamic partition. A guess could give the same memory to two claims.
+    """
+    capacities = sum(key.rpartition("/")[2].startswith("memorySlice") for key in d.capacity)
+    if listed := capacities or sum(name.startswith("memory-slice-") for name in d.counters):
+        return listed
+    if known := gpu_models.of_product(d.text("productName")).profile(d.text("profile")):
+        return known.memory_slices
+    if d.text("uuid"):  # it exists already, so no other partition overlaps it
+        return 1
+    raise d.error("consumesCounters", "missing; turn the feature gate DRAPartitionableDevices of the API server on")
