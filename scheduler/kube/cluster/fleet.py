@@ -227,7 +227,9 @@ class Fleet:
             case device_classes.DeviceClass(name=name):
                 self._classes[name] = value.selectors
             case volumes.AttachLimits():
-                self._limit(value)
+                # A driver leaves the CSINode while its plugin restarts, and its volumes stay attached.
+                away = (limit for limit in self._attachable.get(value.node, ()) if limit[0] not in value.drivers)
+                self._limit(replace(value, most=tuple(sorted((*value.most, *away)))))
             case LevelOrder(name=name):
                 self._orders[name] = value
                 self._reorder()

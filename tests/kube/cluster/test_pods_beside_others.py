@@ -8,8 +8,6 @@ import pytest
 import yaml
 
 from scheduler.apiserver import client, paths
-from scheduler.kube.cluster import mirror
-from scheduler.kube.objects import volumes
 from tests.kube import live
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
@@ -309,10 +307,16 @@ async def disks(home: live.Cluster, modes: str = "ReadWriteOnce") -> list[dict[s
 async def limit(home: live.Cluster) -> None:
     """Let each node attach one disk."""
     assert home.scheduler and home.scheduler.loop
-    limited = {"name": "ebs.csi.aws.com", "allocatable": {"count": 1}}
-    for name in await nodes(home):
-        item = {"metadata": {"name": name}, "spec": {"drivers": [limited, {"name": "other"}]}}
-        home.scheduler.loop.known.changed(mirror.Change("csinodes", ("", name), None, volumes.read_limits(item)))
+    known, every = home.scheduler.loop.known, await nodes(home)
+    for name in every:
+        limited = {"name": "ebs.csi.aws.com", "nodeID": name, "allocatable": {"count": 1}}
+        item = storage("CSINode", name, spec={"drivers": [limited, {"name": "other", "nodeID": name}]})
+        await home.api.create(paths.of("storage.k8s.io/v1", "csinodes"), item)
+
+    async def heard() -> bool:
+        return len(known.store["csinodes"]) == len(every)
+
+    await home.until(heard)
 
 
 async def test_disks_of_pods_that_run_count_when_a_node_says_only_later_how_many_it_attaches(

@@ -26,9 +26,9 @@ def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.R
 
 
 def _lacking(driver: str, known: world.World) -> tuple[str, ...]:
-    """Return the nodes that have not registered a driver, if others have; sorted. Mostly they are few, or none."""
+    """Return the nodes that have not registered a driver; sorted. Mostly they are few, or none."""
     if driver not in known.unregistered:
         able = {name for (_, name), node in known.store["csinodes"].items() if driver in node.drivers}
         others = (name for _, name in known.store["nodes"] if name not in able)
-        known.unregistered[driver] = tuple(sorted(others)) if able else ()
+        known.unregistered[driver] = tuple(sorted(others))
     return known.unregistered[driver]

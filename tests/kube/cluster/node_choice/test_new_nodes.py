@@ -162,6 +162,24 @@ async def test_a_node_gets_volumes_once_it_has_said_how_many_it_attaches(home: l
     assert await home.bound("w-1") == {"w-1": second}
 
 
+async def test_no_pod_passes_the_limit_while_the_storage_driver_restarts_on_all_nodes(home: live.Cluster) -> None:
+    names = await nodes(home)
+    for node in names:
+        await home.api.create(CSI_NODES, storage("CSINode", node, spec=registered(node)))
+    pods = await disks(home)
+    await home.start()
+    await home.create(*pods[:2])
+    bound = await home.bound("w-0", "w-1")
+    for node in names:
+        await home.api.patch(f"{CSI_NODES}/{node}", {"spec": {"drivers": []}}, client.MERGE)
+    await home.create(pods[2])
+    assert f"{EBS} is not on the node" in " ".join(await home.until(lambda: notes(home, "w-2")))
+    assert "w-2" not in await home.claims()
+    unlimited = {"drivers": [{"name": EBS, "nodeID": bound["w-1"]}]}
+    await home.api.patch(f"{CSI_NODES}/{bound['w-1']}", {"spec": unlimited}, client.MERGE)
+    assert await home.bound("w-2") == {"w-2": bound["w-1"]}
+
+
 async def test_a_pod_that_waits_for_an_attachment_does_not_rush_to_a_node_that_comes(home: live.Cluster) -> None:
     for node in await nodes(home):
         await home.api.create(CSI_NODES, storage("CSINode", node, spec=registered(node)))
