@@ -99,8 +99,7 @@ def _why_kept(known: world.World, machine: decision_machine.Machine, claim: clai
     users = [pod for pod in map(known.pod, known.gangs.users(claim)) if pod is not None and not pod.gone]
     if not users:
         stays = not claim.reserved or any("/" in user for user in claim.reserved)
-        remedy = "end what status.reservedFor names" + ("" if claim.deleting else ", or delete it")
-        return f"{claim.key}, which no pod uses: {remedy}" if stays else ""
+        return f"{claim.key}, which no pod uses: {_remedy(claim)}" if stays else ""
     shared = len({known.gangs.gang_of((pod.namespace, pod.name)) for pod in users}) > 1
     holders = filter(None, (known.holders.get(pod.uid) for pod in users))
     # A holder that the machine has no more was evicted by the decision that is being reported.
@@ -110,6 +109,16 @@ def _why_kept(known: world.World, machine: decision_machine.Machine, claim: clai
         return ""
     some = reasons.some([pod.name for pod in users], FEW)
     return f"{claim.key}, which pods {some} share: not all of them can be evicted, so none is"
+
+
+def _remedy(claim: claims.Claim) -> str:
+    """Say what frees a claim that no pod uses.
+
+    kube-controller-manager frees a claim when it takes the last user off itself, or when one without users is deleted.
+    """
+    if not claim.reserved:
+        return "it is being deleted, which kube-controller-manager has to finish" if claim.deleting else "delete it"
+    return "end what status.reservedFor names" + ("" if claim.deleting else ", and delete the claim if it keeps them")
 
 
 def _users(known: world.World, node: str) -> dict[str, list[str]]:

@@ -98,10 +98,13 @@ async def test_a_gang_hears_of_the_claim_that_no_pod_uses(home: live.Cluster) ->
     await home.until(left)
     await home.create(live.pod("job", "g", 1))
 
-    async def said() -> bool:
-        return "ResourceClaim default/common, which no pod uses" in str(await home.placement("gang-g"))
+    async def said(gang: str, remedy: str) -> bool:
+        return f"ResourceClaim default/common, which no pod uses: {remedy}" in str(await home.placement(f"gang-{gang}"))
 
-    await home.until(said)
+    await home.until(lambda: said("g", "end what status.reservedFor names, and delete the claim if it keeps them"))
+    await home.api.patch(f"{CLAIM}/status", {"status": {"reservedFor": None}}, client.MERGE)
+    await home.create(live.pod("later", "h", 1))
+    await home.until(lambda: said("h", "delete it"))
 
 
 async def test_a_gang_hears_of_the_claim_that_outlives_the_pod_for_which_it_was_made(home: live.Cluster) -> None:
