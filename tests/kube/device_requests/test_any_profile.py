@@ -28,10 +28,10 @@ def test_a_request_for_any_profile_gets_that_of_another_request() -> None:
 @pytest.mark.parametrize("count", [2, 3])
 def test_several_requests_for_any_profile_can_have_each(count: int) -> None:
     fleet = fleets.told(cut("a0"))
-    one, several = (
+    single, several = (
         asks(fleets.spec(*(fleets.exactly(f"m{i}", MIG) for i in range(requests))), of=fleet) for requests in (1, count)
     )
-    assert [way.mig for way in several.alternatives] == [way.mig for way in one.alternatives]
+    assert [way.mig for way in several.alternatives] == [way.mig for way in single.alternatives]
 
 
 def test_all_partitions_are_not_planned_on_a_node_with_more_than_a_claim_can_have() -> None:
