@@ -23,10 +23,11 @@ ShapeKey = tuple[
     tuple[str, ...],
     tuple[gangs.LabelRule, ...],
     tuple[gangs.RolesApart, ...],
+    bool,
     int,
 ]
 """Roles, constraint, minimum and domain; the tenant if quotas tell tenants apart; what it has to respect of other gangs;
-`Shape.lasts_s`.
+whether it is guaranteed; `Shape.lasts_s`.
 """
 
 Key = tuple[int, float, int]
@@ -255,6 +256,7 @@ class Queue:
             gang.alike,
             gang.label_rules,
             gang.roles_apart if self.by_roles_apart else (),
+            gang.guaranteed and self.by_tenant,
             lasts_s,
         )
 

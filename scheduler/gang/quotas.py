@@ -67,15 +67,18 @@ class Ledger:
         GPU milli held by reserved and running gangs.
     edition : int
         See `QueueConfig.edition`.
+    guaranteed : dict of tenant to int
+        The part of `used` that guaranteed gangs hold.
     """
 
     quotas: dict[str, queue_config.Quota]
     used: dict[str, int] = field(default_factory=dict)
     edition: int = queue_config.EDITION
+    guaranteed: dict[str, int] = field(default_factory=dict)
 
     def copy(self) -> "Ledger":
         """Return a ledger of its own."""
-        return Ledger(dict(self.quotas), dict(self.used), self.edition)
+        return Ledger(dict(self.quotas), dict(self.used), self.edition, dict(self.guaranteed))
 
     def need(self, gang: gangs.Gang) -> int:
         """Return the GPU milli that all pods of a gang count."""
@@ -89,6 +92,19 @@ class Ledger:
     def charge(self, gang: gangs.Gang, sign: int) -> None:
         """Add (+1) or take off (-1) what a gang holds."""
         self.used[gang.tenant] = self.used.get(gang.tenant, 0) + sign * self.need(gang)
+        if gang.guaranteed:
+            self.guaranteed[gang.tenant] = self.guaranteed.get(gang.tenant, 0) + sign * self.need(gang)
+
+    def beyond_guarantee(self, gang: gangs.Gang, need: int | None = None) -> int:
+        """Return the GPU milli by which a gang would take the guaranteed ones of its tenant above the nominal quota.
+
+        No eviction helps then, since these gangs do not leave. `need` is what it asks for, by default its minimum.
+        """
+        if not (gang.guaranteed and self.quotas and self.edition > 13):
+            return 0
+        need = self.least(gang) if need is None else need
+        after = self.guaranteed.get(gang.tenant, 0) + need
+        return max(0, after - self._quota(gang.tenant).nominal * WHOLE) if need > 0 else 0
 
     def startable(self, gang: gangs.Gang, own: bool = False) -> gangs.Gang:
         """Return a gang with as many of its first pods as may start now, at least its minimum.
@@ -104,7 +120,8 @@ class Ledger:
 
         def exceeds(size: int) -> bool:
             within = self._is_own if own else self.allows_more
-            return not within(gang.tenant, self.need(gangs.first(gang, size)))
+            need = self.need(gangs.first(gang, size))
+            return not within(gang.tenant, need) or self.beyond_guarantee(gang, need) > 0
 
         allowed = bisect.bisect_left(sizes, True, key=exceeds)
         return gang if allowed == len(sizes) else gangs.first(gang, sizes[max(0, allowed - 1)])
@@ -122,7 +139,10 @@ class Ledger:
         Within the nominal quota always; beyond it up to the borrowing limit, as long as all tenants together stay
         within the sum of the nominal quotas.
         """
-        return not self.quotas or self.allows_more(gang.tenant, self._more(gang, had))
+        if not self.quotas:
+            return True
+        need = self._more(gang, had)
+        return self.allows_more(gang.tenant, need) and not self.beyond_guarantee(gang, need)
 
     def allows_more(self, tenant: str, need: int) -> bool:
         """Return whether a tenant may hold so much more."""
@@ -147,6 +167,8 @@ class Ledger:
         if self.allows(gang, had):
             return None
         need, quota = self._more(gang, had), self._quota(gang.tenant)
+        if self.beyond_guarantee(gang, need):
+            return self._unguaranteed(gang, need, permanent=had is None and self.exceeds_own(gang))
         used = self.used.get(gang.tenant, 0)
         ceiling = (quota.nominal + quota.borrow) * WHOLE
         least, whole, most = self.least(gang), self.need(gang), min(ceiling, self._pool())
@@ -164,6 +186,24 @@ class Ledger:
             detail = (
                 f"{uses}; {more} exceed {'its quota' if used + need > ceiling else 'what other tenants leave idle'}"
             )
+        return reasons.Rejection(
+            gang.name,
+            reasons.Reason.QUOTA,
+            nearest=f"tenant {gang.tenant}",
+            missing=-(-missing // WHOLE),
+            resource="GPUs",
+            permanent=permanent,
+            detail=detail,
+        )
+
+    def _unguaranteed(self, gang: gangs.Gang, need: int, permanent: bool) -> reasons.Rejection:
+        """Return the refusal of a guaranteed gang that would have to borrow."""
+        nominal, held = self._quota(gang.tenant).nominal, self.guaranteed.get(gang.tenant, 0)
+        missing = need - nominal * WHOLE if permanent else self.beyond_guarantee(gang, need)
+        detail = (
+            f"non-preemptible gangs of KAI borrow nothing; they use {held / WHOLE:g} of the tenant's own "
+            f"{reasons.counted(nominal, 'GPU')}, and this one asks for {need / WHOLE:g} more"
+        )
         return reasons.Rejection(
             gang.name,
             reasons.Reason.QUOTA,

@@ -157,6 +157,8 @@ def victim_sets(
         The last set has all gangs of the tenants that borrow, and the less important ones of the gang's own: the newest may
         not be where room is needed. Victims of this set have to pass `is_fair`.
     """
+    if holders.held_back is not None and gang.name not in holders.held and holders.ledger.beyond_guarantee(gang):
+        return
     held, ledger, staying = holders.held, holders.ledger, pool_replicas.warm(holders.held)
     lower = [
         holders.running(holding.gang)

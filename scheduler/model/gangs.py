@@ -282,6 +282,8 @@ class Gang:
         Whether it runs until somebody ends it, as a replica of a Deployment does. Other work says nothing of its run time.
     resident : bool
         Whether it is made for one node, as the pod of a DaemonSet is. It can't start elsewhere, so its equals leave first.
+    guaranteed : bool
+        Whether it may hold only what is its tenant's own: all such gangs together stay within the nominal quota.
 
     Raises
     ------
@@ -312,6 +314,7 @@ class Gang:
     label_rules: tuple[LabelRule, ...] = ()
     serves: bool = field(default=False, compare=False)
     resident: bool = field(default=False, compare=False)
+    guaranteed: bool = False
 
     def __post_init__(self) -> None:
         for problem in _problems(self):

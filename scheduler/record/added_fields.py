@@ -40,6 +40,7 @@ ADDED: dict[type, tuple[str, ...]] = {
         "serves",
         "resident",
         "label_rules",
+        "guaranteed",
     ),
     gangs.Balance: ("counted", "wanted"),
     gangs.TopologyConstraint: ("together",),

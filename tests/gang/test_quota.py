@@ -1,5 +1,7 @@
 """The tenants' ledger by itself: what counts, who may start, who may reclaim, who has to give back."""
 
+from dataclasses import replace
+
 from scheduler.gang import queue_config, quotas
 from scheduler.model import gangs, reasons, requests
 
@@ -109,3 +111,21 @@ def test_all_that_a_tenant_without_quota_holds_is_borrowed() -> None:
     running = [gang("b", "stranger", 1), gang("a", "stranger", 1)]
     assert ledger(stranger=2).borrowed(running) == running
     assert ledger().borrowed([gang("idle", "stranger", gpus=0)]) == []
+
+
+def test_guaranteed_gangs_together_stay_within_the_nominal_quota() -> None:
+    def guaranteed(pods: int, least: int = 0) -> gangs.Gang:
+        return replace(gang("a", "ml", pods), guaranteed=True, min_member=least)
+
+    quotas = ledger(ml=2)
+    assert quotas.allows(guaranteed(4)), "the other gangs of the tenant borrow then"
+    never = quotas.refusal(guaranteed(5))
+    assert never and (never.permanent, never.missing) == (True, 1)
+    quotas = ledger()
+    quotas.charge(guaranteed(3), +1)
+    waits = quotas.copy().refusal(guaranteed(2))
+    assert waits and (waits.permanent, waits.missing) == (False, 1) and quotas.allows(gang("b", "ml", 3))
+    assert quotas.startable(guaranteed(3, least=1)).size == 1
+    assert quotas.allows(guaranteed(4), had=guaranteed(3)) and not quotas.allows(guaranteed(5), had=guaranteed(3))
+    quotas.charge(guaranteed(3), -1)
+    assert quotas.allows(guaranteed(4))

@@ -45,6 +45,8 @@ def _first(state: machine_state.MachineState, entries: Iterable[queues.Waiting])
             if refused is None or not refused.permanent:
                 yield entry
                 return
+        elif ledger.beyond_guarantee(gang, shape.least_milli):
+            continue  # quota that other gangs leave would not help it
         elif not ledger.allows_more(gang.tenant, shape.least_milli):
             if ledger.reaches(gang):  # else other tenants use what is theirs
                 yield entry

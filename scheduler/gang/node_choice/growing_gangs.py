@@ -52,6 +52,8 @@ class Growth:
             return []
         ledger = state.ledger.copy()
         ledger.charge(state.held[whole.name].counted(state.config.edition), -1)
+        if state.beyond_quota(whole) is not None and ledger.beyond_guarantee(whole):
+            return []
         held_back = None if state.beyond_quota(whole) is None else whole
         holders = replace(state.holders(now), ledger=ledger, held_back=held_back)
         for reason, weaker in room_search.victim_sets(whole, holders, widely=True):

@@ -45,6 +45,7 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         (seat.pod.priority for part in outline.parts for seat in part.seated if not seat.pod.gone), default=least
     )
     everyone = [above, *(asked[index].wishes for index in newest)]
+    protected = _is_protected(outline.item, members, objects)
     return gangs.Gang(
         name=outline.identity.key,
         roles=tuple(_role(role, each, lifted) for role, each in zip(gang_roles, asked, strict=True)),
@@ -54,8 +55,8 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         top_priority=most if most > least else None,
         constraint=constraint,
         min_member=_minimum(outline, everyone, gang_roles, latest is not None),
-        preemptible=all(each.preemptible is not False for each in everyone)
-        and not _is_protected(outline.item, members, objects),
+        preemptible=all(each.preemptible is not False for each in everyone) and not protected,
+        guaranteed=protected and _is_guaranteed(outline.item, members, objects),
         apart=outline.apart,
         preempts=_may_preempt(outline.item, members, objects),
         balances=_balances(members),
@@ -99,6 +100,7 @@ def with_standing(
         preemptible=gang.preemptible
         and above.preemptible is not False
         and not _is_protected(owner, with_devices, objects),
+        guaranteed=_is_guaranteed(owner, with_devices, objects),
         preempts=_may_preempt(owner, with_devices, objects),
         resident=_is_resident(living),
     )
@@ -107,6 +109,10 @@ def with_standing(
 def _is_protected(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
     """Return whether the marks of another scheduler forbid the eviction of a gang whose owner does not allow it."""
     return any(batch_pod_groups.protects(pod, objects, owner) for pod in members)
+
+
+def _is_guaranteed(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
+    return any(batch_pod_groups.guarantees(pod, objects, owner) for pod in members)
 
 
 def _is_resident(members: Sequence[pods.Pod]) -> bool:

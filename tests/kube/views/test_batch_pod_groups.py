@@ -547,3 +547,43 @@ def test_a_pod_group_that_gets_no_pods_without_volcano_is_told_so(lived: Play) -
         assert "ended" not in told()
 
     lived(play, 1)
+
+
+@pytest.mark.parametrize("queue", ["quick", "skip"])
+def test_what_is_non_preemptible_in_the_words_of_kai_borrows_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, queue: str
+) -> None:
+    tenants = [{"name": name, "nominal": 16, "borrow": 16} for name in "ab"]
+    quotas = tmp_path / "tenants.yaml"
+    quotas.write_text(json.dumps({"apiVersion": names.API_VERSION, "kind": "Quotas", "spec": {"tenants": tenants}}))
+
+    async def submit(town: towns.Town, name: str, size: int, **spec: str) -> None:
+        town.create(STORAGE[KAI], {"metadata": {"name": name}, "spec": {"minMember": size, "queue": "a", **spec}})
+        for index in range(size):
+            pod = live.pod(f"{name}-{index}")
+            pod["metadata"] |= {"annotations": {names.KAI_GROUP: name}, "labels": {"gang": name}}
+            pod["spec"]["priority"] = 9 if "preemptibility" in spec else 0
+            town.create("pods", pod)
+        await asyncio.sleep(30)
+
+    async def play(town: towns.Town) -> None:
+        town.settings["quotas"] = str(quotas)
+        await serve(town, KAI)
+        await submit(town, "huge", 3, preemptibility="non-preemptible")
+        assert not started(town, "huge") and "borrow nothing" in said(town)
+        await submit(town, "first", 1, preemptibility="non-preemptible")
+        await submit(town, "low", 1)
+        await submit(town, "second", 2, preemptibility="non-preemptible")
+        await town.restart()
+        await asyncio.sleep(200)
+        await submit(town, "more", 2)
+        assert [started(town, name) for name in ("first", "low", "second", "more")] == ["f", "l", "", "mm"]
+        for name in ("first-0", "more-0", "more-1"):
+            town.delete("pods", name)
+        await asyncio.sleep(60)
+        assert [started(town, name) for name in ("huge", "low", "second")] == ["", "l", "ss"]
+        make(town, "second-2", {"annotations": {names.KAI_GROUP: "second"}}, "second")
+        await asyncio.sleep(60)
+        assert [started(town, name) for name in ("low", "second")] == ["l", "ss"]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute", queue=queue, patience_s=60.0)

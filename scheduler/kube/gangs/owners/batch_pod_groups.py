@@ -4,7 +4,7 @@ Where the cluster does not serve such a kind, or Muster may not watch it, the ma
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -247,11 +247,22 @@ def preempts(members: Iterable[pods.Pod], objects: outlines.Objects) -> bool:
 
 def protects(pod: pods.Pod, objects: outlines.Objects = lambda *_: None, owner: JsonObject | None = None) -> bool:
     """Return whether a pod, an owner or its PodGroup forbids its eviction in another scheduler's words; Muster's come first."""
+    return _is_marked(pod, objects, owner, group_marks.protects)
+
+
+def guarantees(pod: pods.Pod, objects: outlines.Objects, owner: JsonObject | None = None) -> bool:
+    """Return whether it is KAI's words that protect a pod."""
+    return _is_marked(pod, objects, owner, group_marks.guarantees)
+
+
+def _is_marked(
+    pod: pods.Pod, objects: outlines.Objects, owner: JsonObject | None, has_mark: Callable[[JsonObject], bool]
+) -> bool:
     group = of(pod, objects)
     items = [*group_marks.carriers(pod, objects, owner), (group and group.item) or {}]
     if any(outlines.annotations(item).get(names.PREEMPTIBLE) == "true" for item in items):
         return False
-    return any(map(group_marks.protects, items)) or (group is not None and PROTECTION in group.spec.items())
+    return any(map(has_mark, items)) or (group is not None and PROTECTION in group.spec.items())
 
 
 def _priority_class(pod: pods.Pod, objects: outlines.Objects) -> JsonObject | None:

@@ -184,6 +184,11 @@ def protects(item: JsonObject) -> bool:
     """Return whether an object forbids the eviction of its pods."""
     if value([item], marks.VOLCANO_PREEMPTABLE) not in (None, *ALLOWING):
         return True
+    return guarantees(item)
+
+
+def guarantees(item: JsonObject) -> bool:
+    """Return whether an object forbids the eviction of its pods in the words of KAI, where such pods borrow nothing."""
     return (value([item], marks.KAI_PREEMPTIBILITY) or "").lower() == marks.KAI_PROTECTED
 
 
