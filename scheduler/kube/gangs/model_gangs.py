@@ -213,7 +213,8 @@ def _together(
                 remedy="write the same required or preferred level on all pod templates of the group",
             )
     written = {pod.annotations.get(names.ROLE, "") for role in gang_roles for pod in _pods(role)}
-    alike = len(written) < 2 and all(not part.role for part in outline.parts)
+    parted = any(seat.neighbours for part in outline.parts for seat in part.seated)
+    alike = len(written) < 2 and all(not part.role for part in outline.parts) and not parted
     return (len(sets) == 1 and sets != {""}) or alike or _split(outline, gang_roles)
 
 

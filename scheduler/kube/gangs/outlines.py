@@ -25,6 +25,14 @@ class NotYet(ValueError):
 
 
 @dataclass(frozen=True, slots=True)
+class Neighbours:
+    """Some pods of a group that have to share a domain of a level."""
+
+    name: str
+    level: str
+
+
+@dataclass(frozen=True, slots=True)
 class IndexedPod:
     """A pod with its index, in the numbers of its owner; None where the owner numbers no pods.
 
@@ -36,6 +44,8 @@ class IndexedPod:
         The part of its group that it is of, see `RoleOutline.task_minimums`; "" for none.
     parted : bool
         Whether that task may be a role of its own.
+    neighbours : Neighbours or None
+        Those with which its group wants it in one domain; they are a role of their own.
     """
 
     index: int | None
@@ -43,6 +53,7 @@ class IndexedPod:
     among: range | None = None
     task: str = ""
     parted: bool = False
+    neighbours: Neighbours | None = None
 
 
 @dataclass(frozen=True, slots=True)

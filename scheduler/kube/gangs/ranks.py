@@ -165,9 +165,13 @@ def _filled(
 
 def _in_order(seat: outlines.IndexedPod) -> tuple[int, list[str | int], str]:
     """Order pods by index, then by name; owners that write no index put it there."""
-    parts = _NUMBER.split(seat.pod.name)  # every second is a number
-    counted = [int(part) if place % 2 else part for place, part in enumerate(parts)]
-    return -1 if seat.index is None else seat.index, counted, seat.pod.name
+    return -1 if seat.index is None else seat.index, by_numbers(seat.pod.name), seat.pod.name
+
+
+def by_numbers(name: str) -> list[str | int]:
+    """Order names so that w-2 comes before w-10."""
+    parts = _NUMBER.split(name)  # every second is a number
+    return [int(part) if place % 2 else part for place, part in enumerate(parts)]
 
 
 def _planned(annotations: Mapping[str, str]) -> int:

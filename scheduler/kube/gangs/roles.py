@@ -509,16 +509,30 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> Ite
         return
     asked = _with_same_wishes(asked, {position: seat.pod for position, seat in enumerate(staying)})
     for seat, request in zip(staying, asked.values(), strict=True):
-        task = seat.task if seat.parted else ""
-        kinds.setdefault((seat.pod.annotations.get(names.ROLE, ""), request, task), []).append(seat)
+        kinds.setdefault((seat.pod.annotations.get(names.ROLE, ""), request, _task(seat)), []).append(seat)
     called = _called(kinds, part.where)
     left = part.numbers or range(len(part.slots))
-    for kind in sorted(kinds, key=lambda kind: (_lowest(kinds[kind]), kind)):
+    several = Counter(seats[0].neighbours for seats in kinds.values())
+    for kind in sorted(kinds, key=lambda kind: (_lowest(kinds[kind]), kind[:2], _order(kinds[kind][0]))):
         pods_of = kinds[kind]
         numbers = left[: len(pods_of)]
         chosen = ranks.seated(range(len(pods_of)), False, pods_of, first, numbers)
-        yield Role(called[kind], len(pods_of), part, chosen, kind[1], numbers=tuple(first + each for each in numbers))
+        role = Role(called[kind], len(pods_of), part, chosen, kind[1], numbers=tuple(first + each for each in numbers))
+        if near := pods_of[0].neighbours:
+            role = replace(role, part=replace(part, required=near.level), group=near.name if several[near] > 1 else "")
+        yield role
         left = left[len(pods_of) :] if has_devices(kind[1]) else left
+
+
+def _task(seat: outlines.IndexedPod) -> str:
+    """Return what makes a role of a pod and its likes beside their request: their task and their neighbours."""
+    task, near = seat.task if seat.parted else "", seat.neighbours.name if seat.neighbours else ""
+    return near if not task or f"{near}-".startswith(f"{task}-") else "-".join(filter(None, (task, near)))
+
+
+def _order(seat: outlines.IndexedPod) -> list[str | int]:
+    """Order the roles of tasks by name, and those of neighbours by their numbers: ranks follow the partitions."""
+    return ranks.by_numbers(_task(seat)) if seat.neighbours else [_task(seat)]
 
 
 def _unknown(part: outlines.RoleOutline, staying: Sequence[outlines.IndexedPod], first: int, unread: str = "") -> Role:

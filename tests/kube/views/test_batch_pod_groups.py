@@ -587,3 +587,115 @@ def test_what_is_non_preemptible_in_the_words_of_kai_borrows_nothing(
         assert [started(town, name) for name in ("low", "second")] == ["l", "ss"]
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute", queue=queue, patience_s=60.0)
+
+
+PARTITION = "volcano.sh/partition-id"
+
+
+def tier(name: str) -> JsonDict:
+    return {"networkTopology": {"mode": "hard", "highestTierName": name}}
+
+
+def with_levels(kind: str, level: str, least: int = 4) -> JsonDict:
+    """Return the spec of a group whose subgroups 0 and 1 each need a domain."""
+    if kind == KAI:
+        wanted = {"topologyConstraint": {"topology": "t", "requiredTopologyLevel": level}}
+        return {"subGroups": [{"name": name, "minMember": least // 2, **wanted} for name in "01"]}
+    policy = {"name": "t", "labelSelector": {"matchLabels": {"app": "t"}}, "matchLabelKeys": [PARTITION]}
+    return {"minMember": least, "minTaskMember": {"t": least}, "subGroupPolicy": [policy | tier(level)]}
+
+
+def of_subgroup(kind: str, name: str) -> JsonDict:
+    return marked(kind, name) if kind == KAI else marked(kind, "t") | {"labels": {"app": "t", PARTITION: name}}
+
+
+@pytest.mark.parametrize(
+    ("spec", "notes", "level", "unread"),
+    [
+        (tier("rack"), {}, "rack", False),
+        ({"networkTopology": {"highestTierName": "rack"}}, {}, "rack", False),
+        ({"networkTopology": {"mode": "soft", "highestTierName": "rack"}}, {}, "", True),
+        ({"networkTopology": {"mode": "hard", "highestTierAllowed": 1}}, {}, "", True),
+        (tier("cabinet"), {names.REQUIRED_LEVEL: "rack"}, "rack", True),
+    ],
+)
+def test_a_hard_tier_of_volcano_is_the_required_level(
+    spec: JsonDict, notes: JsonDict, level: str, unread: bool
+) -> None:
+    cluster = bodies.Cluster(group(VOLCANO, spec))
+    seen = cluster.gang(bodies.pod("a", annotations=marked(VOLCANO)["annotations"] | notes))
+    assert seen.gang and seen.gang.constraint.required == level
+    assert ("spec.networkTopology" in "".join(marked_groups.unread(seen, cluster.find))) == unread
+
+
+def test_partitions_are_roles_in_the_order_of_their_numbers() -> None:
+    cluster = bodies.Cluster(group(VOLCANO, with_levels(VOLCANO, "rack") | tier("block")))
+    members = [bodies.pod(f"t-{index}", **of_subgroup(VOLCANO, name)) for index, name in enumerate(("2", "2", "10"))]
+    other = bodies.pod("u", **marked(VOLCANO, "t") | {"labels": {PARTITION: "2"}})
+    seen = cluster.gang(*members, other)
+    assert seen.gang and seen.gang.constraint.required == "block" and not any(marked_groups.unread(seen, cluster.find))
+    roles = [(role.name, role.count, role.constraint.required) for role in seen.gang.roles]
+    assert roles == [("t", 1, ""), ("t-2", 2, "rack"), ("t-10", 1, "rack")]
+
+
+@pytest.mark.parametrize("kind", [VOLCANO, KAI])
+def test_unlike_pods_of_a_subgroup_share_its_domain(kind: str) -> None:
+    cluster = bodies.Cluster(group(kind, with_levels(kind, "rack")))
+    cluster.requests["p-0"] = requests.PodRequest(gpus=3)
+    seen = cluster.gang(*(bodies.pod(f"p-{index}", **of_subgroup(kind, name)) for index, name in enumerate("0011")))
+    assert seen.gang and not seen.gang.constraint.required
+    assert [[(role.count, role.constraint.required) for role in each] for each in seen.gang.groups] == [
+        [(1, "rack"), (1, "rack")]
+    ]
+
+
+@pytest.mark.parametrize("kind", [VOLCANO, KAI])
+def test_the_level_of_a_subgroup_gives_way_to_one_that_is_written_for_muster(kind: str) -> None:
+    cluster = bodies.Cluster(group(kind, with_levels(kind, "cabinet")))
+    metadata = [of_subgroup(kind, name) for name in "0011"]
+    for each in metadata:
+        each["annotations"][names.REQUIRED_LEVEL] = "block"
+    seen = cluster.gang(*(bodies.pod(f"p-{index}", **each) for index, each in enumerate(metadata)))
+    assert seen.complete and seen.gang and seen.gang.constraint.required == "block"
+    assert "opology" in "".join(marked_groups.unread(seen, cluster.find))
+
+
+@pytest.mark.parametrize("kind", [VOLCANO, KAI])
+def test_each_subgroup_starts_and_stays_in_a_domain(lived: Play, kind: str) -> None:
+    def places(town: towns.Town) -> list[set[str]]:
+        own = [[pod for pod in town.pods("g") if pod["metadata"]["name"][0] == name] for name in "01"]
+        return [{pod["spec"].get("nodeName", "") for pod in each} for each in own]
+
+    def create(town: towns.Town, name: str, claim: str, metadata: JsonDict, gang: str = "g") -> None:
+        pod = live.pod(name, claim=claim)
+        pod["metadata"] |= metadata | {"labels": {"gang": gang, **metadata.get("labels", {})}}
+        town.create("pods", pod)
+
+    async def play(town: towns.Town) -> None:
+        await serve(town, kind)
+        for index in range(2):
+            apart = {"annotations": {names.GANG_NAME: "x", names.GANG_SIZE: "2", names.SPREAD_LEVEL: "node"}}
+            apart["annotations"][names.SPREAD_MAX] = "1"
+            create(town, f"x-{index}", "four", apart, "x")
+        await asyncio.sleep(20)
+        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": with_levels(kind, "node")})
+        for name in ("0-a", "0-b", "1-a", "1-b"):
+            create(town, name, "four", of_subgroup(kind, name[0]))
+        await asyncio.sleep(40)
+        assert (started(town, "x"), started(town)) == ("xx", ""), "16 GPUs are free, but only one whole node"
+        town.delete("pods", "x-0")
+        town.delete("pods", "x-1")
+        await asyncio.sleep(60)
+        before = places(town)
+        assert started(town) == "0011" and [len(each) for each in before] == [1, 1]
+        await town.restart()
+        town.delete("pods", "0-b")
+        await asyncio.sleep(30)
+        create(town, "0-c", "four", of_subgroup(kind, "0"))
+        await asyncio.sleep(30)
+        assert places(town) == before
+        create(town, "1-c", "four", of_subgroup(kind, "1"))
+        await asyncio.sleep(60)
+        assert started(town) == "0011", "the node of its subgroup is full"
+
+    lived(play, 3)

@@ -10,9 +10,9 @@ from typing import Any
 
 from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonDict, JsonObject
-from scheduler.kube.gangs import marks, outlines
+from scheduler.kube.gangs import marks, outlines, topology_requests
 from scheduler.kube.gangs.owners import group_marks
-from scheduler.kube.objects import pods
+from scheduler.kube.objects import node_selection, pods
 from scheduler.model import names
 
 VERSIONS = {
@@ -31,7 +31,15 @@ BOOKKEEPING = ("parallelism", "completions", "backoffLimit", "markUnschedulable"
 PROTECTION = ("preemptibility", marks.KAI_PROTECTED)
 """The field of KAI that forbids evictions, with that value."""
 
-LEVEL = "requiredTopologyLevel"
+LEVEL, PREFERRED = "requiredTopologyLevel", "preferredTopologyLevel"
+
+NETWORK, POLICIES, CONSTRAINT = "networkTopology", "subGroupPolicy", "topologyConstraint"
+
+OF_POLICIES = ("name", "labelSelector", "matchLabelKeys")
+"""Fields of Volcano that only say which pods are a subgroup."""
+
+OWN_WORDS = (names.ROLE, names.RANK, *topology_requests.KEYS)
+"""Annotations by which users have said in Muster's words where the pods are to each other."""
 
 LEAST_SUBGROUPS = "minSubGroup"
 
@@ -95,8 +103,42 @@ class Group:
     @property
     def level(self) -> str:
         """Return the node label of which all its pods have to share a value, "" for none; KAI needs a topology for it."""
-        wanted = self.spec.get("topologyConstraint") or {}
-        return str(wanted.get(LEVEL) or "") if wanted.get("topology") else ""
+        return _level(self.spec)
+
+    def required(self, members: Iterable[pods.Pod]) -> str:
+        """Return the level of its gang. The name of a tier of Volcano gives way to a level that is written for Muster."""
+        notes = (outlines.annotations(self.item or {}), *(pod.annotations for pod in members))
+        own = self.level and self.kind == marks.VOLCANO_POD_GROUP and any(map(_has_level, notes))
+        return "" if own else self.level
+
+    def neighbours(self, members: Sequence[pods.Pod]) -> dict[str, outlines.Neighbours]:
+        """Return by UID the subgroups with a level that some pods are of; none where these have a topology or ranks.
+
+        Raises
+        ------
+        BadInput
+        """
+        listed = self._parts()
+        if not any(map(_level, listed)) or self._has_own_words(members):
+            return {}
+        if self.kind == marks.KAI_POD_GROUP:
+            inner = self.tasks()
+            levels = {each["name"]: _level(each) for each in listed if each["name"] in inner}
+            named = {pod.uid: (self.task_of(pod), levels.get(self.task_of(pod), "")) for pod in members}
+        else:
+            named = {pod.uid: _partition(listed, pod) for pod in members}
+        return {uid: outlines.Neighbours(name, level) for uid, (name, level) in named.items() if level}
+
+    def _has_own_words(self, members: Iterable[pods.Pod]) -> bool:
+        above = outlines.annotations(self.item or {})
+        for_roles = names.SEGMENT_LEVEL in above or names.SPREAD_LEVEL in above
+        return for_roles or any(key in pod.annotations for pod in members for key in OWN_WORDS)
+
+    def _parts(self) -> list[JsonObject]:
+        """Return the subgroups of KAI, or the policies of Volcano."""
+        if self.kind == marks.KAI_POD_GROUP:
+            return self._subgroups()
+        return [each for each in self.spec.get(POLICIES) or () if isinstance(each, Mapping)]
 
     @property
     def queue(self) -> str:
@@ -175,8 +217,8 @@ class Group:
             return pod.labels.get(marks.KAI_SUBGROUP, "")
         return pod.annotations.get(marks.VOLCANO_TASK) or pod.labels.get(marks.VOLCANO_TASK, "")
 
-    def unread(self, planned: bool) -> Iterator[str]:
-        """Yield the fields that have no effect; `planned` is whether its pods are planned as this group.
+    def unread(self, planned: bool, members: Sequence[pods.Pod] = ()) -> Iterator[str]:
+        """Yield the fields that have no effect; `planned` is whether its pods, the `members`, are planned as this group.
 
         Raises
         ------
@@ -189,16 +231,27 @@ class Group:
         for key, value in sorted(self.spec.items()):
             if not value or key in (*MINIMUMS, *BOOKKEEPING) or (key, value) in (*WITHOUT_WISH, PROTECTION):
                 continue
-            if key == "topologyConstraint":
+            if key == CONSTRAINT:
                 read = ("topology", LEVEL) if planned and self.level else ("topology",)
                 yield from (f"spec.{key}.{each}" for each in sorted(value) if value[each] and each not in read)
-            elif key == "subGroups":
-                others = {each for group in self._subgroups() for each in group if group[each]}
-                yield from (f"spec.{key}[].{each}" for each in sorted(others - {"name", "parent", *MINIMUMS}))
+            elif key == NETWORK:
+                yield from () if planned and self.required(members) else (f"spec.{key}",)
+            elif key in ("subGroups", POLICIES):
+                others = set(self._unread_of_parts(planned and not self._has_own_words(members)))
+                yield from (f"spec.{key}[].{each}" for each in sorted(others - {"parent", *OF_POLICIES, *MINIMUMS}))
             elif key != "minTaskMember":
                 yield f"spec.{key}"
             elif any(value.values()) and not any(self.tasks().values()):
                 yield f"spec.{key} (its sum is above minMember)"
+
+    def _unread_of_parts(self, parted: bool) -> Iterator[str]:
+        """Yield the fields that its parts have, but for the levels that hold where its pods are `parted`."""
+        for part in self._parts():
+            has_pods = part["name"] in self.tasks() if self.kind == marks.KAI_POD_GROUP else part.get("matchLabelKeys")
+            read = parted and has_pods and _level(part)
+            yield from (key for key in part if part[key] and not (read and key in (NETWORK, CONSTRAINT)))
+            if read and (part.get(CONSTRAINT) or {}).get(PREFERRED):
+                yield f"{CONSTRAINT}.{PREFERRED}"
 
     def _written(self) -> int:
         return outlines.amount(self.spec.get("minMember"), 1, self.where, "spec.minMember")
@@ -208,6 +261,28 @@ class Group:
         if not all(isinstance(each, Mapping) and each.get("name") for each in listed):
             raise bad_input.BadInput("lacks a name", file=self.where, field="spec.subGroups", remedy="name each")
         return list(listed)
+
+
+def _level(spec: JsonObject) -> str:
+    """Return the level that a group or a part of it requires. Volcano calls a tier by the node label from which it is made."""
+    network, wanted = spec.get(NETWORK) or {}, spec.get(CONSTRAINT) or {}
+    if network:
+        return str(network.get("highestTierName") or "") if (network.get("mode") or "hard") == "hard" else ""
+    return str(wanted.get(LEVEL) or "") if wanted.get("topology") else ""
+
+
+def _has_level(notes: Mapping[str, str]) -> bool:
+    return names.REQUIRED_LEVEL in notes or marks.KUEUE_REQUIRED in notes
+
+
+def _partition(policies: Sequence[JsonObject], pod: pods.Pod) -> tuple[str, str]:
+    """Return name and level of a pod's subgroup in Volcano, by the first policy whose labels it has; "" for none."""
+    for policy in policies:
+        values = [pod.labels.get(key, "") for key in policy.get("matchLabelKeys") or ()]
+        wanted = node_selection.label_requirements(policy.get("labelSelector") or {})
+        if values and all(values) and all(each.holds(pod.labels.get(each.key)) for each in wanted):
+            return "-".join((str(policy.get("name") or "subgroup"), *values)), _level(policy)
+    return "", ""
 
 
 def of(pod: pods.Pod, objects: outlines.Objects) -> Group | None:

@@ -3,7 +3,7 @@
 Other marks refuse no pod. Operators and Spark write them whatever the scheduler is, also on workloads that need no others.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler import bad_input
@@ -85,8 +85,19 @@ def read(
     whole = task_minimums.applied(whole, needs.tasks or task_minimums.of_ray(members, needs.least), needs.beside)
     if only and only.item:
         owner = outlines.owner_of(only.item, batch_pod_groups.VERSIONS[only.kind], "PodGroup")
-        return (replace(whole, owner=owner, item=only.item, required=only.level),)
+        living = [pod for pod in members if not pod.gone]
+        whole = _with_neighbours(whole, only.neighbours(living))
+        return (replace(whole, owner=owner, item=only.item, required=only.required(living)),)
     return (replace(whole, owner=pod_groups.eldest(members), item=described(members, objects)),)
+
+
+def _with_neighbours(whole: outlines.GangOutline, near: Mapping[str, outlines.Neighbours]) -> outlines.GangOutline:
+    """Return a gang whose pods know with which others they share a domain; `near` is by UID."""
+    if not near:
+        return whole
+    [part] = whole.parts
+    seated = tuple(replace(seat, neighbours=near.get(seat.pod.uid)) for seat in part.seated)
+    return replace(whole, parts=(replace(part, seated=seated),))
 
 
 def described(members: Sequence[pods.Pod], objects: outlines.Objects) -> JsonObject:
@@ -275,7 +286,8 @@ def _unread_fields(
     if group.kind == marks.SIGS_POD_GROUP:
         return
     try:
-        fields = list(group.unread(planned=workload.identity.kind == marks.MARKED_GROUP))
+        members = [member.pod for member in workload.members]
+        fields = list(group.unread(workload.identity.kind == marks.MARKED_GROUP, members))
         if workload.share is not None and any(group.tasks().values()):
             fields.append("the minimums of its parts, but only their sum")
     except ValueError:
