@@ -66,6 +66,8 @@ LWS_SUBGROUP_EXCLUSIVE = "leaderworkerset.sigs.k8s.io/subgroup-exclusive-topolog
 RAY_OWNER = "ray.io/originated-from-crd"
 RAY_NODE = "ray.io/node-type"
 RAY_GROUP = "ray.io/group"
+RAY_SUBMITTER = "submitter"
+"""The task group of YuniKorn for the pod that submits a RayJob."""
 
 # Owners of pods that run until somebody removes them.
 SERVICES = ("ReplicaSet", "StatefulSet", "Sandbox")

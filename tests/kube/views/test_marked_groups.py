@@ -278,3 +278,13 @@ def test_pods_of_a_task_group_that_is_not_listed_are_told_and_start_without_othe
     seen = cluster.gang(*members)
     assert seen.waiting_for == waits
     assert f"is x, but {names.TASK_GROUPS} lists only a;" in "".join(marked_groups.unread(seen, cluster.find))
+
+
+def test_the_cluster_of_a_ray_job_does_not_wait_for_its_submitter() -> None:
+    minimums, claims = {"headgroup": 1, "gpus": 1, "submitter": 1}, (pods.ClaimRef("devices", "claim"),)
+    head, worker = (
+        bodies.pod(kind, annotations=tasks(own, **minimums), labels={marks.RAY_NODE: kind}, claims=claims)
+        for kind, own in (("head", "headgroup"), ("worker", "gpus"))
+    )
+    assert bodies.Cluster().gang(head).waiting_for == "1 pod of task group gpus"
+    assert bodies.Cluster().gang(head, worker).complete

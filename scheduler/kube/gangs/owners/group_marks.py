@@ -123,7 +123,7 @@ def task_groups(pod: pods.Pod) -> dict[str, int]:
     """Return the minimum of each task group of YuniKorn that a pod lists.
 
     YuniKorn keeps room for pods that do not exist yet. Spark's executors exist only once their driver runs, so a driver
-    that waits for devices needs none of them.
+    that waits for devices needs none of them. Nor does a cluster of Ray need its submitter, which is made once it is ready.
 
     Raises
     ------
@@ -141,6 +141,8 @@ def task_groups(pod: pods.Pod) -> dict[str, int]:
     if pod.claims and pod.labels.get(marks.SPARK_ROLE) == "driver":
         listed = [(name, count) for name, count in listed if name == pod.annotations.get(names.TASK_GROUP)]
         listed = listed or [(pod.annotations.get(names.TASK_GROUP, ""), 1)]
+    if marks.RAY_NODE in pod.labels and pod.annotations.get(names.TASK_GROUP) != marks.RAY_SUBMITTER:
+        listed = [(name, count) for name, count in listed if name != marks.RAY_SUBMITTER]
     return {str(name): outlines.amount(count, 0, where, place) for name, count in listed}
 
 
