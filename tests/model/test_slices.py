@@ -2,6 +2,7 @@
 
 import copy
 import json
+from collections.abc import Sequence
 from dataclasses import replace
 from itertools import combinations
 from typing import Any
@@ -409,6 +410,14 @@ def test_static_partitions_of_nvidias_bring_back_their_gpu_and_its_table() -> No
     assert (gpu.uuid, gpu.mig_enabled, gpu.name) == ("GPU-1", True, "gpu-1")
     table = {p.name: (p.profile_id, p.compute, p.memory_slices, p.starts) for p in gpu.model.mig}
     assert table == {"1g.5gb": (19, 1, 1, (0, 1, 2)), "2g.10gb": (14, 2, 2, (4,))}
+
+
+@pytest.mark.parametrize(("profile", "starts", "width"), [("1g.5gb", range(7), 1), ("3g.20gb", (0, 4), 4)])
+def test_static_partitions_of_an_unknown_product_can_be_used_side_by_side(
+    profile: str, starts: Sequence[int], width: int
+) -> None:
+    (gpu,) = node_slices.decode(nvidia_pool(*(nvidia_mig(0, profile, 9, start, width) for start in starts))).gpus
+    assert gpu.model.layouts(devices.BESIDE.join([profile] * len(starts)))
 
 
 def dynamic(profile: str, number: int, start: int, width: int) -> dict[str, Any]:

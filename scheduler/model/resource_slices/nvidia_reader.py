@@ -11,6 +11,7 @@ kubernetes-sigs/dra-driver-nvidia-gpu: device names ``gpu-MINOR`` and ``gpu-MINO
 ``memory-slice-N``.
 """
 
+import itertools
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -82,7 +83,14 @@ def _model(entry: fields.PublishedDevice, memory_mib: int, parts: list[fields.Pu
         return model
     # What is published counts, not the table of the model: static partitions are fewer.
     table = muster_reader.mig_table([_completed(d) for d in parts])
-    return replace(model, mig=table, compute_slices=model.compute_slices or max(p.compute for p in table))
+    return replace(model, mig=table, compute_slices=model.compute_slices or _compute_slices(table))
+
+
+def _compute_slices(table: Sequence[devices.MigProfile]) -> int:
+    """Return the compute slices of an unknown product. A partition that has them all leaves room for no other."""
+    parts = [(profile.compute, profile.mask(start)) for profile in table for start in profile.starts]
+    overlap = any(first & second for (_, first), (_, second) in itertools.combinations(parts, 2))
+    return max(compute for compute, _ in parts) if overlap else sum(compute for compute, _ in parts)
 
 
 def _completed(d: fields.PublishedDevice) -> fields.PublishedDevice:
