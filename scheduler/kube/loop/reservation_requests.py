@@ -65,7 +65,7 @@ class ReservationRequests:
         if change.after is None or change.after.uid != change.before.uid or _has_ended(change.after):
             self._ended.add(change.before.uid)
             self.core.known.wake.set()
-        elif self._obstacles and change.after.true != change.before.true:
+        elif self._obstacles and (change.after.true, change.after.checks) != (change.before.true, change.before.checks):
             self.core.known.wake.set()
 
     def take(self, now: float) -> None:
@@ -307,7 +307,15 @@ def _held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None, suspe
         return f"its pods have still to be made{why}"
     if living and all(gate == names.GATE for pod in living for gate in pod.gates):
         return "some of its pods or their claims have still to be made"
-    return "its pods have still to be started by Kueue"
+    awaited = _awaited_checks(workload)
+    return f"its pods have still to be started by Kueue{awaited and f': the Workload {awaited}'}"
+
+
+def _awaited_checks(workload: kueue.Workload | None) -> str:
+    """Say for which checks a Workload with quota waits; "" while none is ready, since Muster's answer is on its way."""
+    if workload is None or not workload.reserved or all(check.state != "Ready" for check in workload.checks):
+        return ""
+    return queued_groups.state(workload)
 
 
 def _has_ended(workload: kueue.Workload) -> bool:

@@ -78,6 +78,26 @@ async def test_devices_that_are_kept_for_long_are_told_of(home: live.Cluster, mo
     await no_record(home)
 
 
+async def test_the_checks_are_named_for_which_devices_are_kept(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    await home.start()
+    await job(home, "ring", 2)
+    await admit(home, "ring", 2)
+    own = await state(home, "ring", "Ready")
+    for data, pending in (("Pending", "budget, data"), ("Ready", "budget")):
+        checks = [own, {"name": "budget", "state": "Pending"}, {"name": "data", "state": data}]
+        await home.api.patch(workload_path("ring", "status"), {"status": {"admissionChecks": checks}}, client.MERGE)
+        said = f"{KEPT}: the Workload has quota, and waits for its admission checks: {pending}"
+
+        async def names_them(said: str = said) -> bool:
+            record = await home.placement("job-ring")
+            return record is not None and record.get("status", {}).get("message") == said
+
+        await home.until(names_them)
+
+
 async def test_kueue_is_not_blamed_once_it_has_started_the_job(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
