@@ -9,7 +9,7 @@ from scheduler.gang import events
 from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs, outlines, recognition
 from scheduler.kube.gangs.owners import jobsets, marked_groups, pod_groups
 from scheduler.kube.loop import decisions, patience
-from scheduler.kube.objects import kueue
+from scheduler.kube.objects import kueue, pods
 from scheduler.kube.tracking import group_minimums, messages, tracked_gangs
 from scheduler.kube.views import remade_gangs, used_quotas
 from scheduler.model import reasons
@@ -38,7 +38,7 @@ class MissingPods:
         if waits and kept_s and not gang.workload.missing and not self._any_left(gang):  # the owner's pause is over
             kept_s, kept_until = patience.REMAKE_S, gang.misses_places(now) + patience.REMAKE_S
         # Nothing is kept for successors that can't run.
-        barred = gang.workload.unbindable or self._has_lost_quota(gang.workload)
+        barred = gang.workload.unbindable or self.has_lost_quota(gang.workload)
         ending_until = gang.incomplete_since + patience.ENDING_S
         ends = now >= ending_until and self._ends(gang.workload.identity)
         if now < ending_until:
@@ -193,7 +193,7 @@ class MissingPods:
             return False
         unknown = successors is remade_gangs.Successors.UNKNOWN
         displaced = displaced or self._hangs(workload)
-        return successors is remade_gangs.Successors.NONE or (unknown and displaced) or self._has_lost_quota(workload)
+        return successors is remade_gangs.Successors.NONE or (unknown and displaced) or self.has_lost_quota(workload)
 
     def say_leaving(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Say after a while what is left of such a gang, unless its status answers a new question of Kueue."""
@@ -229,7 +229,7 @@ class MissingPods:
                 sum(bool(pod.claims) for pod in left), "pod still has its", "pods still have their"
             )
             why = remade_gangs.stopped_by(self.core.view, identity)
-            why = why or ("it has lost its quota in Kueue" if self._has_lost_quota(gang.workload) else "")
+            why = why or ("it has lost its quota in Kueue" if self.has_lost_quota(gang.workload) else "")
             text = f"the gang ends: {holders} devices{why and f'; {why}'}"
         say = self.core.executor.say_short if stays or overdue else self.core.executor.say_ending
         say(gang, text + overdue)
@@ -306,9 +306,12 @@ class MissingPods:
         remade = identity.kind in model_gangs.REMADE
         return remade and not remade_gangs.comes_back(self.core.view, identity)
 
-    def _has_lost_quota(self, workload: observed_gangs.ObservedGang) -> bool:
-        """Return whether the pods have lost their quota: the next ones wait in Kueue, or are not made before their turn."""
-        members = [member.pod for member in workload.members]
+    def has_lost_quota(self, workload: observed_gangs.ObservedGang, last_pod: pods.Pod | None = None) -> bool:
+        """Return whether the pods have lost their quota: the next ones wait in Kueue, or are not made before their turn.
+
+        Where no pod is left, the `last_pod` names the Workload.
+        """
+        members = [member.pod for member in workload.members] or ([last_pod] if last_pod else [])
         groups = {pod.annotations.get(marks.KUEUE_GROUP) or pod.labels.get(marks.KUEUE_GROUP, "") for pod in members}
         named = groups | {pod.annotations.get(marks.KUEUE_WORKLOAD, "") for pod in members}
         stored = self.core.known.store[kueue.WORKLOADS]

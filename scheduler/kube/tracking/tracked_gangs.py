@@ -13,6 +13,7 @@ from enum import Enum
 from scheduler.apiserver.json_objects import JsonDict
 from scheduler.kube.gangs import observed_gangs, plans
 from scheduler.kube.gangs.owners import namesakes
+from scheduler.kube.objects import pods
 from scheduler.placement import placements
 
 
@@ -72,6 +73,8 @@ class TrackedGang:
         Whether it is a single pod without a group, see `ObservedGang.lone`; kept when the pod is gone.
     renamed : bool
         Whether its owner recreates it as another gang, see `ObservedGang.renamed`; kept when the pod is gone.
+    last_pod : Pod or None
+        One of the pods that it had last, which names its Workload of Kueue; kept when all are gone.
     invalid : bool
         Whether it is rejected for a contradiction, or an object that does not exist: that can be mended.
     lacks : bool
@@ -165,6 +168,7 @@ class TrackedGang:
     driverless_since: float = math.inf
     nodeless: frozenset[str] = field(default=frozenset(), kw_only=True)
     stranded_since: dict[str, float] = field(default_factory=dict)
+    last_pod: pods.Pod | None = field(default=None, kw_only=True)
 
     @property
     def key(self) -> str:
@@ -230,6 +234,7 @@ class TrackedGang:
         if workload.members:
             self.lone = workload.lone
             self.renamed = workload.renamed
+            self.last_pod = workload.members[0].pod
             self.gone_since = None
         differs = not workload.complete or (workload.gang is not None and workload.gang != asked)
         if self.plan is None and workload.members and self.said_of and self.said_of.isdisjoint(self.uids):

@@ -7,6 +7,7 @@ import pytest
 from scheduler.apiserver import paths
 from scheduler.kube.gangs import marks
 from scheduler.kube.gangs.owners import leader_worker_sets
+from scheduler.kube.loop import patience
 from scheduler.kube.objects import kueue
 from scheduler.model import names
 from tests.kube import live
@@ -15,8 +16,10 @@ from tests.kube.kueue_admission.test_kueue_whole import (
     CHECK,
     HOST,
     VERSION,
+    admit,
     create,
     home,
+    job,
     shell,
     state,
     template,
@@ -170,6 +173,37 @@ async def test_nothing_is_kept_for_a_replica_that_kueue_has_evicted(home: live.C
     await home.create(successor, other)
     await home.bound("other")
     await home.until(status(home, "lws-first-0", "not planned yet: waiting for"))
+
+
+@pytest.mark.parametrize("end", ["removed", "failed", "failed before the eviction"])
+async def test_nor_when_its_pods_have_ended_at_once_and_the_next_ones_are_not_there(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch, end: str
+) -> None:
+    """The Workload that has preempted it asks just then, and would be sent away for half a minute."""
+    monkeypatch.setattr(patience, "REMAKE_S", live.LONG_S)
+    await define_sets(home)
+    await home.start()
+    owner = await asked(home, {"main": sorted(await nodes(home))[:1]})
+    await state(home, "first", "Ready")
+    labels = {marks.LWS_NAME: "first", marks.LWS_GROUP: "0", marks.LWS_WORKER: "0", marks.KUEUE_GROUP: "job-first"}
+    await home.create(member("first-0", owner, labels))
+    await home.bound("first-0")
+    pod, failed = paths.of("v1", "pods", "default", "first-0"), {"status": {"phase": "Failed"}}
+    if end == "failed before the eviction":
+        await home.api.patch(f"{pod}/status", failed)
+        await until(lambda: shell(home).tracked["default/lws-first-0"].gone_since is not None)
+        assert "default/lws-first-0" in shell(home).machine.held
+    evicted = {"conditions": [{"type": "Evicted", "status": "True"}], "admission": None}
+    await home.api.patch(workload_path("first", "status"), {"status": evicted})
+    await until(lambda: "Evicted" in shell(home).known.store[kueue.WORKLOADS]["default", "job-first"].true)
+    if end == "failed":
+        await home.api.patch(f"{pod}/status", failed)
+    else:
+        await home.api.delete(pod, grace_s=0)
+    await until(lambda: not shell(home).machine.held)
+    await job(home, "ring", 4)
+    await admit(home, "ring", 4)
+    await state(home, "ring", "Ready")
 
 
 async def test_the_check_follows_what_the_set_itself_asks_for(home: live.Cluster) -> None:

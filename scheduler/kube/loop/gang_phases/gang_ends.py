@@ -78,7 +78,7 @@ class GangEnds:
         there = [known.store["pods"][known.by_uid[uid]] for uid in gang.ranked if uid in known.by_uid]
         if there and all(map(outlines.has_succeeded, there)):
             return False
-        return now < since + self._kept_s(gang)
+        return now < since + self._kept_s(gang) and not self.missing.has_lost_quota(gang.workload, gang.last_pod)
 
     def _kept_s(self, gang: tracked_gangs.TrackedGang) -> float:
         """Return for how long the next pods of a gang are waited for when none is left; 0 where none will come."""
