@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import functools
 import json
 import re
 import statistics
@@ -282,6 +283,13 @@ def cannot(pod: JsonDict) -> bool:
     return any("cannot allocate all claims" in text for text in said)
 
 
+async def counts_as_used(site: sites.Site, gpus: int) -> bool:
+    """Return whether Muster knows of exactly so many GPUs in use."""
+    states = (sample for sample in await asyncio.to_thread(site.metrics) if sample.name == "muster_gpus")
+    used = [sample.value for sample in states if sample.labels["state"] == "used"]
+    return bool(used) and sum(used) == gpus
+
+
 async def writers(team: teams.Team) -> set[str]:
     """Return who allocated the claims of a team."""
     claims = await team.list(paths.RESOURCE, "resourceclaims")
@@ -298,6 +306,7 @@ async def test_plain_pods_go_where_the_extender_scores_best(team: teams.Team) ->
     async with teams.Team.open(team.site, team.api, managed=False) as other:
         await other.apply(live.template("free", 1, **({"tolerations": tolerating} if team.site.tainted else {})))
         for i in range(4):
+            await team.until(functools.partial(counts_as_used, team.site, i))  # Muster may lag behind the test
             await other.create([work.pod(f"p-{i}", "free")])
             await other.bound(i + 1)
         assert len({pod["spec"]["nodeName"] for pod in await other.pods()}) == 1
