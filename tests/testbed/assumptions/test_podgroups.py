@@ -45,6 +45,11 @@ async def test_members_that_have_ended_do_not_count(here: world.World) -> None:
         await here.create(member(name))
     for name in ("a", "b"):
         await here.bound(name, 30)
+
+    async def runs() -> bool:
+        return (await here.get("pods", "a"))["status"]["phase"] == "Running"
+
+    await here.until(runs)  # else kwok may start the pod after it has succeeded
     await here.api.patch(f"{here.path('pods', 'a')}/status", {"status": {"phase": "Succeeded"}})
     await here.api.delete(here.path("pods", "b"), grace_s=0)
     await here.create(member("again"))
