@@ -205,6 +205,8 @@ class ReservationRequests:
                 self.core.executor.answer(reserver, reservation_answer.Wait(gang.growth))
                 return
         gang.reserved_by(reserver)
+        if gang.plan is None:
+            gang.admitted_as = workload.gang
         refusal = true_reasons.why(self.core.machine, gang.key)
         if gang.placement is not None:
             self.core.executor.reserved(gang, more)
@@ -235,7 +237,9 @@ class ReservationRequests:
         if gang.plan is None or gang.placement is None or workload.gang is None or gang.runs_in(gang.workload):
             return False
         lost = any(self.core.known.live.node(pod.node) is None for pod in gang.plan.pods)
-        return lost or _demands(gang.placement.gang) != _demands(workload.gang)
+        # Pods that are read without their admission name the same places in other words: by their node selectors.
+        admitted = gang.admitted_as if gang.admitted_as and gang.admitted_as.size == gang.placement.gang.size else None
+        return lost or _demands(workload.gang) not in map(_demands, filter(None, (gang.placement.gang, admitted)))
 
     def _more(self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> int:
         """Return how many more pods are asked for than run; 0 for a gang that does not run."""

@@ -1,5 +1,7 @@
 """Kueue admits a Workload again while its last pods still end, or admits pods that somebody else holds back."""
 
+import uuid
+
 import pytest
 
 from scheduler.apiserver import client, paths
@@ -18,8 +20,10 @@ from tests.patience import until
 __all__ = ["home"]
 
 
+@pytest.mark.parametrize("read_between", [False, True])
 @pytest.mark.parametrize("change", ["none", "host", "flavor"])
-async def test_the_check_answers_for_the_new_admission(home: live.Cluster, change: str) -> None:
+async def test_the_check_answers_for_the_new_admission(home: live.Cluster, change: str, read_between: bool) -> None:
+    """A gang that is read between two admissions has its host in its pods' selector, not in an assignment."""
     first, second, *_ = await nodes(home)
     for node in (first, second):
         await test_kueue_whole.create(
@@ -42,6 +46,13 @@ async def test_the_check_answers_for_the_new_admission(home: live.Cluster, chang
     pod = paths.of("v1", "pods", "default", "ring-0")
     await home.api.patch(pod, {"metadata": {"finalizers": ["test.example/ends-slowly"]}}, client.MERGE)
     await test_kueue_whole.evict(home, "ring")
+
+    async def unassigned() -> bool:
+        await home.api.patch(pod, {"metadata": {"labels": {"touched": uuid.uuid4().hex}}}, client.MERGE)
+        return not test_kueue_whole.shell(home).tracked["default/job-ring"].placement.gang.within
+
+    if read_between:
+        await home.until(unassigned)
     await home.api.delete(pod, grace_s=600)
 
     async def ends() -> bool:
