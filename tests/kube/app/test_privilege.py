@@ -89,6 +89,7 @@ async def team(site: sites.Site) -> AsyncIterator[teams.Team]:
 async def test_every_call_is_allowed_and_every_right_is_used(team: teams.Team) -> None:
     try:
         await placed_by_kueue(team)
+        await completed(team)
         await killed_half_way(team)
         await evicted(team)
         await team.empty()
@@ -154,6 +155,25 @@ async def placed_by_kueue(team: teams.Team) -> None:
         await team.api.delete(team.path("v1", "pods", name), grace_s=0)
     await team.until(lambda: repeated(team, "GangPlanned"))
     await team.bound(2)
+    await team.empty()
+
+
+async def completed(team: teams.Team) -> None:
+    """A Job completes and stays, so Muster deletes its record: where the owner goes, the garbage collector may be first."""
+    await team.apply(work.job("done", 2))
+    pods = await team.bound(2)
+    await team.phase("job-done", "Running")
+
+    async def run() -> bool:
+        return all(pod["status"].get("phase") == "Running" for pod in await team.pods())
+
+    async def forgotten() -> bool:
+        return await team.placement("job-done") is None
+
+    await team.until(run)
+    for name in pods:
+        await team.api.patch(team.path("v1", "pods", name, "status"), {"status": {"phase": "Succeeded"}})
+    await team.until(forgotten)
     await team.empty()
 
 
