@@ -101,7 +101,7 @@ def run_stock(version: str, nodes: str | None, check: bool) -> None:
 @click.option("--kubernetes", "version", default=versions.NEWEST, help="Version of Kubernetes.", show_default=True)
 @click.option("--nodes", type=click.Choice(["500", "5000"]), help="Only the fleet of so many nodes.")
 @click.option(
-    "--rounds", default=live.ROUNDS, show_default=True, help="Rounds of each fleet, stock and Muster in turn."
+    "--rounds", default=live.ROUNDS, show_default=True, help="Rounds of each fleet; twice as many without claims."
 )
 @click.option("--unclaimed", is_flag=True, help="Only pods without claims, which takes minutes.")
 @click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
