@@ -186,15 +186,7 @@ class Ledger:
             detail = (
                 f"{uses}; {more} exceed {'its quota' if used + need > ceiling else 'what other tenants leave idle'}"
             )
-        return reasons.Rejection(
-            gang.name,
-            reasons.Reason.QUOTA,
-            nearest=f"tenant {gang.tenant}",
-            missing=-(-missing // WHOLE),
-            resource="GPUs",
-            permanent=permanent,
-            detail=detail,
-        )
+        return _rejection(gang, missing, permanent, detail)
 
     def _unguaranteed(self, gang: gangs.Gang, need: int, permanent: bool) -> reasons.Rejection:
         """Return the refusal of a guaranteed gang that would have to borrow."""
@@ -204,15 +196,7 @@ class Ledger:
             f"non-preemptible gangs of KAI borrow nothing; they use {held / WHOLE:g} of the tenant's own "
             f"{reasons.counted(nominal, 'GPU')}, and this one asks for {need / WHOLE:g} more"
         )
-        return reasons.Rejection(
-            gang.name,
-            reasons.Reason.QUOTA,
-            nearest=f"tenant {gang.tenant}",
-            missing=-(-missing // WHOLE),
-            resource="GPUs",
-            permanent=permanent,
-            detail=detail,
-        )
+        return _rejection(gang, missing, permanent, detail)
 
     def _more(self, gang: gangs.Gang, had: gangs.Gang | None) -> int:
         """Return the GPU milli that a gang needs to start, or beyond what it has already."""
@@ -287,3 +271,16 @@ class Ledger:
                 left[gang.tenant] -= self.need(gang)
                 borrowers.append(gang)
         return borrowers
+
+
+def _rejection(gang: gangs.Gang, missing_milli: int, permanent: bool, detail: str) -> reasons.Rejection:
+    """Return a refusal by the quota, with what is missing in whole GPUs."""
+    return reasons.Rejection(
+        gang.name,
+        reasons.Reason.QUOTA,
+        nearest=f"tenant {gang.tenant}",
+        missing=-(-missing_milli // WHOLE),
+        resource="GPUs",
+        permanent=permanent,
+        detail=detail,
+    )
