@@ -27,10 +27,8 @@ def text(
 
 def _tied_by_ending_pods(pod: pods.Pod, known: world.World) -> bool:
     """Return whether all placed pods beside which a pod has to run are being deleted."""
-    term = next(term for term in pod.affinity if not term.apart)
-    placed = (other for other in known.indexed.selected(term.pods) if known.node_of(other) and not other.finished)
-    ending = [other.deleting for other in placed if pod_affinity.beside(pod, other, known)]
-    return bool(ending) and all(ending)
+    others = pod_affinity.drawn_to(pod, known)
+    return bool(others) and all(other.deleting for other in others)
 
 
 def _one_by_one(workload: observed_gangs.ObservedGang, refusal: reasons.Rejection) -> str:

@@ -132,7 +132,12 @@ def beside(pod: pods.Pod, other: pods.Pod, known: world.World) -> bool:
 
 def is_drawn(pod: pods.Pod, known: world.World) -> bool:
     """Return whether pods of other gangs run beside which a pod may run."""
-    return pod.drawn and bool(_meant(_drawing(pod), _gang(pod, known), known))
+    return bool(drawn_to(pod, known))
+
+
+def drawn_to(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
+    """Return the placed pods of other gangs beside which a pod may run."""
+    return _meant(_drawing(pod), _gang(pod, known), known) if pod.drawn else []
 
 
 def undrawn(gang: gangs.Gang) -> gangs.Gang:
