@@ -8,7 +8,7 @@ same object; races, lost acknowledgements and restarts are orders of events.
 import bisect
 import itertools
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.gang import effects, events, holdings, machine_state, replacements, room_search, serving
@@ -317,7 +317,7 @@ class Machine(machine_state.MachineState):
         elif not number:
             number = self._number(event.queued_us)
         placement = replacements.located(self.snapshot.topology, gang, grants, self.scoring, self.tiers)
-        taken = replacements.hold_all(self.snapshot, grants)
+        taken = self._hold_first(grants, self._nodes(grants) if event.crowded else ())
         if taken:
             self._out.append(effects.Conflict(gang, taken, self._because))
             return counted
@@ -340,17 +340,22 @@ class Machine(machine_state.MachineState):
         nodes = self._nodes((*before.placement.grants, *grants))
         self.forget_holding(gang.name)
         bulk.release_all(self.snapshot, before.placement.grants)
-        for node in nodes:
-            self.foreign.leave(self.snapshot, node)  # a taint has taken what the holders of a returned pod have left
-        taken = replacements.hold_all(self.snapshot, grants)
-        for node in nodes:
-            self.foreign.enter(self.snapshot, node)
+        taken = self._hold_first(grants, nodes)  # a taint has taken what the holders of a returned pod have left
         if taken:
             self._out.append(effects.Conflict(gang, taken, self._because))
         else:
             self.keep(replace(before, gang=gang, placement=placement, crippled=event.crippled), event.confirmed)
         self.settle(before.placement.grants)
         return True
+
+    def _hold_first(self, grants: Sequence[snapshots.Grant], nodes: Sequence[str]) -> str:
+        """Take all grants or none, before the foreign holders of some nodes take theirs; say what is not free."""
+        for node in nodes:
+            self.foreign.leave(self.snapshot, node)
+        taken = replacements.hold_all(self.snapshot, grants)
+        for node in nodes:
+            self.foreign.enter(self.snapshot, node)
+        return taken
 
     def _change(self, event: events.GangChanged, now: float) -> bool:
         """Let a gang have other pods: at once while it waits, as far as there is room while it runs."""

@@ -94,6 +94,8 @@ class Adopted:
         For how long it has run already.
     waited_s, queued_us, lasts_s
         How long ago it was submitted, and its place as in `GangSubmitted`: it has both again after an eviction.
+    crowded : bool
+        Holders that are `Occupied` rightly have a part of what its grants hold. They count with what it leaves.
     """
 
     gang: gangs.Gang
@@ -105,6 +107,7 @@ class Adopted:
     waited_s: float = 0.0
     queued_us: int = 0
     lasts_s: float | None = None
+    crowded: bool = False
 
 
 @dataclass(frozen=True, slots=True)

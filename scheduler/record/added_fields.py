@@ -52,7 +52,7 @@ ADDED: dict[type, tuple[str, ...]] = {
     placements.Placement: ("choices", "wish"),
     effects.Evict: ("lost_gpu_s", "spared"),
     effects.Refill: ("keeps", "shrunk"),
-    events.Adopted: ("ran_s", "waited_s", "queued_us", "lasts_s"),
+    events.Adopted: ("ran_s", "waited_s", "queued_us", "lasts_s", "crowded"),
     events.BudgetsChanged: ("cover",),
     events.DeviceFailed: ("evict",),
     events.GangChanged: ("ending", "overdue", "evicts"),

@@ -103,7 +103,8 @@ def _of_gpus(by_device: dict[Place, list[_Use]], live: fleet.Fleet) -> Iterator[
             case devices.Gpu(index=index, mig_enabled=True):
                 parts.setdefault((driver, pool, index), []).extend((-1, use) for use in uses)
     for (driver, pool, index), held in parts.items():
-        clash = {use.place: use for i, (a, use) in enumerate(held) for j, (b, _) in enumerate(held) if i != j and a & b}
+        # Two uses of one device are judged by its capacities: a partition may be published for several allocations.
+        clash = {use.place: use for a, use in held for b, other in held if use.place != other.place and a & b}
         if len(clash) > 1:
             names = ", ".join(sorted(place[2] for place in clash))
             gpu = live.machine(pool)

@@ -17,7 +17,7 @@ from scheduler.gang import events
 from scheduler.kube.cluster import fleet
 from scheduler.kube.objects import claims, node_devices, pods
 from scheduler.model import node_admission, nodes
-from scheduler.model.claims import AllocatedHolding, Allocation, Partition, partitions_of
+from scheduler.model.claims import MILLI, AllocatedHolding, Allocation, Partition, partitions_of
 from scheduler.model.devices import WHOLE_GPU_MILLI
 from scheduler.model.resource_slices import extended_resources
 from scheduler.snapshot import snapshots
@@ -379,10 +379,12 @@ def _further_shares(
 ) -> tuple[list[Allocation], dict[str, snapshots.Grant]]:
     """Part the rows of a claim with shares of several GPUs: those that one grant can hold, and a grant for each other GPU.
 
-    A grant has the same part of each of its GPUs, and the machine counts nothing of one that has less left.
+    A grant has the same part of each of its GPUs, and the machine counts nothing of one that has less left. A share
+    that names no milli counts as its whole GPU, of which others may have a part too.
     """
     milli = _milli_by_gpu(machine, rows) if len(rows) > 1 else {}
-    if machine is None or all(each == WHOLE_GPU_MILLI for each in milli.values()):
+    unsized = any(row.share_id and MILLI not in dict(row.consumed) for row in rows)
+    if machine is None or not (unsized or any(each < WHOLE_GPU_MILLI for each in milli.values())):
         return rows, {}
     further = {gpu: devices(machine, [row for row in rows if row.device == gpu]) for gpu in list(milli)[1:]}
     return [row for row in rows if row.device not in further], {gpu: use for gpu, use in further.items() if use}

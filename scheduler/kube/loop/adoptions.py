@@ -8,12 +8,13 @@ import structlog
 
 from scheduler.apiserver import timestamps
 from scheduler.gang import events
-from scheduler.kube.cluster import foreign_usage
+from scheduler.kube.cluster import double_allocation, foreign_usage
 from scheduler.kube.gangs import observed_gangs, plans
 from scheduler.kube.loop import decisions, patience
+from scheduler.kube.objects import claims
 from scheduler.kube.tracking import overdue_pods, tracked_gangs
 from scheduler.kube.views import running_parts
-from scheduler.model import names
+from scheduler.model import devices, names
 
 log = structlog.get_logger()
 
@@ -50,6 +51,9 @@ class Adoptions:
         if (pods := _kept_pods(running)) < len(running.members):
             running, grants = running_parts.some(running, running.members[:pods]), grants[:pods]
         assert running.gang is not None
+        crowded = self._is_crowded(running)
+        if crowded and gang.plan is None and not any(map(_is_ours, running.members)):
+            return True  # its claims go on counting as foreign, with what Muster's pods leave
         gated = self.leads and any(names.GATE in member.pod.gates for member in running.members)
         plan = view.standing(running, compiled)
         if (before := gang.plan) is not None:
@@ -63,7 +67,7 @@ class Adoptions:
         lasts_s = self.core.expected_s(running, now)
         place = self.core.places.take(workload, now), lasts_s
         times = _ran_s(running), self.core.places.waited_s(gang.key)
-        self.core.decide(events.Adopted(running.gang, grants, True, holders, crippled, *times, *place), now)
+        self.core.decide(events.Adopted(running.gang, grants, True, holders, crippled, *times, *place, crowded), now)
         holding = self.core.holding(gang)
         if holding is not None:
             gang.holds(holding.placement)
@@ -108,6 +112,36 @@ class Adoptions:
         machine = self.core.known.live.machine
         return any(foreign_usage.has_unequal_shares(machine(pool), rows) for pool, rows in pools.items())
 
+    def _is_crowded(self, running: observed_gangs.ObservedGang) -> bool:
+        """Return whether a gang shares a device that has room for all its claims, but not for all that plans would hold.
+
+        A plan holds a whole partition, and one part of all capacities of all GPUs of a pod. kube-scheduler gives out what
+        the claims do not consume.
+        """
+        known = self.core.known
+        own = (claim for member in running.members for claim in self.core.view.claims_of(member.pod).values())
+        shares = foreign_usage.by_pool(row for claim in own for row in claim.rows or () if row.share_id)
+        for pool, rows in shares.items():
+            places = {(row.driver, pool, row.device) for row in rows}
+            users: dict[double_allocation.Place, list[claims.Claim]] = {}
+            for claim in known.on_pool.get(pool, {}).values():
+                for place in places.intersection((row.driver, row.pool, row.device) for row in claim.rows or ()):
+                    users.setdefault(place, []).append(claim)
+            for several in (several for several in users.values() if len(several) > 1):
+                held = sum(dict(self._held_milli(claim, pool) for claim in several).values())
+                if held > devices.WHOLE_GPU_MILLI and not double_allocation.conflicts(several, known.live):
+                    return True
+        return False
+
+    def _held_milli(self, claim: claims.Claim, pool: str) -> tuple[frozenset[str], int]:
+        """Return the UIDs of a claim and the others of its pod, and what a plan holds of each of their devices in a pool."""
+        known = self.core.known
+        pod = next(filter(None, map(known.pod, sorted(known.gangs.users(claim)))), None)
+        together = {each.uid: each for each in (claim, *(self.core.view.claims_of(pod).values() if pod else ()))}
+        machine, rows = known.live.machine(pool), (row for each in together.values() for row in each.rows or ())
+        held = foreign_usage.devices(machine, rows) if machine else None
+        return frozenset(together), 0 if held is None else held.milli or devices.WHOLE_GPU_MILLI
+
     def _has_left(self, running: observed_gangs.ObservedGang) -> bool:
         """Return whether all pods count as ending already: others may have been given their devices."""
         if not all(member.pod.deleting for member in running.members):
@@ -144,6 +178,11 @@ class Adoptions:
         for _, claim in executor.seen_claims(namespace, planned):
             gone += self.foreign.claim(claim, True, self.core.known.live)
         yield from (event.holder for event in gone if isinstance(event, events.Vacated))
+
+
+def _is_ours(member: observed_gangs.Member) -> bool:
+    """Return whether it is Muster that has given a pod its devices."""
+    return member.pod.released or names.GATE in member.pod.gates
 
 
 def _kept_pods(running: observed_gangs.ObservedGang) -> int:
