@@ -205,10 +205,10 @@ def _partitioned(
 ) -> list[snapshots.Grant]:
     """Choose the partitions of every pod."""
     fleet = snapshot.topology
-    shape, placements = _shape(snapshot, node), pod.partitions[int(fleet.shape[node])]
+    shape, layouts = _shape(snapshot, node), pod.layouts[int(fleet.shape[node])]
     usable = partitions.usable(snapshot, node, int(pod.eligible[node]))
     used: list[int] = snapshot.slices_used[node].tolist()
-    held = [_take_partitions(shape, pod.gpus, used, usable, placements, rule) for _ in range(count)]
+    held = [_take_partitions(shape, pod.gpus, used, usable, layouts, rule) for _ in range(count)]
     if devices.BESIDE in pod.request.mig:
         held = [_one_by_one(shape, pod.request.mig, instances) for instances in held]
     masks = [_mask(instances) for instances in held]
@@ -310,16 +310,18 @@ def _take_partitions(
     count: int,
     used: list[int],
     usable: int,
-    placements: tuple[int, ...],
+    layouts: demands.Layouts,
     rule: scoring_policies.DeviceRule,
 ) -> tuple[tuple[int, int], ...]:
     """Choose places for one pod's partitions and enter them in `used`."""
     taken: list[tuple[int, int]] = []
     for _ in range(count):
         if rule == "first-fit":
-            place = partitions.first(used, usable, placements)
+            places = (partitions.first(used, usable & among, placements) for among, placements in layouts)
+            place = min(filter(None, places), default=None)
         else:
-            place = partitions.choose(shape, used, usable, placements)
+            places = (partitions.choose(shape, used, usable & among, placements) for among, placements in layouts)
+            place = min(filter(None, places), key=lambda place: partitions.cost(shape, used, place), default=None)
         if place is None:
             raise snapshots.InvariantError("a MIG partition finds no free slices")
         used[place[0]] |= place[1]

@@ -14,6 +14,9 @@ MEDIA_BIT = devices.MEDIA_BIT
 ALL_GPUS = 0xFFFF_FFFF
 """For pods without GPUs every GPU suits; so does every NIC where none is closed."""
 
+Layouts = tuple[tuple[int, tuple[int, ...]], ...]
+"""Masks of GPUs of a node, each with the slice masks at which these have a MIG profile: static partitions may differ."""
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Demand:
@@ -25,7 +28,8 @@ class Demand:
         GPUs of each node whose model (and MIG mode, and sharing) suits the request; all bits for CPU-only pods. Nothing on
         nodes that do not take the pod.
     partitions : tuple of (int, ...), one entry per node shape
-        For MIG requests the slice masks at which an instance may be put, best start first; else ().
+        For MIG requests the slice masks at which an instance may be put, best start first; else (). Those of the first
+        GPU that has the profile: `layouts` has those of all.
     admitted : Admitted or None
         Which nodes take the pod; None if all do.
     groups : DeviceGroups or None
@@ -34,6 +38,8 @@ class Demand:
         NICs of each node that suit the request; None if all do.
     parts : tuple of (int, ndarray of uint32, shape (N,))
         For each of the request's `gpu_parts` its count and the GPUs that suit it, of which only the eligible count.
+    layouts : tuple of Layouts, one entry per node shape
+        For MIG requests; else ().
     """
 
     request: requests.PodRequest
@@ -49,6 +55,7 @@ class Demand:
     groups: device_groups.DeviceGroups | None = None
     eligible_nics: NDArray[np.uint32] | None = None
     parts: tuple[tuple[int, NDArray[np.uint32]], ...] = ()
+    layouts: tuple[Layouts, ...] = ()
 
     def suiting_nics(self, free: NDArray[np.uint32], nodes: slice | NDArray[np.int64]) -> NDArray[np.uint32]:
         """Return which NICs suit among those that are free, as masks of some nodes."""
@@ -81,11 +88,12 @@ def compile_demand(fleet: topologies.Topology, pod: requests.PodRequest) -> Dema
         gpu_milli=pod.gpu_milli,
         nics=pod.nics,
         eligible=eligible if nodes is None else np.where(nodes.both, eligible, np.uint32(0)),
-        partitions=tuple(starts for _, starts in compiled) if pod.mig else (),
+        partitions=tuple(layouts[0][1] if layouts else () for _, layouts in compiled) if pod.mig else (),
         admitted=nodes,
         groups=device_groups.groups(fleet, pod),
         eligible_nics=nics,
         parts=parts,
+        layouts=tuple(layouts for _, layouts in compiled) if pod.mig else (),
     )
 
 
@@ -119,7 +127,7 @@ def _close(
     return nics
 
 
-def _compile(gpus: tuple[devices.Gpu, ...], pod: requests.PodRequest) -> tuple[int, tuple[int, ...]]:
+def _compile(gpus: tuple[devices.Gpu, ...], pod: requests.PodRequest) -> tuple[int, Layouts]:
     """Return the mask of GPUs that the request accepts on a shape, and the slice masks of its MIG profile."""
     if pod.kind is requests.RequestKind.CPU:
         return ALL_GPUS, ()
@@ -128,7 +136,11 @@ def _compile(gpus: tuple[devices.Gpu, ...], pod: requests.PodRequest) -> tuple[i
         suitable = [gpu for gpu in suitable if gpu.shareable and not gpu.mig_enabled]
     if pod.kind is not requests.RequestKind.MIG:
         return sum(1 << gpu.index for gpu in suitable), ()
-    placements = {gpu.index: tuple(gpu.model.layouts(pod.mig)) for gpu in suitable if gpu.mig_enabled}
+    placements = [(gpu, masks) for gpu in suitable if gpu.mig_enabled and (masks := tuple(gpu.model.layouts(pod.mig)))]
     # One name can mean two shapes (1g.10gb of A100-40 and of A100-80): a node with both offers only its first kind.
-    offered = next((masks for masks in placements.values() if masks), ())
-    return sum(1 << index for index, masks in placements.items() if masks and masks == offered), offered
+    offered = {gpu.model.name for gpu, masks in placements if masks == placements[0][1]}
+    alike: dict[tuple[int, ...], int] = {}
+    for gpu, masks in placements:
+        if gpu.model.name in offered:
+            alike[masks] = alike.get(masks, 0) | 1 << gpu.index
+    return sum(alike.values()), tuple((among, masks) for masks, among in alike.items())

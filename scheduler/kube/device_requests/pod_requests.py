@@ -1,7 +1,8 @@
 """What a pod asks of one node, from its claims, their templates and its extended resources."""
 
 import itertools
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol
 
@@ -10,6 +11,7 @@ from scheduler.kube.device_requests.needs import RequestError
 from scheduler.kube.objects import device_classes, node_selection, pods
 from scheduler.kube.objects.claims import Claim, Request, Spec
 from scheduler.model import devices, levels, names, node_admission, requests
+from scheduler.model.claims import Partition
 from scheduler.model.resource_slices import extended_resources
 
 Key = tuple[str, str]
@@ -132,16 +134,49 @@ def choices(
     of_gpus = [place for place, ways in enumerate(each) if any(need.kind in ("gpu", "mig") for need in ways)]
     for place in of_gpus:
         each[place] = needs.as_published(each[place], catalog, only=len(of_gpus) == 1)
-    every = itertools.islice(itertools.product(*each), MAX_CHOICES**2)
-    possible = (way for way in every if _profiles_agree(specs, way) and gpu_layouts.are_possible(way, catalog))
+    every = itertools.islice(_combinations(specs, each, catalog), MAX_CHOICES**2)
+    possible = (way for way in every if gpu_layouts.are_possible(way, catalog))
     return tuple(itertools.islice(possible, MAX_CHOICES)) or (tuple(ways[0] for ways in each),)
 
 
-def _profiles_agree(specs: Specs, wanted: Sequence[needs.Need]) -> bool:
+def _combinations(
+    specs: Specs, each: Sequence[Sequence[needs.Need]], catalog: device_catalog.Catalog
+) -> Iterable[tuple[needs.Need, ...]]:
+    """Return the ways to take one need of each request, in order, without MIG profiles that no plan can have together.
+
+    These are dropped request by request: four requests for any profile have thousands of combinations, and few of use.
+    """
+    if not any(need.wanted.profile for ways in each for need in ways):
+        return itertools.product(*each)
+    parts = (device.real for shape in catalog.shapes for device in shape.devices.values() if len(each) > 1)
+    models = {id(part.gpu.model): part.gpu.model for part in parts if isinstance(part, Partition)}.values()
+    begun: list[tuple[needs.Need, ...]] = [()]
+    for ways in each:
+        distinct: dict[frozenset[tuple[object, int]], tuple[needs.Need, ...]] = {}
+        for way in ((*before, need) for before in begun for need in ways):
+            if (key := _unordered(way)) not in distinct and _profiles_agree(specs, way, models):
+                distinct[key] = way
+        begun = list(distinct.values())[: MAX_CHOICES**2]
+    return begun
+
+
+def _unordered(wanted: Sequence[needs.Need]) -> frozenset[tuple[object, int]]:
+    """Return what is equal where requests for any of several profiles have only swapped them."""
+    kinds = ((need.sort, need.count, need.models, need.closed) if need.wanted.profile else need for need in wanted)
+    return frozenset(Counter(kinds).items())
+
+
+def _profiles_agree(specs: Specs, wanted: Sequence[needs.Need], models: Iterable[devices.GpuModel]) -> bool:
     """Return whether a plan can have the MIG profiles that were chosen for requests which several suit."""
-    if not any(need.wanted.profile for need in wanted):
+    parts = [need for need in wanted if need.kind == "mig"]
+    if not any(need.wanted.profile for need in parts) or len({need.sort for need in parts}) == 1:
         return True
-    return len({need.sort for need in wanted if need.kind == "mig"}) == 1 or constraints.on_one_gpu(specs, wanted)
+    return constraints.on_one_gpu(specs, wanted) and any(model.layouts(_beside(parts)) for model in models)
+
+
+def _beside(parts: Sequence[needs.Need]) -> str:
+    """Return the profiles of some partitions as those of one GPU."""
+    return devices.BESIDE.join(sorted(need.sort for need in parts for _ in range(need.count)))
 
 
 def _bounded(pod: pods.Pod, limits: claim_drivers.Limits) -> pods.Pod:
@@ -187,9 +222,8 @@ def _of_resources(
 def _together(wanted: Sequence[needs.Need]) -> list[needs.Need]:
     """Return needs in which the partitions count as one, whose profile names them all."""
     parts = [need for need in wanted if need.kind == "mig"]
-    profiles = devices.BESIDE.join(sorted(need.sort for need in parts for _ in range(need.count)))
     closed = tuple(sorted({name for need in parts for name in need.closed}))
-    joined = replace(parts[0], count=1, sort=profiles, models=needs.narrowed(parts), closed=closed)
+    joined = replace(parts[0], count=1, sort=_beside(parts), models=needs.narrowed(parts), closed=closed)
     return [joined, *(need for need in wanted if need.kind != "mig")]
 
 

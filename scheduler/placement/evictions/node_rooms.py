@@ -61,7 +61,8 @@ class NodeRoom:
             return np.minimum(fit.astype(np.int64), self.most)
         usable = device_capacity.usable_gpus(pod, snapshot.topology.width, slice(row, row + 1))
         if pod.kind is requests.RequestKind.MIG:
-            room = partitions.room(pod.partitions[snapshot.topology.shape[row]])[used]
+            tables = partitions.room_by_gpu(pod.layouts[snapshot.topology.shape[row]], len(cut))
+            room = tables[np.arange(len(cut)), used]
             places = np.where((used > 0) | (free == snapshots.FULL), room, 0)
         else:
             places = free // pod.gpu_milli

@@ -71,11 +71,10 @@ def parts_that_fit(places: NDArray[np.integer], pod: demands.Demand, part: Part)
 
 def partitions_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part = ALL) -> Counts:
     """Return how many more partitions of the pod's profile every node holds, in the best order of placing them."""
-    tables = np.stack([partitions.room(placements) for placements in pod.partitions])
     used = snapshot.slices_used[part]
     usable = (used > 0) | (snapshot.gpu_free[part] == snapshots.FULL)
     usable &= usable_gpus(pod, snapshot.topology.width, part)
-    room = tables[snapshot.topology.shape[part, None], used]
+    room = partitions.room_left(pod, snapshot.topology.shape[part], used)
     return np.asarray(np.where(usable, room, 0).sum(axis=1, dtype=np.int32))
 
 

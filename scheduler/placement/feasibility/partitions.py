@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.model import devices
-from scheduler.snapshot import shapes, snapshots
+from scheduler.snapshot import demands, shapes, snapshots
 
 STATES = devices.MEDIA_BIT << 1
 """Masks of used slices: eight memory slices and the media engine."""
@@ -36,6 +36,24 @@ def room(placements: tuple[int, ...]) -> NDArray[np.int32]:
             if not used & mask:
                 most[used] = max(most[used], 1 + most[used | mask])
     return most
+
+
+@lru_cache(maxsize=512)
+def room_by_gpu(layouts: demands.Layouts, width: int) -> NDArray[np.int32]:
+    """Return `room` of each GPU of a node shape, shape (width, 512); 0 for those without the profile."""
+    tables = np.zeros((width, STATES), dtype=np.int32)
+    for among, placements in layouts:
+        tables[[gpu for gpu in range(width) if among >> gpu & 1]] = room(placements)
+    return tables
+
+
+def room_left(pod: demands.Demand, shape: NDArray[np.integer], used: NDArray[np.integer]) -> NDArray[np.int32]:
+    """Return how many instances still fit on each GPU of some nodes, given their shapes (n,) and used slices (n, G)."""
+    if all(len(layouts) < 2 for layouts in pod.layouts):  # as in most fleets; one table for each shape is quicker
+        return np.asarray(np.stack([room(placements) for placements in pod.partitions])[shape[:, None], used])
+    width = used.shape[1]
+    tables = np.stack([room_by_gpu(layouts, width) for layouts in pod.layouts])
+    return np.asarray(tables[shape[:, None], np.arange(width), used])
 
 
 @lru_cache(maxsize=64)
@@ -93,6 +111,13 @@ def choose(
         return None
     *_, gpu, turn = min(keys)
     return gpu, placements[turn]
+
+
+def cost(shape: shapes.NodeShape, used: Sequence[int], place: tuple[int, int]) -> tuple[bool, int, int]:
+    """Return the order of `choose` for a place, ``(GPU, slice mask)``."""
+    gpu, mask = place
+    table = worths(shape)[gpu]
+    return not used[gpu], table[used[gpu]] - table[used[gpu] | mask], gpu
 
 
 def first(used: Sequence[int], usable: int, placements: tuple[int, ...]) -> tuple[int, int] | None:

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from scheduler.model import devices, requests
 from scheduler.placement.feasibility import partitions
 from scheduler.placement.pricing import price_tables, targets
-from scheduler.snapshot import shapes, topologies
+from scheduler.snapshot import demands, shapes, topologies
 
 Ints = NDArray[np.int64]
 Places = tuple[tuple[int, ...], ...]
@@ -110,4 +110,14 @@ def steps(shape: shapes.NodeShape, width: int, placements: tuple[int, ...]) -> t
             if able:
                 chosen = min(able, key=lambda m: worth[used] - worth[used | m])
                 masks[gpu, used], losses[gpu, used] = chosen, worth[used] - worth[used | chosen]
+    return masks, losses
+
+
+@lru_cache(maxsize=256)
+def steps_by_layout(shape: shapes.NodeShape, width: int, layouts: demands.Layouts) -> tuple[Ints, Ints]:
+    """Return `steps`, for each GPU by its own placements."""
+    masks, losses = np.zeros((2, width, partitions.STATES), dtype=np.int64)
+    for among, placements in layouts:
+        gpus = [gpu for gpu in range(width) if among >> gpu & 1]
+        masks[gpus], losses[gpus] = (table[gpus] for table in steps(shape, width, placements))
     return masks, losses

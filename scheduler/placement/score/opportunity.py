@@ -154,7 +154,7 @@ def _partition(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes
     for number, shape in enumerate(s.topology.shapes):
         here = np.flatnonzero(s.topology.shape[nodes] == number)
         if len(here) and w.partitions[number]:
-            masks, losses = partition_prices.steps(shape, s.topology.width, w.partitions[number])
+            masks, losses = partition_prices.steps_by_layout(shape, s.topology.width, w.layouts[number])
             lost[here], cut[here] = _instances(t.partitions[number], masks, losses, s, w, nodes[here])
     total, cpu = s.gpu_free[nodes].sum(axis=1, dtype=np.int64), s.cpu_free[nodes]
     left = total - cut * snapshots.FULL

@@ -143,9 +143,13 @@ def test_all_partitions_of_gpus_that_differ_are_refused() -> None:
         asks(EVERY, of=partitioned(odd=[MIXED, MIXED[1:]]))
 
 
-@pytest.mark.parametrize(("profile", "count"), [("1g.10gb", 4), ("2g.20gb", 1), ("3g.40gb", 2), ("", 1)])
-def test_each_gpu_of_a_node_may_be_partitioned_in_its_own_way_or_be_whole(profile: str, count: int) -> None:
-    fleet = partitioned(odd=[MIXED, MIXED[1:], ()])
+@pytest.mark.parametrize("rule", ["best-subset", "first-fit"])
+@pytest.mark.parametrize(("profile", "count"), [("1g.10gb", 5), ("2g.20gb", 2), ("3g.40gb", 3), ("", 1)])
+def test_each_gpu_of_a_node_may_be_partitioned_in_its_own_way_or_be_whole(
+    profile: str, count: int, rule: scoring_policies.DeviceRule
+) -> None:
+    turned = ("3g.40gb", 9, 0, 4), ("2g.20gb", 14, 4, 2), ("1g.10gb", 19, 6, 1)
+    fleet = partitioned(odd=[MIXED, MIXED[1:], (), turned])
     own, compiled = fleet.machine("odd"), fleet.compile(MUSTER)
     assert own is not None, compiled.rejected
     that = f"device.attributes['gpu.nvidia.com'].profile == '{profile}'"
@@ -153,8 +157,6 @@ def test_each_gpu_of_a_node_may_be_partitioned_in_its_own_way_or_be_whole(profil
     specs, snapshot = {"c": fleets.spec(request)}, snapshots.empty(compiled.topology)
     demand = demands.compile_demand(snapshot.topology, asks(specs["c"], of=fleet))
     assert device_capacity.devices_that_fit(snapshot, demand).tolist() == [count]
-    grants = (
-        device_assignment.Granted(each, []) for each in device_choice.grants(snapshot, demand, 0, count, "first-fit")
-    )
+    grants = (device_assignment.Granted(each, []) for each in device_choice.grants(snapshot, demand, 0, count, rule))
     rows = [device_assignment.assign(specs, fleets.device_classes(), fleet.catalog(), own, each) for each in grants]
     assert len({row.device for each in rows for row in each["c"]}) == count
