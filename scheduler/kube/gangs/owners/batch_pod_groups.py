@@ -38,6 +38,8 @@ NETWORK, POLICIES, CONSTRAINT = "networkTopology", "subGroupPolicy", "topologyCo
 OF_POLICIES = ("name", "labelSelector", "matchLabelKeys")
 """Fields of Volcano that only say which pods are a subgroup."""
 
+SIZE, LEAST_OF_POLICY = "subGroupSize", "minSubGroups"
+
 OWN_WORDS = (names.ROLE, names.RANK, *topology_requests.KEYS)
 """Annotations by which users have said in Muster's words where the pods are to each other."""
 
@@ -79,6 +81,15 @@ class Subgroup:
     def lacks_children(self) -> bool:
         """Return whether it, or one below, needs more children than it has: KAI then waits for more to be listed."""
         return 0 < len(self.children) < self.least or any(child.lacks_children() for child in self.children)
+
+
+@dataclass(frozen=True, slots=True)
+class Policy:
+    """An entry of Volcano's ``subGroupPolicy``: `least` of its subgroups have to start, and each starts with `size` pods."""
+
+    name: str
+    size: int
+    least: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +137,7 @@ class Group:
             levels = {each["name"]: _level(each) for each in listed if each["name"] in inner}
             named = {pod.uid: (self.task_of(pod), levels.get(self.task_of(pod), "")) for pod in members}
         else:
-            named = {pod.uid: _partition(listed, pod) for pod in members}
+            named = {pod.uid: (name, _level(policy)) for pod in members for name, policy in (_partition(listed, pod),)}
         return {uid: outlines.Neighbours(name, level) for uid, (name, level) in named.items() if level}
 
     def _has_own_words(self, members: Iterable[pods.Pod]) -> bool:
@@ -163,7 +174,32 @@ class Group:
         ------
         BadInput
         """
-        return max(1, sum(self.tasks().values()) if self.spec.get("subGroups") else self._written())
+        of_policies = sum(policy.size * policy.least for policy in self.policies())
+        return max(1, of_policies, sum(self.tasks().values()) if self.spec.get("subGroups") else self._written())
+
+    def policies(self) -> list[Policy]:
+        """Return the policies of Volcano that say more than which pods share a domain.
+
+        Raises
+        ------
+        BadInput
+        """
+        return list(filter(None, map(self._policy, self._parts()))) if self.kind == marks.VOLCANO_POD_GROUP else []
+
+    def subgroup_of(self, pod: pods.Pod) -> tuple[str, Policy | None]:
+        """Return the subgroup of a pod with its policy, if that is one of `policies`; otherwise its task.
+
+        Raises
+        ------
+        BadInput
+        """
+        name, item = _partition(self._parts(), pod)
+        return (name, policy) if (policy := self._policy(item)) else (self.task_of(pod), None)
+
+    def _policy(self, item: JsonObject) -> Policy | None:
+        size = max(1, outlines.amount(item.get(SIZE), 1, self.where, f"spec.{POLICIES}[].{SIZE}"))
+        least = outlines.amount(item.get(LEAST_OF_POLICY), 0, self.where, f"spec.{POLICIES}[].{LEAST_OF_POLICY}")
+        return Policy(_policy_name(item), size, least) if item.get("matchLabelKeys") and (size > 1 or least) else None
 
     def tasks(self) -> dict[str, int]:
         """Return the minimum of each task or innermost subgroup; Volcano keeps none where they exceed ``minMember``.
@@ -237,19 +273,24 @@ class Group:
             elif key == NETWORK:
                 yield from () if planned and self.required(members) else (f"spec.{key}",)
             elif key in ("subGroups", POLICIES):
-                others = set(self._unread_of_parts(planned and not self._has_own_words(members)))
+                others = set(self._unread_of_parts(planned, planned and not self._has_own_words(members)))
                 yield from (f"spec.{key}[].{each}" for each in sorted(others - {"parent", *OF_POLICIES, *MINIMUMS}))
             elif key != "minTaskMember":
                 yield f"spec.{key}"
             elif any(value.values()) and not any(self.tasks().values()):
                 yield f"spec.{key} (its sum is above minMember)"
 
-    def _unread_of_parts(self, parted: bool) -> Iterator[str]:
-        """Yield the fields that its parts have, but for the levels that hold where its pods are `parted`."""
+    def _unread_of_parts(self, planned: bool, parted: bool) -> Iterator[str]:
+        """Yield the fields that its parts have, but for sizes where it is `planned`, and levels where it is `parted`."""
         for part in self._parts():
             has_pods = part["name"] in self.tasks() if self.kind == marks.KAI_POD_GROUP else part.get("matchLabelKeys")
             read = parted and has_pods and _level(part)
-            yield from (key for key in part if part[key] and not (read and key in (NETWORK, CONSTRAINT)))
+            held = (
+                *((NETWORK, CONSTRAINT) if read else ()),
+                *((SIZE, LEAST_OF_POLICY) if planned and has_pods else ()),
+            )
+            # The API server writes the size 1 where users write none.
+            yield from (key for key in part if part[key] and key not in held and (key, part[key]) != (SIZE, 1))
             if read and (part.get(CONSTRAINT) or {}).get(PREFERRED):
                 yield f"{CONSTRAINT}.{PREFERRED}"
 
@@ -275,14 +316,18 @@ def _has_level(notes: Mapping[str, str]) -> bool:
     return names.REQUIRED_LEVEL in notes or marks.KUEUE_REQUIRED in notes
 
 
-def _partition(policies: Sequence[JsonObject], pod: pods.Pod) -> tuple[str, str]:
-    """Return name and level of a pod's subgroup in Volcano, by the first policy whose labels it has; "" for none."""
+def _partition(policies: Sequence[JsonObject], pod: pods.Pod) -> tuple[str, JsonObject]:
+    """Return name and policy of a pod's subgroup in Volcano, by the first policy whose labels it has; "" for none."""
     for policy in policies:
         values = [pod.labels.get(key, "") for key in policy.get("matchLabelKeys") or ()]
         wanted = node_selection.label_requirements(policy.get("labelSelector") or {})
         if values and all(values) and all(each.holds(pod.labels.get(each.key)) for each in wanted):
-            return "-".join((str(policy.get("name") or "subgroup"), *values)), _level(policy)
-    return "", ""
+            return "-".join((_policy_name(policy), *values)), policy
+    return "", {}
+
+
+def _policy_name(policy: JsonObject) -> str:
+    return str(policy.get("name") or "subgroup")
 
 
 def of(pod: pods.Pod, objects: outlines.Objects) -> Group | None:

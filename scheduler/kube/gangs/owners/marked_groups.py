@@ -157,6 +157,9 @@ def _needs(identity: observed_gangs.Identity, members: Sequence[pods.Pod], objec
     if root := group.subgroups():
         chosen = task_minimums.of_subgroups(root, group.task_of, members, beside)
         return Needs(max(1, chosen.least - placed), tasks=chosen, beside=beside)
+    if group.policies():
+        chosen = task_minimums.of_policies(group, members, beside)
+        return Needs(max(1, max(group.least(), chosen.least) - placed), tasks=chosen, beside=beside)
     noun, minimums = "subgroup" if group.kind == marks.KAI_POD_GROUP else "task", group.tasks()
     tasks = task_minimums.Tasks(noun, minimums, group.task_of) if minimums else None
     return Needs(max(1, group.least() - placed), tasks=tasks, beside=beside)
@@ -288,7 +291,7 @@ def _unread_fields(
     try:
         members = [member.pod for member in workload.members]
         fields = list(group.unread(workload.identity.kind == marks.MARKED_GROUP, members))
-        if workload.share is not None and any(group.tasks().values()):
+        if workload.share is not None and (any(group.tasks().values()) or group.policies()):
             fields.append("the minimums of its parts, but only their sum")
     except ValueError:
         return  # the gang is refused for it

@@ -32,6 +32,8 @@ class Tasks:
         Parts without which the group may start.
     short : frozenset of str
         Parts that the group does not need, and that lack pods for their minimums: those that exist are not in its gang.
+    nouns : Mapping
+        What its scheduler calls those parts that are no `noun`.
     """
 
     noun: str
@@ -40,6 +42,7 @@ class Tasks:
     awaited: Mapping[str, str] = field(default_factory=dict)
     optional: frozenset[str] = frozenset()
     short: frozenset[str] = frozenset()
+    nouns: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def least(self) -> int:
@@ -61,7 +64,8 @@ def applied(whole: outlines.GangOutline, tasks: Tasks | None, beside: Iterable[p
     part = replace(part, optional_tasks=tasks.optional)
     lacks = needs - Counter(map(tasks.of, living))
     words = ", ".join(
-        tasks.awaited.get(name) or f"{_some_of(lacks[name], tasks.minimums[name])} of {tasks.noun} {name}"
+        tasks.awaited.get(name)
+        or f"{_some_of(lacks[name], tasks.minimums[name])} of {tasks.nouns.get(name, tasks.noun)} {name}"
         for name in sorted(lacks)
     )
     if any(pod.released for pod in living):
@@ -81,8 +85,18 @@ def lacking(tasks: Tasks | None, members: Iterable[pods.Pod], beside: Iterable[p
     """Return by how many pods the tasks of a group are below their minimums."""
     if tasks is None:
         return 0
-    there = [pod for pod in members if not pod.gone or outlines.has_succeeded(pod)]
-    return (Counter(tasks.minimums) - Counter(map(tasks.of, (*there, *(pod for pod in beside if pod.place))))).total()
+    return (Counter(tasks.minimums) - Counter(map(tasks.of, _counting(members, beside)))).total()
+
+
+def _counting(members: Iterable[pods.Pod], beside: Iterable[pods.Pod]) -> list[pods.Pod]:
+    """Return the pods that count for the minimums of a group."""
+    there = (pod for pod in members if not pod.gone or outlines.has_succeeded(pod))
+    return [*there, *(pod for pod in beside if pod.place)]
+
+
+def _has_started(pod: pods.Pod) -> bool:
+    """Return whether the subgroup of a pod has started; a pod without devices gets its node whether or not that has room."""
+    return pod.released or bool(pod.node and pod.claims)
 
 
 def _only_spare_wait(living: Sequence[pods.Pod], needs: Counter[str], tasks: Tasks) -> bool:
@@ -103,11 +117,8 @@ def of_subgroups(
     Needed are those that have started, then those that lack the fewest pods, the smallest first. One with several
     innermost subgroups is needed as soon as it has its pods: nothing lets several roles join together.
     """
-    there = [pod for pod in members if not pod.gone or outlines.has_succeeded(pod)]
-    placed = [pod for pod in beside if pod.place]
-    has = Counter(map(of, (*there, *placed)))
-    # A pod without devices gets its node whether or not its subgroup has room.
-    started = {of(pod) for pod in (*there, *placed) if pod.released or (pod.node and pod.claims)}
+    there = _counting(members, beside)
+    has, started = Counter(map(of, there)), set(map(of, filter(_has_started, there)))
 
     def lacks(group: batch_pod_groups.Subgroup) -> int:
         if not group.children:
@@ -143,6 +154,64 @@ def of_subgroups(
         minimums[first] = next(each.least for each in root.innermost() if each.name == first)
         short.remove(first)
     return Tasks("subgroup", minimums, of, optional=frozenset(optional), short=frozenset(short))
+
+
+def of_policies(group: batch_pod_groups.Group, members: Sequence[pods.Pod], beside: Iterable[pods.Pod]) -> Tasks:
+    """Return the subgroups of a PodGroup of Volcano, and the tasks of its other pods.
+
+    Needed are those that have started, then those that lack the fewest pods, until ``minSubGroups``, ``minTaskMember``
+    and ``minMember`` are reached.
+
+    Raises
+    ------
+    BadInput
+    """
+    there = _counting(members, beside)
+    named = {pod.uid: group.subgroup_of(pod) for pod in there}
+
+    def of(pod: pods.Pod) -> str:
+        return (named.get(pod.uid) or group.subgroup_of(pod))[0]
+
+    policies = {name: policy for name, policy in named.values() if policy}
+    has, started = Counter(map(of, there)), set(map(of, filter(_has_started, there)))
+    task_of = {of(pod): group.task_of(pod) for pod in there}
+    tasks, wanted = Counter(group.tasks()), Counter({policy: policy.least for policy in group.policies()})
+    others = Counter({name: count for name, count in has.items() if name not in policies})
+    needed: dict[str, int] = {}
+
+    def order(name: str) -> tuple[bool, int, list[str | int]]:
+        return name not in started, max(0, policies[name].size - has[name]), ranks.by_numbers(name)
+
+    def take(name: str, count: int) -> None:
+        needed[name] = needed.get(name, 0) + count
+        tasks[task_of[name]] -= count
+
+    in_turn = sorted(policies, key=order)
+    for name in in_turn:
+        if name in started or wanted[policies[name]] > 0 or tasks[task_of[name]] > others[task_of[name]]:
+            take(name, policies[name].size)
+            wanted[policies[name]] -= 1
+    for name in tuple(needed):  # a subgroup may have more pods than its size
+        take(name, max(0, min(has[name] - needed[name], tasks[task_of[name]] - others[task_of[name]])))
+    awaited = {}
+    for policy, count in (+wanted).items():
+        # Volcano's Jobs call a policy after its task.
+        task = next((task_of[name] for name in in_turn if policies[name] == policy), policy.name)
+        task_of[name := f"{policy.name} to come"] = task
+        take(name, count * policy.size)
+        awaited[name] = f"{reasons.counted(count, 'more subgroup')} of policy {policy.name}"
+    for name in in_turn:
+        if name not in needed and sum(needed.values()) + (others | +tasks).total() < group.least():
+            take(name, policies[name].size)
+    rest = {name: policy.size for name, policy in policies.items() if name not in needed}
+    short = {name for name, size in rest.items() if has[name] < size}
+    optional = {name: size for name, size in rest.items() if name not in short}
+    if (living := {of(pod) for pod in members if not pod.gone}) and living <= short:  # or the gang would count as ended
+        needed[min(living)] = rest[min(living)]
+        short.remove(min(living))
+    minimums = {**+tasks, **needed, **optional}
+    nouns = dict.fromkeys(tasks, "task")
+    return Tasks("subgroup", minimums, of, awaited, frozenset(optional), frozenset(short), nouns)
 
 
 def of_ray(members: Sequence[pods.Pod], least: int) -> Tasks | None:

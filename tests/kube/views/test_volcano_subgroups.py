@@ -1,0 +1,102 @@
+"""Subgroups of a PodGroup of Volcano start whole, and the numbers of its tiers mean what its HyperNodes say."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from scheduler.apiserver.json_objects import JsonDict
+from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.gangs.owners import marked_groups
+from tests.kube.days import test_later_runs, towns
+from tests.kube.gangs import bodies
+from tests.kube.views.test_batch_pod_groups import (
+    PARTITION,
+    STORAGE,
+    VOLCANO,
+    group,
+    make,
+    marked,
+    needed,
+    of_subgroup,
+    said,
+    serve,
+    started,
+    tier,
+)
+
+
+def sized(size: int, least: int, members: int = 1, **more: JsonDict) -> JsonDict:
+    policy = {"name": "t", "matchLabelKeys": [PARTITION], "subGroupSize": size, "minSubGroups": least}
+    return {"minMember": members, "subGroupPolicy": [policy], **more}
+
+
+def seen(spec: JsonDict, subgroups: str) -> observed_gangs.ObservedGang:
+    """Return the gang with a pod for each letter, which is its subgroup; ``m`` is a task of none."""
+    cluster = bodies.Cluster(group(VOLCANO, spec))
+    marks = (marked(VOLCANO, "m") if name == "m" else of_subgroup(VOLCANO, name) for name in subgroups)
+    whole = cluster.gang(*(bodies.pod(f"{subgroups[index]}-{index}", **each) for index, each in enumerate(marks)))
+    assert not any(marked_groups.unread(whole, cluster.find))
+    return whole
+
+
+@pytest.mark.parametrize(
+    ("spec", "subgroups", "wanted"),
+    [
+        (sized(2, 2), "001122", "0011"),
+        (sized(2, 2), "01122", "1122"),
+        (sized(2, 0), "0011", "00"),
+        (sized(2, 1, 3), "001122", "0011"),
+        (sized(2, 1, 5), "000111", "00011"),
+        (sized(1, 2), "0011", "01"),
+        (sized(2, 0, 5, minTaskMember={"t": 4, "m": 1}), "001122mm", "0011m"),
+        (sized(2, 0, 6, minTaskMember={"t": 6}), "000111", "000111"),
+    ],
+)
+def test_a_group_needs_whole_subgroups(spec: JsonDict, subgroups: str, wanted: str) -> None:
+    assert needed(seen(spec, subgroups)) == wanted
+
+
+@pytest.mark.parametrize(
+    ("spec", "subgroups", "awaited"),
+    [
+        (sized(2, 2), "0001", "1 of 2 pods of subgroup t-1"),
+        (sized(2, 3), "0000", "2 more subgroups of policy t"),
+        (sized(2, 2, 4, minTaskMember={"t": 4}), "00", "1 more subgroup of policy t"),
+        (sized(2, 1, 3, minTaskMember={"t": 2, "m": 1}), "0011", "1 pod of task m"),
+    ],
+)
+def test_a_group_waits_for_the_pods_of_its_subgroups(spec: JsonDict, subgroups: str, awaited: str) -> None:
+    whole = seen(spec, subgroups)
+    assert not whole.complete and whole.waiting_for.partition(";")[0] == awaited
+
+
+@pytest.mark.parametrize("level", [{}, tier("rack")])
+def test_further_subgroups_join_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, level: JsonDict) -> None:
+    def create(town: towns.Town, *names: str) -> None:
+        for name in names:
+            make(town, name, of_subgroup(VOLCANO, name[0]))
+
+    async def play(town: towns.Town) -> None:
+        await serve(town, VOLCANO)
+        town.submit(towns.Gang("other", "bare", 1, 8))
+        spec = sized(2, 1, 2)
+        spec["subGroupPolicy"][0] |= level
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": spec})
+        create(town, "0-a", "1-a")
+        await asyncio.sleep(40)
+        assert not started(town), "minMember is reached, but no subgroup is whole"
+        create(town, "1-b")
+        await asyncio.sleep(40)
+        assert started(town) == "11"
+        create(town, "0-b")
+        await asyncio.sleep(40)
+        await town.restart()
+        await asyncio.sleep(40)
+        assert started(town) == "11", "one node is free, and subgroup 0 needs two"
+        for pod in town.pods("other"):
+            town.delete("pods", pod["metadata"]["name"])
+        await asyncio.sleep(60)
+        assert started(town) == "0011" and "does not read" not in said(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
