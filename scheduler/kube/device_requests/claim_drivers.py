@@ -5,7 +5,7 @@ pinned to. The plan takes only nodes that publish such devices, and puts no more
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import cast
 
@@ -49,12 +49,23 @@ def split(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> tu
             left[name] = spec
         elif foreign:
             ours = next(choice for choice in asked if choice not in foreign)
-            raise needs.RequestError(
-                f"claim {name}",
-                f"request {ours.name} is for devices that Muster plans and request {foreign[0].name} for those of another "
-                "driver; a claim is allocated whole, by one scheduler: use a claim for each driver",
-            )
+            raise needs.RequestError(f"claim {name}", _of_two_drivers(spec, foreign, ours))
     return {name: spec for name, spec in specs.items() if name not in left}, left
+
+
+def _of_two_drivers(spec: claims.Spec, foreign: Sequence[claims.Request], ours: claims.Request) -> str:
+    """Say why a claim for devices of Muster's and of another driver is refused, and what to write instead."""
+    remedy, other = "use a claim for each driver", foreign[0]
+    if spec.constraints:
+        remedy += "; no constraint can then tie the devices of one to those of the other"
+    for request in spec.requests:
+        theirs = [choice for choice in request.alternatives if choice in foreign]
+        if theirs and (own := [choice for choice in request.alternatives if choice not in foreign]):
+            ours, other, remedy = own[0], theirs[0], "keep only the alternatives of one driver in firstAvailable"
+    return (
+        f"request {ours.name} is for devices that Muster plans and request {other.name} for those of another driver; "
+        f"Muster allocates a claim whole, and no devices of other drivers: {remedy}"
+    )
 
 
 @dataclass(frozen=True, slots=True)

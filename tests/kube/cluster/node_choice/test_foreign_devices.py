@@ -204,3 +204,25 @@ async def test_the_first_pod_of_a_shared_claim_searches_no_nodes_that_have_no_mo
     await home.create(*(with_port(f"w-{i}", "four", resourceClaimName="p") for i in range(3)))
     await home.start()
     assert searched == {(await pinned(home, "w-0"),)}
+
+
+GPU, PORT = {"name": "gpu", "deviceClassName": "gpu.muster.dev"}, {"name": "port", "deviceClassName": DRIVER}
+BOTH = [{"name": each["name"], "exactly": {"deviceClassName": each["deviceClassName"]}} for each in (GPU, PORT)]
+
+
+@pytest.mark.parametrize(
+    ("devices", "remedy"),
+    [
+        ({"requests": BOTH}, "use a claim for each driver"),
+        ({"requests": BOTH, "constraints": [{"matchAttribute": "resource.kubernetes.io/pcieRoot"}]}, "no constraint"),
+        ({"requests": [{"name": "any", "firstAvailable": [GPU, PORT]}]}, "keep only the alternatives of one driver"),
+    ],
+)
+async def test_a_claim_for_two_drivers_is_refused_with_its_remedy(
+    home: live.Cluster, devices: dict[str, Any], remedy: str
+) -> None:
+    await ports(home, (await nodes(home))[0], 1)
+    await home.create(live.template("both", 1) | {"spec": {"spec": {"devices": devices}}})
+    await home.start()
+    await waits(home, live.pod("p", claim="both"), remedy)
+    assert not any((await home.claims()).values())
