@@ -66,8 +66,8 @@ LWS_SUBGROUP_EXCLUSIVE = "leaderworkerset.sigs.k8s.io/subgroup-exclusive-topolog
 RAY_OWNER = "ray.io/originated-from-crd"
 RAY_NODE = "ray.io/node-type"
 RAY_GROUP = "ray.io/group"
-RAY_SUBMITTER = "submitter"
-"""The task group of YuniKorn for the pod that submits a RayJob."""
+RAY_SUBMITTER = "submittergroup"
+"""KubeRay's task group of YuniKorn for the pod that submits a RayJob; Kueue calls its pod set otherwise."""
 
 # Owners of pods that run until somebody removes them.
 SERVICES = ("ReplicaSet", "StatefulSet", "Sandbox")

@@ -281,7 +281,8 @@ def test_pods_of_a_task_group_that_is_not_listed_are_told_and_start_without_othe
 
 
 def test_the_cluster_of_a_ray_job_does_not_wait_for_its_submitter() -> None:
-    minimums, claims = {"headgroup": 1, "gpus": 1, "submitter": 1}, (pods.ClaimRef("devices", "claim"),)
+    """The names of head and submitter are those of ``utils/constant.go`` in KubeRay 1.5 to 1.7."""
+    minimums, claims = {"headgroup": 1, "gpus": 1, "submittergroup": 1}, (pods.ClaimRef("devices", "claim"),)
     head, worker = (
         bodies.pod(kind, annotations=tasks(own, **minimums), labels={marks.RAY_NODE: kind}, claims=claims)
         for kind, own in (("head", "headgroup"), ("worker", "gpus"))
