@@ -128,7 +128,7 @@ def choices_of(
     least = sum(fewest)
     if least > MAX_RESULTS:
         raise RequestError(f"claim {name}", f"{least} devices, a claim can have {MAX_RESULTS}: use several claims")
-    # The API server takes no longer allocation, so kube-scheduler too passes over such nodes and alternatives.
+    # The API server takes no longer allocation. kube-scheduler passes over such an alternative, but fails on such a node.
     return tuple(
         tuple(need for need in choices if least - own + need.rows <= MAX_RESULTS)
         for choices, own in zip(each, fewest, strict=True)
