@@ -295,7 +295,8 @@ def _flavored(
     for name, added in workload.additions:
         if name == podset.name:
             nodes = node_selection.both(nodes, added)
-    return replace(asked, nodes=nodes)
+    alternatives = tuple(_flavored(each, podset, workload, view) for each in asked.alternatives)
+    return replace(asked, nodes=nodes, alternatives=alternatives)
 
 
 def _of_owner(

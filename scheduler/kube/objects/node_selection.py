@@ -73,11 +73,11 @@ def tolerations(items: Any) -> tuple[node_admission.Toleration, ...]:
 
 
 def both(admission: node_admission.Admission, other: node_admission.Admission) -> node_admission.Admission:
-    """Return what two objects ask of one pod together; only the first may have an affinity."""
-    return node_admission.Admission(
-        tuple(sorted({*admission.selector, *other.selector})),
-        admission.terms,
-        tuple(sorted({*admission.tolerations, *other.tolerations})),
+    """Return what two objects ask of one pod together; the second has only a selector and tolerations."""
+    return replace(
+        admission,
+        selector=tuple(sorted({*admission.selector, *other.selector})),
+        tolerations=tuple(sorted({*admission.tolerations, *other.tolerations})),
     )
 
 
