@@ -1,7 +1,7 @@
 """Keeps devices for gangs whose pods do not exist yet, as Kueue's admission check asks."""
 
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 
 from scheduler.gang import events, replacements
@@ -14,6 +14,9 @@ from scheduler.kube.reports import reservation_answer, true_reasons
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.views import remade_gangs
 from scheduler.model import gangs, names, reasons
+from scheduler.placement import placements
+from scheduler.placement.packing import assigned_domains
+from scheduler.snapshot import admissions, snapshots
 
 ASKS_AGAIN_S = 60.0
 """Kueue has asked again so long after a Retry, unless the Workload has got no quota since."""
@@ -205,8 +208,6 @@ class ReservationRequests:
                 self.core.executor.answer(reserver, reservation_answer.Wait(gang.growth))
                 return
         gang.reserved_by(reserver)
-        if gang.plan is None:
-            gang.admitted_as = workload.gang
         refusal = true_reasons.why(self.core.machine, gang.key)
         if gang.placement is not None:
             self.core.executor.reserved(gang, more)
@@ -236,10 +237,10 @@ class ReservationRequests:
         """
         if gang.plan is None or gang.placement is None or workload.gang is None or gang.runs_in(gang.workload):
             return False
-        lost = any(self.core.known.live.node(pod.node) is None for pod in gang.plan.pods)
-        # Pods that are read without their admission name the same places in other words: by their node selectors.
-        admitted = gang.admitted_as if gang.admitted_as and gang.admitted_as.size == gang.placement.gang.size else None
-        return lost or _demands(workload.gang) not in map(_demands, filter(None, (gang.placement.gang, admitted)))
+        holding = self.core.holding(gang)
+        if holding is None or any(self.core.known.live.node(pod.node) is None for pod in gang.plan.pods):
+            return True
+        return not _suits(holding.placement, workload.gang, self.core.machine.open_to(workload.gang))
 
     def _more(self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> int:
         """Return how many more pods are asked for than run; 0 for a gang that does not run."""
@@ -292,9 +293,35 @@ def _is_superseded(gang: tracked_gangs.TrackedGang, workload: observed_gangs.Obs
     return bool(gang.reserver) and gang.plan is None and asked != workload.gang
 
 
-def _demands(gang: gangs.Gang) -> tuple[object, ...]:
-    """Return what an admission can change: domains, counts, and the nodes of flavours."""
-    return gang.within, *((role.count, role.places, role.request.nodes) for role in gang.roles)
+def _suits(held: placements.Placement, asked: gangs.Gang, room: snapshots.Snapshot) -> bool:
+    """Return whether each rank of an admission may have the node and the devices that this rank holds.
+
+    The two gangs can't be compared: pods name their places by node selectors, and an admission by flavours and domains.
+    """
+    fleet = room.topology
+    if _devices(held.gang) != _devices(asked) or assigned_domains.broken(fleet, asked, held.grants):
+        return False
+    fit = {wanted: admissions.admitted(fleet, wanted).lasting & room.up for wanted in admissions.asked_by(asked)}
+    picks = held.choices or (0,) * len(held.grants)
+    for (_, role, _), grant, pick, place in zip(asked.ranks(), held.grants, picks, _places(asked), strict=False):
+        request = (role.request, *role.request.alternatives)[pick]
+        assigned = (admissions.rows_of(fleet, domain) for domain in (asked.within, place) if domain)
+        if not (fit[request.nodes][grant.node] and all(at and at.start <= grant.node < at.stop for at in assigned)):
+            return False
+    return True
+
+
+def _devices(gang: gangs.Gang) -> list[object]:
+    """Return by rank which devices a pod asks for, in each of its alternatives."""
+    ways = ((role.request, *role.request.alternatives) for _, role, _ in gang.ranks())
+    return [[(way.gpus, way.gpu_milli, way.mig, way.nics) for way in own] for own in ways]
+
+
+def _places(gang: gangs.Gang) -> Iterator[str]:
+    """Yield by rank the domain that is assigned to a pod, "" for none."""
+    for role in gang.roles:
+        for place in role.places or (gangs.Place("", role.count),):
+            yield from [place.domain] * place.count
 
 
 def _held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None, suspended: bool) -> str:

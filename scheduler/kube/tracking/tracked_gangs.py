@@ -14,7 +14,6 @@ from scheduler.apiserver.json_objects import JsonDict
 from scheduler.kube.gangs import observed_gangs, plans
 from scheduler.kube.gangs.owners import namesakes
 from scheduler.kube.objects import pods
-from scheduler.model import gangs
 from scheduler.placement import placements
 
 
@@ -76,8 +75,6 @@ class TrackedGang:
         Whether its owner recreates it as another gang, see `ObservedGang.renamed`; kept when the pod is gone.
     last_pod : Pod or None
         One of the pods that it had last, which names its Workload of Kueue; kept when all are gone.
-    admitted_as : Gang or None
-        What Kueue's admission check kept devices for, before its pods got them.
     invalid : bool
         Whether it is rejected for a contradiction, or an object that does not exist: that can be mended.
     lacks : bool
@@ -172,7 +169,6 @@ class TrackedGang:
     nodeless: frozenset[str] = field(default=frozenset(), kw_only=True)
     stranded_since: dict[str, float] = field(default_factory=dict)
     last_pod: pods.Pod | None = field(default=None, kw_only=True)
-    admitted_as: gangs.Gang | None = field(default=None, kw_only=True)
 
     @property
     def key(self) -> str:

@@ -1,6 +1,7 @@
 """Kueue admits a Workload again while its last pods still end, or admits pods that somebody else holds back."""
 
 import uuid
+from typing import Any
 
 import pytest
 
@@ -19,10 +20,36 @@ from tests.patience import until
 
 __all__ = ["home"]
 
+RING = "default/job-ring"
 
-@pytest.mark.parametrize("read_between", [False, True])
-@pytest.mark.parametrize("change", ["none", "host", "flavor"])
-async def test_the_check_answers_for_the_new_admission(home: live.Cluster, change: str, read_between: bool) -> None:
+
+async def ends_slowly(home: live.Cluster, pods: int, between: str) -> None:
+    """Take the quota from the Job ``ring``, and delete its pods; `between` says who reads them without an admission."""
+    own = [paths.of("v1", "pods", "default", f"ring-{index}") for index in range(pods)]
+    await home.bound(*(f"ring-{index}" for index in range(pods)))
+    for pod in own:
+        await home.api.patch(pod, {"metadata": {"finalizers": ["test.example/ends-slowly"]}}, client.MERGE)
+    await test_kueue_whole.evict(home, "ring")
+    if between == "a new leader":
+        await home.stop()
+        await home.start()
+    tracked = test_kueue_whole.shell(home).tracked
+
+    async def unassigned() -> bool:
+        await home.api.patch(own[0], {"metadata": {"labels": {"touched": uuid.uuid4().hex}}}, client.MERGE)
+        placement = tracked[RING].placement if RING in tracked else None
+        return bool(placement) and not placement.gang.within and not any(role.places for role in placement.gang.roles)
+
+    if between != "nobody":
+        await home.until(unassigned)
+    for pod in own:
+        await home.api.delete(pod, grace_s=600)
+    await until(lambda: all(member.pod.deleting for member in tracked[RING].workload.members))
+
+
+@pytest.mark.parametrize("between", ["nobody", "the leader", "a new leader"])
+@pytest.mark.parametrize("change", ["none", "host", "flavor", "wider flavor"])
+async def test_the_check_answers_for_the_new_admission(home: live.Cluster, change: str, between: str) -> None:
     """A gang that is read between two admissions has its host in its pods' selector, not in an assignment."""
     first, second, *_ = await nodes(home)
     for node in (first, second):
@@ -30,11 +57,11 @@ async def test_the_check_answers_for_the_new_admission(home: live.Cluster, chang
             home, "resourceflavors", "ResourceFlavor", node, {"nodeLabels": {test_kueue_whole.HOST: node}}
         )
 
-    async def admit(node: str) -> str:
+    async def admit(where: str) -> str:
         await (
-            test_kueue_whole.admit(home, "ring", 1, flavor=node)
-            if change == "flavor"
-            else test_kueue_whole.admit(home, "ring", 1, {node: 1})
+            test_kueue_whole.admit(home, "ring", 1, flavor=where)
+            if "flavor" in change
+            else test_kueue_whole.admit(home, "ring", 1, {where: 1})
         )
         return str((await test_kueue_whole.state(home, "ring", "Ready"))["message"])
 
@@ -42,26 +69,81 @@ async def test_the_check_answers_for_the_new_admission(home: live.Cluster, chang
     owner = await test_kueue_whole.job(home, "ring", 1)
     assert first in await admit(first)
     await test_kueue_whole.come(home, owner, 1, nodeSelector={test_kueue_whole.HOST: first})
-    await home.bound("ring-0")
-    pod = paths.of("v1", "pods", "default", "ring-0")
-    await home.api.patch(pod, {"metadata": {"finalizers": ["test.example/ends-slowly"]}}, client.MERGE)
-    await test_kueue_whole.evict(home, "ring")
-
-    async def unassigned() -> bool:
-        await home.api.patch(pod, {"metadata": {"labels": {"touched": uuid.uuid4().hex}}}, client.MERGE)
-        return not test_kueue_whole.shell(home).tracked["default/job-ring"].placement.gang.within
-
-    if read_between:
-        await home.until(unassigned)
-    await home.api.delete(pod, grace_s=600)
-
-    async def ends() -> bool:
-        return bool(test_kueue_whole.shell(home).tracked["default/job-ring"].workload.members[0].pod.deleting)
-
-    await home.until(ends)
-    wanted = first if change == "none" else second
-    assert wanted in await admit(wanted)
+    await ends_slowly(home, 1, between)
+    wanted = second if change in ("host", "flavor") else first
+    assert wanted in await admit("plain" if change == "wider flavor" else wanted)
     assert test_kueue_whole.placed(home, "ring") == [wanted]
+
+
+@pytest.mark.parametrize("between", ["nobody", "a new leader"])
+@pytest.mark.parametrize("last", [1, 2])
+async def test_each_rank_has_to_be_on_its_newly_assigned_host(home: live.Cluster, last: int, between: str) -> None:
+    """The pod of the first rank still has its devices, so a gang that moves has to wait for it."""
+    hosts = await nodes(home)
+    await home.start()
+    owner = await test_kueue_whole.job(home, "ring", 2)
+    await test_kueue_whole.admit(home, "ring", 2, dict.fromkeys(hosts[:2], 1))
+    await test_kueue_whole.state(home, "ring", "Ready")
+    for index in range(2):
+        pod = indexed(f"ring-{index}", owner, index)
+        pod["spec"]["nodeSelector"] = {test_kueue_whole.HOST: hosts[index]}
+        pod["metadata"]["annotations"]["kueue.x-k8s.io/workload"] = "job-ring"
+        pod["metadata"].setdefault("labels", {})["kueue.x-k8s.io/podset"] = "main"
+        await home.create(pod)
+    await home.api.patch(paths.of("batch/v1", "jobs", "default", "ring"), {"spec": {"suspend": False}}, client.MERGE)
+    await ends_slowly(home, 2, between)
+    await test_kueue_whole.admit(home, "ring", 2, {hosts[0]: 1, hosts[last]: 1})
+    if last == 1:
+        await test_kueue_whole.state(home, "ring", "Ready")
+        assert test_kueue_whole.placed(home, "ring") == hosts[:2]
+    else:
+        assert hosts[0] in (await home.until(status(home, "job-ring", serving.ENDING)))["message"]
+
+
+@pytest.mark.parametrize("spec", [{"unschedulable": True}, {"taints": [{"key": "repair", "effect": "NoSchedule"}]}])
+async def test_a_node_that_has_closed_is_no_place_for_the_next_pods(home: live.Cluster, spec: dict[str, Any]) -> None:
+    await home.start()
+    owner = await test_kueue_whole.job(home, "ring", 1)
+    await test_kueue_whole.admit(home, "ring", 1)
+    await test_kueue_whole.state(home, "ring", "Ready")
+    await test_kueue_whole.come(home, owner, 1)
+    closed = (await home.bound("ring-0"))["ring-0"]
+    await home.api.patch(paths.of("v1", "nodes", "", closed), {"spec": spec}, client.MERGE)
+    await ends_slowly(home, 1, "nobody")
+    await test_kueue_whole.admit(home, "ring", 1)
+    await test_kueue_whole.state(home, "ring", "Ready")
+    assert test_kueue_whole.placed(home, "ring") != [closed]
+
+
+async def test_the_flavour_holds_for_each_alternative_of_a_claim(home: live.Cluster) -> None:
+    """The other nodes have room for the second choice, but Kueue will not let the pod go there."""
+    either = live.template("either", 8)
+    [request] = either["spec"]["spec"]["devices"]["requests"]
+    exact = request.pop("exactly")
+    request["firstAvailable"] = [exact | {"name": "all"}, exact | {"name": "half", "count": 4}]
+    await home.create(either, live.pod("other"))
+    await home.start()
+    full = {test_kueue_whole.HOST: (await home.bound("other"))["other"]}
+    await test_kueue_whole.create(home, "resourceflavors", "ResourceFlavor", "full", {"nodeLabels": full})
+    await test_kueue_whole.job(home, "ring", 1, resourceClaims=live.pod("x", claim="either")["spec"]["resourceClaims"])
+    await test_kueue_whole.admit(home, "ring", 1, flavor="full")
+    assert await test_kueue_whole.says(home, "ring", " ") == "Retry"
+
+
+async def test_a_flavour_leaves_a_pod_its_choice_of_gpus_and_its_wishes(home: live.Cluster) -> None:
+    third = {"cel": {"expression": 'device.attributes["gpu.muster.dev"].index == 3'}}
+    await home.create(live.template("third", 1, selectors=[third]))
+    wished = (await nodes(home))[-1]
+    term = {"matchExpressions": [{"key": test_kueue_whole.HOST, "operator": "In", "values": [wished]}]}
+    wish = {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, "preference": term}]}}
+    await home.start()
+    claims = live.pod("x", claim="third")["spec"]["resourceClaims"]
+    await test_kueue_whole.job(home, "one", 1, resourceClaims=claims, affinity=wish)
+    await test_kueue_whole.admit(home, "one", 1)
+    await test_kueue_whole.state(home, "one", "Ready")
+    await test_kueue_whole.job(home, "four", 4, resourceClaims=claims)
+    await test_kueue_whole.admit(home, "four", 4)
+    assert (await test_kueue_whole.says(home, "four", " "), test_kueue_whole.placed(home, "one")) == ("Retry", [wished])
 
 
 async def test_a_gate_of_another_owner_is_not_blamed_on_kueue(
