@@ -1,0 +1,1 @@
+"""Tests of the objects that own or group pods."""
