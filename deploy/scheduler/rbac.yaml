@@ -66,6 +66,10 @@ rules:
   - apiGroups: [scheduling.x-k8s.io, scheduling.sigs.k8s.io, scheduling.volcano.sh, scheduling.run.ai]
     resources: [podgroups]
     verbs: [list, watch]
+  # The tier that a PodGroup of Volcano names by its number.
+  - apiGroups: [topology.volcano.sh]
+    resources: [hypernodes]
+    verbs: [list, watch]
   # The priority that a PodGroup of Volcano or KAI names.
   - apiGroups: [scheduling.k8s.io]
     resources: [priorityclasses]

@@ -54,12 +54,15 @@ class GangIndex:
         Gangs that ask for what each node has another number of: all devices of a node, or those of other drivers.
     objects : callable
         Finds the objects of `GROUPS`.
+    tiers : Counter of (int, str)
+        Volcano's HyperNodes by number and name of their tiers.
     """
 
     dirty: dict[str, observed_gangs.Identity] = field(default_factory=dict)
     sensitive: set[str] = field(default_factory=set)
     by_node: set[str] = field(default_factory=set)
     objects: outlines.Objects = nothing
+    tiers: Counter[tuple[int, str]] = field(default_factory=Counter)
     starting: dict[str, dict[str, pods.Pod]] = field(default_factory=dict)
     _grouped: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _sharing: dict[mirror.Key, Counter[str]] = field(default_factory=dict)
@@ -99,13 +102,25 @@ class GangIndex:
             case kind if kind == "podgroups.x-k8s.io" or kind in BATCH_GROUPS.values():
                 self._pod_group(change)
             case "priorityclasses":  # a PodGroup may name it
-                self._mark(sorted({self._identity[key].key for keys in self._grouped.values() for key in keys}))
+                self._mark_grouped()
+            case "hypernodes":
+                self._hyper_node(change)
             case "statefulsets" if change.before is not None and change.before != change.after:
                 self._mark(self._ending_in(change.key[0]))
             case "revisions":
                 self._revision(change)
             case kind if kind in OWNERS:
                 self._mark(self._named.get(change.key, ()))
+
+    def _mark_grouped(self) -> None:
+        self._mark(sorted({self._identity[key].key for keys in self._grouped.values() for key in keys}))
+
+    def _hyper_node(self, change: mirror.Change) -> None:
+        """Count a HyperNode; the first and the last of a tier may change what the number in a PodGroup means."""
+        before = self.tiers
+        self.tiers = before + Counter(filter(None, [change.after])) - Counter(filter(None, [change.before]))
+        if self.tiers.keys() != before.keys():
+            self._mark_grouped()
 
     def served(self, kind: str) -> None:
         """Take note that a kind is watched from now on, or no more: pods that name such a PodGroup may be other gangs."""

@@ -121,6 +121,9 @@ KINDS = (
     mirror.Kind(
         "priorityclasses", _each("scheduling.k8s.io", "priorityclasses", "v1"), batch_pod_groups.read_class, spare=True
     ),
+    mirror.Kind(
+        "hypernodes", _each("topology.volcano.sh", "hypernodes", "v1alpha1"), batch_pod_groups.read_tier, spare=True
+    ),
     mirror.Kind("budgets", _each("policy", "poddisruptionbudgets", "v1"), mirror.raw),
     mirror.Kind("inferencepools", _each("inference.networking.k8s.io", "inferencepools", "v1"), mirror.raw),
     mirror.Kind("workloads.raw", _each("kueue.x-k8s.io", "workloads", *kueue.VERSIONS), mirror.raw),
@@ -274,6 +277,8 @@ class World:
         """Return an object that says of which gang a pod is."""
         if kind == marks.WATCHED:
             return {} if gang_index.GROUPS[name] in self.store.served else None
+        if kind == marks.TIERS:
+            return {"tiers": tuple(self.gangs.tiers)}
         return self.store[gang_index.GROUPS[kind]].get((namespace, name))
 
     def _serving(self, kind: str) -> None:

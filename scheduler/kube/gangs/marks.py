@@ -30,6 +30,8 @@ WATCHED = "Watched"
 """By a kind of objects: something if the cluster serves that kind, and Muster may watch it."""
 TENANT = "Tenant"
 """By the name of a tenant: something if the quotas name it."""
+TIERS = "Tiers"
+"""Without a name: the distinct ``tiers`` of Volcano's HyperNodes, each a number and a name."""
 PRIORITY_CLASS = "PriorityClass"
 
 # JobSet; labels of its Jobs and their pods.

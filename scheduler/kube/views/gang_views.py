@@ -549,7 +549,7 @@ class GangView:
             return {"gangs": self.known.gangs.sharing(namespace, name)}
         if kind == marks.NAMED_GROUP:
             return {"pods": self.known.gangs.naming(namespace, name)}
-        if kind == marks.WATCHED:
+        if kind in (marks.WATCHED, marks.TIERS):
             return self.known.gangs.objects(kind, namespace, name)
         if kind == marks.TENANT:
             return {"metadata": {"name": name}} if name in self.known.with_quota else None

@@ -33,6 +33,7 @@ FOREIGN = (
     ("PodGroup", "podgroups", "scheduling.x-k8s.io", "v1alpha1"),
     ("PodGroup", "podgroups", "scheduling.sigs.k8s.io", "v1alpha1"),
     ("PodGroup", "podgroups", "scheduling.volcano.sh", "v1beta1"),
+    ("HyperNode", "hypernodes", "topology.volcano.sh", "v1alpha1"),
     ("PodGroup", "podgroups", "scheduling.run.ai", "v2alpha2"),
     ("InferencePool", "inferencepools", "inference.networking.k8s.io", "v1"),
 )

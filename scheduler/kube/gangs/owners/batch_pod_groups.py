@@ -4,7 +4,7 @@ Where the cluster does not serve such a kind, or Muster may not watch it, the ma
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -50,6 +50,9 @@ MINIMUMS = ("minMember", LEAST_SUBGROUPS)
 SYSTEM_CLASSES = "system-"
 """Clusters keep these classes from users by a ResourceQuota, which sees only pods."""
 
+Tier = tuple[int, str]
+"""Number and name of the tier of a HyperNode of Volcano."""
+
 
 @dataclass(frozen=True, slots=True)
 class Subgroup:
@@ -92,14 +95,19 @@ class Policy:
     least: int
 
 
+def _nothing(kind: str, namespace: str, name: str) -> None:
+    """Find no object."""
+
+
 @dataclass(frozen=True, slots=True)
 class Group:
-    """A PodGroup that a pod names; `item` is None while it does not exist."""
+    """A PodGroup that a pod names; `item` is None while it does not exist, and `objects` finds the tiers of Volcano."""
 
     kind: str
     namespace: str
     name: str
     item: JsonObject | None
+    objects: outlines.Objects = _nothing
 
     @property
     def where(self) -> str:
@@ -114,7 +122,7 @@ class Group:
     @property
     def level(self) -> str:
         """Return the node label of which all its pods have to share a value, "" for none; KAI needs a topology for it."""
-        return _level(self.spec)
+        return self._level(self.spec)
 
     def required(self, members: Iterable[pods.Pod]) -> str:
         """Return the level of its gang. The name of a tier of Volcano gives way to a level that is written for Muster."""
@@ -130,14 +138,15 @@ class Group:
         BadInput
         """
         listed = self._parts()
-        if not any(map(_level, listed)) or self._has_own_words(members):
+        if not any(map(self._level, listed)) or self._has_own_words(members):
             return {}
         if self.kind == marks.KAI_POD_GROUP:
             inner = self.tasks()
-            levels = {each["name"]: _level(each) for each in listed if each["name"] in inner}
+            levels = {each["name"]: self._level(each) for each in listed if each["name"] in inner}
             named = {pod.uid: (self.task_of(pod), levels.get(self.task_of(pod), "")) for pod in members}
         else:
-            named = {pod.uid: (name, _level(policy)) for pod in members for name, policy in (_partition(listed, pod),)}
+            parts = {pod.uid: _partition(listed, pod) for pod in members}
+            named = {uid: (name, self._level(policy)) for uid, (name, policy) in parts.items()}
         return {uid: outlines.Neighbours(name, level) for uid, (name, level) in named.items() if level}
 
     def _has_own_words(self, members: Iterable[pods.Pod]) -> bool:
@@ -284,7 +293,7 @@ class Group:
         """Yield the fields that its parts have, but for sizes where it is `planned`, and levels where it is `parted`."""
         for part in self._parts():
             has_pods = part["name"] in self.tasks() if self.kind == marks.KAI_POD_GROUP else part.get("matchLabelKeys")
-            read = parted and has_pods and _level(part)
+            read = parted and has_pods and self._level(part)
             held = (
                 *((NETWORK, CONSTRAINT) if read else ()),
                 *((SIZE, LEAST_OF_POLICY) if planned and has_pods else ()),
@@ -303,13 +312,28 @@ class Group:
             raise bad_input.BadInput("lacks a name", file=self.where, field="spec.subGroups", remedy="name each")
         return list(listed)
 
+    def _level(self, spec: JsonObject) -> str:
+        """Return the level that it or a part of it requires. Volcano calls a tier by the node label from which it is made."""
+        network, wanted = spec.get(NETWORK) or {}, spec.get(CONSTRAINT) or {}
+        if not network:
+            return str(wanted.get(LEVEL) or "") if wanted.get("topology") else ""
+        if (network.get("mode") or "hard") != "hard":
+            return ""
+        if isinstance(highest := network.get("highestTierAllowed"), int):
+            return _level_of_tier(highest, (self.objects(marks.TIERS, "", "") or {}).get("tiers") or ())
+        return str(network.get("highestTierName") or "")
 
-def _level(spec: JsonObject) -> str:
-    """Return the level that a group or a part of it requires. Volcano calls a tier by the node label from which it is made."""
-    network, wanted = spec.get(NETWORK) or {}, spec.get(CONSTRAINT) or {}
-    if network:
-        return str(network.get("highestTierName") or "") if (network.get("mode") or "hard") == "hard" else ""
-    return str(wanted.get(LEVEL) or "") if wanted.get("topology") else ""
+
+def _level_of_tier(highest: int, tiers: Collection[Tier]) -> str:
+    """Return the name of the highest tier that a number allows; "" where its HyperNodes have none, or different ones.
+
+    Above its HyperNodes Volcano has one more tier, the whole cluster.
+    """
+    allowed = [number for number, _ in tiers if number <= highest]
+    if len(allowed) == len(tiers) and allowed and max(allowed) < highest:
+        return "cluster"
+    called = {name for number, name in tiers if number == max(allowed, default=None)}
+    return called.pop() if len(called) == 1 else ""
 
 
 def _has_level(notes: Mapping[str, str]) -> bool:
@@ -338,7 +362,7 @@ def of(pod: pods.Pod, objects: outlines.Objects) -> Group | None:
         return None
     item = objects(kind, pod.namespace, mark.name)
     awaited = item is None and objects(marks.WATCHED, "", kind) is not None
-    return Group(kind, pod.namespace, mark.name, item) if item is not None or awaited else None
+    return Group(kind, pod.namespace, mark.name, item, objects) if item is not None or awaited else None
 
 
 def tenant(members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonObject | None = None) -> str:
@@ -393,6 +417,12 @@ def _priority_class(pod: pods.Pod, objects: outlines.Objects) -> JsonObject | No
 def read_class(item: dict[str, Any]) -> JsonDict:
     """Project a PriorityClass to what it gives a gang."""
     return {"value": int(item.get("value") or 0), "preemptionPolicy": item.get("preemptionPolicy")}
+
+
+def read_tier(item: dict[str, Any]) -> Tier:
+    """Project a HyperNode to its tier."""
+    spec = item.get("spec") or {}
+    return int(spec.get("tier") or 0), str(spec.get("tierName") or "")
 
 
 def without_status(item: dict[str, Any]) -> JsonDict:

@@ -34,6 +34,10 @@ QUEUE_REMEDY = f"for a queue's quota, name it as a tenant in --quotas and in the
 
 LEVEL_REMEDY = f"for a topology, name a node label in the annotation {names.REQUIRED_LEVEL} or {names.PREFERRED_LEVEL}"
 
+TIER_REMEDY = (
+    "a networkTopology holds with the mode hard, and a number only if all HyperNodes of its tier have the same tierName"
+)
+
 PRIORITY = "spec.priorityClassName"
 
 PRIORITY_REMEDY = (
@@ -302,6 +306,8 @@ def _unread_fields(
     if fields:
         remedies = (PRIORITY, PRIORITY_REMEDY), (QUEUE, QUEUE_REMEDY)
         remedy = "".join(f"; {text}" for field, text in remedies if field in fields)
+        if workload.identity.kind == marks.MARKED_GROUP and any(batch_pod_groups.NETWORK in field for field in fields):
+            remedy += f"; {TIER_REMEDY}"
         yield f"of {group.where} Muster does not read {', '.join(fields)}; {INSTEAD}{remedy}"
 
 

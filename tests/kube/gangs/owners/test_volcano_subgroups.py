@@ -6,10 +6,11 @@ from pathlib import Path
 import pytest
 
 from scheduler.apiserver.json_objects import JsonDict
-from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.gangs.owners import marked_groups
 from tests.kube.days import test_later_runs, towns
 from tests.kube.gangs import bodies
+from tests.kube.loop import test_kinds_live
 from tests.kube.views.test_batch_pod_groups import (
     PARTITION,
     STORAGE,
@@ -34,8 +35,8 @@ def sized(size: int, least: int, members: int = 1, **more: JsonDict) -> JsonDict
 def seen(spec: JsonDict, subgroups: str) -> observed_gangs.ObservedGang:
     """Return the gang with a pod for each letter, which is its subgroup; ``m`` is a task of none."""
     cluster = bodies.Cluster(group(VOLCANO, spec))
-    marks = (marked(VOLCANO, "m") if name == "m" else of_subgroup(VOLCANO, name) for name in subgroups)
-    whole = cluster.gang(*(bodies.pod(f"{subgroups[index]}-{index}", **each) for index, each in enumerate(marks)))
+    notes = (marked(VOLCANO, "m") if name == "m" else of_subgroup(VOLCANO, name) for name in subgroups)
+    whole = cluster.gang(*(bodies.pod(f"{subgroups[index]}-{index}", **each) for index, each in enumerate(notes)))
     assert not any(marked_groups.unread(whole, cluster.find))
     return whole
 
@@ -100,3 +101,47 @@ def test_further_subgroups_join_whole(tmp_path: Path, monkeypatch: pytest.Monkey
         assert started(town) == "0011" and "does not read" not in said(town)
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+@pytest.mark.parametrize(
+    ("tiers", "highest", "level"),
+    [
+        ([(1, "rack"), (2, "block")], 1, "rack"),
+        ([(1, "rack"), (2, "block")], 2, "block"),
+        ([(1, "rack"), (3, "block")], 2, "rack"),
+        ([(1, "rack"), (2, "block")], 3, "cluster"),
+        ([(1, "rack"), (2, "block")], 0, ""),
+        ([(1, "rack"), (1, "block")], 1, ""),
+        ([(1, "")], 1, ""),
+        ([], 1, ""),
+    ],
+)
+def test_the_number_of_a_tier_is_the_level_of_its_name(tiers: list[tuple[int, str]], highest: int, level: str) -> None:
+    cluster = bodies.Cluster(group(VOLCANO, {"networkTopology": {"highestTierAllowed": highest}}))
+    cluster.items[marks.TIERS, "", ""] = {"tiers": tiers}
+    whole = cluster.gang(bodies.pod("a", **marked(VOLCANO)))
+    assert whole.gang and whole.gang.constraint.required == level
+    assert (marked_groups.TIER_REMEDY in "".join(marked_groups.unread(whole, cluster.find))) == (not level)
+
+
+def test_a_gang_keeps_to_the_tier_that_hyper_nodes_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def hyper_node(town: towns.Town, number: int, name: str) -> None:
+        item = {"metadata": {"name": f"tier-{number}"}, "spec": {"tier": number, "tierName": name}}
+        town.create("hypernodes.topology.volcano.sh", item)
+
+    async def play(town: towns.Town) -> None:
+        await test_kinds_live.install(town.home, "topology.volcano.sh/v1alpha1", "HyperNode", "Cluster")
+        await serve(town, VOLCANO)
+        hyper_node(town, 1, "kubernetes.io/hostname")
+        hyper_node(town, 3, "muster.dev/block")
+        spec = {"minMember": 2, "networkTopology": {"mode": "hard", "highestTierAllowed": 2}}
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": spec})
+        for name in "ab":
+            make(town, name, marked(VOLCANO))
+        await asyncio.sleep(40)
+        assert not started(town), "each pod fills a node"
+        hyper_node(town, 2, "muster.dev/rack")
+        await asyncio.sleep(40)
+        assert started(town) == "ab" and "does not read" not in said(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
