@@ -359,7 +359,11 @@ def _of_growth(
     """Return the same for the new pods of a gang that runs, which have to fit beside the others."""
     grants = machine.held[event.gang.name].placement.grants
     kept = short_gangs.ShortGang(event.gang, event.stays).running(grants)
-    refusal = refusal if kept else _with_usable_domain(machine, event.gang, refusal)
+    refusal = (
+        _with_domain_to_grow(machine, event, kept, refusal)
+        if kept
+        else _with_usable_domain(machine, event.gang, refusal)
+    )
     if refusal.reason is Reason.QUOTA:
         refusal = _with_oversized_pods(machine, event.gang, refusal)
     if refusal.reason not in SHORTAGES and not (kept and refusal.reason is Reason.TOO_LARGE):
@@ -374,6 +378,47 @@ def _of_growth(
         return refusal
     answer = replacements.fill(room, opened, kept, machine.scoring, machine.tiers)
     return refusal if isinstance(answer, reasons.Rejection) else _kept_off(machine, asked, refusal)
+
+
+def _with_domain_to_grow(
+    machine: decision_machine.Machine, event: events.GangChanged, kept: replacements.Kept, refusal: reasons.Rejection
+) -> reasons.Rejection:
+    """Return a refusal whose nearest domain has a node for the new pods: where none has room, the engine names the first.
+
+    For a segment, the usable domain with the most free GPUs is named instead, within the domain of the whole gang.
+    """
+    fleet, asked = machine.scoring.topology, machine.asked(event.gang)
+    tree = fleet.tree
+    named = trees.vertices(tree).get(refusal.nearest, 0) if refusal.level else 0
+    role = next((role for rank, role, _ in asked.ranks() if rank not in kept), None)
+    if not named or role is None:
+        return refusal
+    empty, pod = node_capacity.empty_fleet(fleet), machine.scoring.demand(role.request)
+    new = {role.request for rank, role, _ in asked.ranks() if rank not in kept}
+    ways = (way for request in new for way in (request, *request.alternatives))
+    if any(
+        tree.sums(node_capacity.pods_that_fit(empty, machine.scoring.demand(way)).astype(np.int64))[named]
+        for way in ways
+    ):
+        return refusal
+    top = tree.level_index(asked.constraint.required) or 0
+    inside = short_resources.inside(empty, int(tree.ancestor[top][next(iter(kept.values())).node]))
+    room = tree.sums((node_capacity.pods_that_fit(empty, pod) * inside).astype(np.int64)) * (
+        tree.level == tree.level[named]
+    )
+    segment = role.segment if role.segment and role.segment.level == refusal.level else None
+    if len(new) > 1 or not room.any() or segment is None or role.constraint.required:
+        return replace(refusal, nearest="")  # the engine does not say which of the new pods it has refused
+    grants = machine.held[event.gang.name].placement.grants
+    now = machine.open_to(event.gang, [grant for old, grant in enumerate(grants) if old not in event.stays])
+    free = tree.sums(np.bitwise_count(now.free_mask).astype(np.int64) * (node_capacity.pods_that_fit(empty, pod) > 0))
+    vertex = int(np.where(room > 0, free, -1).argmax())
+    there = refusals.refuse(
+        now, gangs.Gang(asked.name, (gangs.Role(role.name, segment.size, role.request),)), [pod], vertex
+    )
+    if there.permanent or there.reason is Reason.SEARCH_LIMIT:
+        return replace(refusal, nearest="")
+    return replace(refusal, nearest=tree.names[vertex], missing=there.missing, resource=there.resource)
 
 
 def _of_segment(gang: gangs.Gang, refusal: reasons.Rejection) -> reasons.Rejection:
