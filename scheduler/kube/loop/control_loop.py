@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from scheduler.gang import decision_machine, events, queue_config
 from scheduler.gang.forecasts import run_times, start_times
-from scheduler.kube.cluster import fleet, foreign_usage, world
+from scheduler.kube.cluster import fleet, foreign_usage, mirror, world
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.loop import (
     adoptions,
@@ -120,6 +120,7 @@ class ControlLoop:
     _asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
     _quotas: tuple[queue_config.Quota, ...] | None = None
     _told_of: fleet.Compiled | None = None
+    _holders_changed: bool = field(default=False, init=False)
     _aged_at: float = 0.0
     _turned: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -291,7 +292,17 @@ class ControlLoop:
         self._reservations = reservation_requests.ReservationRequests(self.core, self._gangs, self._asked)
         self._podless = podless_groups.PodlessGroups(self.known, self.executor.recorder.record, PATIENCE_S)
         if self.leads:
-            self.known.listeners += (self._reservations.changed, self._podless.take)
+            self.known.listeners += (self._reservations.changed, self._podless.take, self._note_holders)
+
+    def _note_holders(self, change: mirror.Change) -> None:
+        """Note that a claim which a status may name has other users, or is being deleted, and keeps its devices."""
+        if change.kind != "claims" or change.before is None or change.after is None:
+            return
+        before, after = change.before, change.after
+        if after.rows and (before.reserved, before.deleting) != (after.reserved, after.deleting):
+            late = any(uid == after.uid for _, uid in self.known.unreleased)
+            held = any("/" in user for user in before.reserved)
+            self._holders_changed |= late or held or change.key in self.known.standalone
 
     def _mark(self, identity: observed_gangs.Identity) -> None:
         self.known.gangs.dirty.setdefault(identity.key, identity)
@@ -349,9 +360,13 @@ class ControlLoop:
 
     def _search_room(self, now: float) -> None:
         """Say in a waiting gang's status what it lacks by now, and what would let it start."""
-        if self.core.compiled is not self._told_of:  # labels and states of nodes change words where no room changes
-            self._told_of = self.core.compiled
+        before, compiled = self._told_of, self.core.compiled
+        if compiled is not before or self._holders_changed:  # nodes and claims change words where no room changes
+            self._told_of, self._holders_changed = compiled, False
             self.rooms.forget()
+            self.core.registry.room_changed(now + decisions.RENEW_S)
+        if before is not None and compiled.rejected != before.rejected:  # a refusal for good names the nodes left out
+            self.core.registry.fleet_changed()
         for key, offer in self.rooms.turn(self.machine, now):
             gang, refusal = self.tracked.get(key), self.why(key)
             if gang is None or refusal is None:
