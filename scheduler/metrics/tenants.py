@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from prometheus_client import metrics_core
 
 from scheduler.gang import decision_machine, holdings, queues, quotas
+from scheduler.kube.reports import gang_statuses
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.model import reasons
 
@@ -37,7 +38,7 @@ def families(
 
 
 def _states(followed_: Iterable[tracked_gangs.TrackedGang]) -> metrics_core.Metric:
-    states = Counter(gang.state for gang in followed_)
+    states = Counter(gang_statuses.state(gang) for gang in followed_)
     family = metrics_core.GaugeMetricFamily(
         "muster_gangs", "Gangs that are followed, by how far they are.", labels=["state"]
     )

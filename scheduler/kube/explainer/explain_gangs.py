@@ -19,6 +19,7 @@ from scheduler.kube.explainer import answer_types, expected_starts, kept_nodes
 from scheduler.kube.gangs import observed_gangs, outlines, plans
 from scheduler.kube.loop import control_loop
 from scheduler.kube.objects import pods
+from scheduler.kube.reports import gang_statuses
 from scheduler.kube.tracking import history, messages, tracked_gangs
 from scheduler.model import gangs, reasons
 from scheduler.placement import explanations, placements, scorings
@@ -292,7 +293,7 @@ class Explain:
             return tracked_gangs.State.RUNNING.value
         if gang.plan is None and not gang.workload.complete and not gang.workload.problem and not gang.reserver:
             return INCOMPLETE
-        return gang.state.value
+        return gang_statuses.state(gang).value
 
     def _is_hidden(self, gang: tracked_gangs.TrackedGang) -> bool:
         """Return whether a gang without a plan runs, on devices that its node does not publish now."""

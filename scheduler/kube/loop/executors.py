@@ -199,11 +199,20 @@ class Executor(gang_reports.GangReports):
         if not living or any(names.GATE not in pod.gates for pod in living):
             return
 
+        def all_gated() -> bool:
+            left = [pod for planned in plan.pods if (pod := self.known.pod_of(planned.uid)) is not None]
+            return bool(left) and all(names.GATE in pod.gates for pod in left)
+
+        async def free() -> None:
+            if not await self.writer.pods.any_released(plan):
+                await self.writer.claims.take_back(plan.identity.namespace, plan.pods)
+            elif all_gated():  # a pod could not be read, or the mirror is behind
+                raise TimeoutError("it is not known whether a pod was released")
+
         async def take_back() -> None:
             try:
                 await asyncio.sleep(patience.LOOK_S)  # requests of the write that is cancelled may be on their way
-                if not await self.writer.pods.any_released(plan):
-                    await self.writer.claims.take_back(plan.identity.namespace, plan.pods)
+                await gang_reports.insist(f"abandon {gang.key}", free, all_gated)
             finally:
                 self.abandoned.difference_update(pod.uid for pod in living)
                 for identity in filter(None, (self.known.gangs.gang_of((pod.namespace, pod.name)) for pod in living)):
@@ -428,12 +437,19 @@ class Executor(gang_reports.GangReports):
 
     async def _free(self, gang: tracked_gangs.TrackedGang, new: plans.Plan, before: plans.Plan | None) -> None:
         """Wait until no other pod has the devices of a plan, and say after a while which pods have them."""
+        ran = {pod.uid for pod in before.pods} if before else set()
+        grows, said = any(pod.uid in ran for pod in new.pods), ""
         try:
             soon_s = patience.LOOK_S if devices_free.is_held_long(self.known, new) else patience.SAY_S
+            if gang.said and gang.recorded and soon_s > patience.LOOK_S:  # its status names what it lacks no more
+                soon_s -= patience.LOOK_S
+                try:
+                    return await devices_free.wait(self.known, new, patience.LOOK_S)
+                except TimeoutError as early:
+                    await self.say_occupied(gang, str(early), grows, quiet=True)
+                    gang.says("")  # the same words get their Event if the wait lasts
             await devices_free.wait(self.known, new, soon_s)
         except TimeoutError as problem:
-            ran = {pod.uid for pod in before.pods} if before else set()
-            grows, said = any(pod.uid in ran for pod in new.pods), ""
             await self.say_occupied(gang, str(problem), grows)
 
             async def say_overdue(holders: list[pods.Pod]) -> None:

@@ -16,7 +16,10 @@ SHOW_S = 30.0
 """Gangs that wait for so long need more nodes; most others start when the next one ends."""
 
 RENEW_S = 0.5
-"""What was shown is renewed after `SHOW_S`, and later for a large gang: after so long for each pod."""
+"""What was shown is renewed after `SHOW_S`, and later for a large gang: after so long for each pod.
+
+Another reason of a lone pod shows sooner: it has no status that would say it.
+"""
 
 
 @dataclass(slots=True, eq=False)
@@ -38,7 +41,10 @@ class NodeShortages:
         stale = [pod for pod in gated if pod.unbound != text]
         due = max(since + SHOW_S, gang.tried_at + patience.BEHIND_S)
         if all(pod.unbound for pod in stale):
-            due = max(due, gang.shown_at + max(SHOW_S, RENEW_S * len(stale)))
+            reason = messages.no_nodes(gang.said.partition(":")[0], alone)
+            news = gang.lone and not all(pod.unbound.startswith(reason) for pod in stale)
+            pause_s = min(SHOW_S, patience.BEHIND_S) if news else max(SHOW_S, RENEW_S * len(stale))
+            due = max(due, gang.shown_at + pause_s)
         if stale and now >= due:
             gang.shows(now)
             self.core.executor.mark_unschedulable(stale, gang.said, alone)

@@ -109,9 +109,16 @@ class GangReports:
         say(gang, kubernetes_events.Reason.GANG_WAITING, rejection.reason.value, text)
 
     def renew_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> None:
-        """The gang lacks something else than before: that is in its status, and no Event."""
+        """The gang lacks something else than before: that is in its status, and no Event.
+
+        A lone pod has no status, so it gets an Event where more than numbers differ.
+        """
         text = _waiting(gang, rejection, closed)
-        if not _lacks_a_part(gang) and gang.says(text):
+        if _lacks_a_part(gang):
+            return
+        if gang.lone and gang.plan is None and not gang.has_old_pods and _is_news(gang, text):
+            self._say_seldom(gang, kubernetes_events.Reason.GANG_WAITING, rejection.reason.value, text)
+        elif gang.says(text):
             self._write_status(gang, rejection.reason.value, text)
             if self._quiet.get(key := (gang.key, rejection.reason.value)):  # the Event that is due has the newer words
                 self._quiet[key] = gang, kubernetes_events.Reason.GANG_WAITING, text
@@ -166,6 +173,12 @@ class GangReports:
     def say_problem(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
         """The gang contradicts itself; what runs of it runs on."""
         self._say(gang, kubernetes_events.Reason.GANG_INVALID, "Invalid", f"{problem}{messages.older_pods(gang)}")
+
+    def say_unpublished(self, gang: tracked_gangs.TrackedGang, classes: list[str], beside: str) -> None:
+        """No node has devices of some classes yet, as in a cluster that scales from zero."""
+        why = "no node publishes any yet; if nodes have such devices, does their driver run?"
+        text = f"{gang_statuses.AWAITS_DEVICES}{' or '.join(classes)}: {why}{beside}"
+        self._say_news(gang, kubernetes_events.Reason.GANG_WAITING, "WaitsForDevices", text)
 
     def say_conflict(self, gang: tracked_gangs.TrackedGang, detail: str) -> None:
         """Two hold the same device."""
@@ -262,12 +275,18 @@ class GangReports:
         gang.says(text)
         self._write_status(gang, "WaitsForKueue", text)
 
-    async def say_occupied(self, gang: tracked_gangs.TrackedGang, problem: str, grows: bool) -> None:
-        """Others still have the devices of the gang's plan; waits until that is said, since the plan is written next."""
+    async def say_occupied(
+        self, gang: tracked_gangs.TrackedGang, problem: str, grows: bool, quiet: bool = False
+    ) -> None:
+        """Others still have the devices of the gang's plan; waits until that is said, since the plan is written next.
+
+        If `quiet`, only its status says so.
+        """
         text = f"waiting: {problem}"
         if not gang.says(text):
             return
-        self._record(gang, kubernetes_events.Reason.GANG_WAITING, text)
+        if not quiet:
+            self._record(gang, kubernetes_events.Reason.GANG_WAITING, text)
         if gang.lone:
             return
         records, phase = self.writer.records, gang_placement.Phase
@@ -305,7 +324,7 @@ class GangReports:
         self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, word: str, text: str
     ) -> None:
         """Say something, with no Event where only numbers differ: they change with time, and with every node."""
-        if NUMBERS.sub("", text) != NUMBERS.sub("", gang.said):
+        if _is_news(gang, text):
             self._say(gang, reason, word, text)
         elif gang.says(text):
             self._write_status(gang, word, text)
@@ -369,21 +388,7 @@ class GangReports:
         self, name: str, job: Callable[[], Coroutine[Any, Any, None]], holds: Callable[[], bool]
     ) -> None:
         """Do something that nothing waits for, again while the API server is too busy for it and it still holds."""
-
-        async def run() -> None:
-            while True:
-                try:
-                    await job()
-                    return
-                except (errors.ApiError, *fenced_client.UNANSWERED) as error:
-                    if isinstance(error, errors.ApiError) and not error.passing:
-                        raise
-                    log.warning("not written yet", what=name, problem=f"{type(error).__name__}: {error}")
-                await asyncio.sleep(AGAIN_S)
-                if not holds():
-                    return
-
-        self._later(name, run())
+        self._later(name, insist(name, job, holds))
 
     def _later(self, name: str, job: Coroutine[Any, Any, None]) -> None:
         """Do something that nothing waits for; a failure is logged."""
@@ -407,12 +412,31 @@ class GangReports:
             raise task.exception()  # type: ignore[misc]
 
 
+async def insist(name: str, job: Callable[[], Coroutine[Any, Any, None]], holds: Callable[[], bool]) -> None:
+    """Do something, again while it still holds and the API server is too busy for it, or others write the same object."""
+    while True:
+        try:
+            await job()
+            return
+        except (errors.ApiError, *fenced_client.UNANSWERED, fenced_client.Contended) as error:
+            if fenced_client.refused(error):
+                raise
+            log.warning("not written yet", what=name, problem=f"{type(error).__name__}: {error}")
+        await asyncio.sleep(AGAIN_S)
+        if not holds():
+            return
+
+
+def _is_news(gang: tracked_gangs.TrackedGang, text: str) -> bool:
+    return NUMBERS.sub("", text) != NUMBERS.sub("", gang.said)
+
+
 def _waiting(gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> str:
     why = messages.refusal_text(rejection)
     return f"{messages.running(gang)}{why}{gang.avoided}{closed}{messages.older_pods(gang)}"
 
 
 def _lacks_a_part(gang: tracked_gangs.TrackedGang) -> bool:
-    """Return whether the status names pods or claims that a waiting gang still lacks: room would not start it."""
-    lacks = gang.left or not gang.workload.complete
-    return lacks and gang.plan is None and not gang.reserver and gang.reason in (INCOMPLETE, ENDING) and bool(gang.said)
+    """Return whether room would not start a gang: it was evicted for good, or its status names what it still lacks."""
+    named = not gang.workload.complete and gang.reason in (INCOMPLETE, ENDING) and bool(gang.said)
+    return (gang.left or named) and gang.plan is None and not gang.reserver

@@ -6,6 +6,13 @@ from scheduler.kube.writer import gang_placement, placement_writer
 HIDDEN = "DevicesNotPublished"
 """The reason of a gang that runs by the plan of an earlier leader, which this one can not read yet."""
 
+AWAITS_DEVICES = "waiting for devices of DeviceClass "
+
+
+def state(gang: tracked_gangs.TrackedGang) -> tracked_gangs.State:
+    """Return the state of a gang as people see it: one that can't be read before its devices are published waits."""
+    return tracked_gangs.State.WAITING if gang.invalid and gang.said.startswith(AWAITS_DEVICES) else gang.state
+
 
 def phase(gang: tracked_gangs.TrackedGang) -> gang_placement.Phase:
     """Return how far a gang is; one that says what it lacks does not run by pods that are being deleted."""
@@ -13,7 +20,7 @@ def phase(gang: tracked_gangs.TrackedGang) -> gang_placement.Phase:
         # Pods run on whose DeviceClass is deleted, for example; the reason says what is wrong.
         nodes = [member.pod.node for member in gang.workload.members if not (member.pod.gone or member.pod.deleting)]
         runs = bool(nodes) and all(nodes) and gang.recorded and bool(gang.workload.problem)
-        return gang_placement.Phase.RUNNING if runs else gang_placement.Phase.REJECTED
+        return gang_placement.Phase.RUNNING if runs else gang_placement.Phase(state(gang).value)
     if gang.state is tracked_gangs.State.WRITING:
         return gang_placement.Phase.ALLOCATING
     if gang.said and gang.reason == gang_placement.NOT_STARTED:

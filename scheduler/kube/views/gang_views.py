@@ -22,7 +22,7 @@ from scheduler.kube.cluster.node_choice import (
     spread_counts,
     volume_nodes,
 )
-from scheduler.kube.device_requests import needs, pod_requests
+from scheduler.kube.device_requests import device_catalog, needs, pod_requests
 from scheduler.kube.gangs import (
     assigned_domains,
     identities,
@@ -227,6 +227,35 @@ class GangView:
             except ValueError:
                 return False
         return False
+
+    def unpublished(self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> list[str]:
+        """Return the classes without any published device, if the problem of a gang is a request that only these serve."""
+        for member in workload.members:
+            try:
+                self.wanted(member.pod, compiled)
+            except needs.RequestError as error:
+                if error.passing and str(error) in workload.problem:
+                    return self._empty_classes(member.pod, str(error))
+            except ValueError:
+                break
+        return []
+
+    def _empty_classes(self, pod: pods.Pod, problem: str) -> list[str]:
+        """Return the classes of the request that a problem names, if all of them exist and have no device."""
+        classes, catalog = self.classes(), self.known.live.catalog()
+        with contextlib.suppress(needs.RequestError, device_catalog.SelectorError):
+            specs = pod_requests.asked(pod, self.known.store["claims"], self.known.store["templates"])
+            asked = (
+                each
+                for name, spec in specs.items()
+                for each in spec.requests
+                if problem.startswith(f"{needs.place(name, each.name)}:")
+            )
+            named = {way.device_class for each in asked for way in each.alternatives or (each,)}
+            matches = (catalog.match(device_catalog.DeviceFilter(classes[name].selectors)) for name in named)
+            if named <= classes.keys() and not any(any(match.devices) for match in matches):
+                return sorted(named)
+        return []
 
     def _counted(self, pod: pods.Pod) -> pods.Pod:
         """Return a pod with all that it asks of its node beside devices."""

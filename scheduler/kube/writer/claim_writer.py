@@ -85,7 +85,7 @@ class ClaimWriter:
             self.api.same(path, item, claim.uid)
             metadata["resourceVersion"] = item["metadata"]["resourceVersion"]
             change = {"metadata": metadata | {"annotations": notes}}
-        raise fenced_client.Refused(f"claim {namespace}/{claim.name} changed under every try")
+        raise fenced_client.Contended(f"claim {namespace}/{claim.name} changed under every try")
 
     async def _allocate(
         self, namespace: str, pod: plans.PlannedPod, claim: plans.PlannedClaim, notes: dict[str, str]
@@ -101,7 +101,7 @@ class ClaimWriter:
             except errors.ApiError as error:
                 if not error.conflict:
                     raise
-        raise fenced_client.Refused(f"claim {namespace}/{claim.name} changed under every try")
+        raise fenced_client.Contended(f"claim {namespace}/{claim.name} changed under every try")
 
     def _gpus(self, claim: plans.PlannedClaim) -> dict[str, str]:
         """Return the annotation that shows users the GPUs of a claim, whatever they are called by then."""
@@ -163,7 +163,7 @@ class ClaimWriter:
                     return
                 if not error.conflict:
                     raise
-        raise fenced_client.Refused(f"claim {namespace}/{claim.name} changed under every try to take it back")
+        raise fenced_client.Contended(f"claim {namespace}/{claim.name} changed under every try to take it back")
 
     async def _unused(self, namespace: str, item: JsonDict, pod: plans.PlannedPod) -> bool:
         """Return whether a claim is reserved for no pod, or only for its planned one while that can't start."""

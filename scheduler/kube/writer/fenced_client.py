@@ -53,6 +53,10 @@ class Refused(Exception):
     """The objects are not as the plan needs them."""
 
 
+class Contended(Refused):
+    """An object changed under each of `TRIES` writes; a later one may succeed."""
+
+
 class Gone(Refused):
     """An object is being deleted, or another one has its name."""
 

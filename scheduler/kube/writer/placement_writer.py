@@ -67,7 +67,7 @@ class PlacementWriter:
         async with self._turn(gang.identity):
             item = await self._put(self._body(gang, None))
             faultpoint.reach("state-recorded")
-            await self.update_status(item, phase, reason, text, offered)
+            await self._update_status(item, phase, reason, text, offered)
 
     async def finish(self, gang: observed_gangs.ObservedGang) -> None:
         """Delete the record of a gang that is gone: as it was read, so that a late request takes no later plan away."""
@@ -87,7 +87,7 @@ class PlacementWriter:
                     raise
                 faultpoint.reach("record-deleted")
                 return
-        raise fenced_client.Refused(f"{names.KIND} {gang.identity.key} changed under every try to delete it")
+        raise fenced_client.Contended(f"{names.KIND} {gang.identity.key} changed under every try to delete it")
 
     async def read(self, identity: observed_gangs.Identity) -> JsonDict | None:
         """Return a record, None where there is none.
@@ -115,7 +115,7 @@ class PlacementWriter:
         async with self._turn(identity):
             record = await self.read(identity)
             if record is not None:
-                await self.update_status(record, phase, reason, text)
+                await self._update_status(record, phase, reason, text)
         return record is not None
 
     async def expect(self, identity: observed_gangs.Identity, times: JsonDict | None) -> None:
@@ -143,12 +143,23 @@ class PlacementWriter:
                 faultpoint.reach("record-cleared")
                 await self.update_status(record, gang_placement.Phase.WAITING, "RolledBack", why)
                 return
-        raise fenced_client.Refused(f"{names.KIND} {identity.key} changed under every try")
+        raise fenced_client.Contended(f"{names.KIND} {identity.key} changed under every try")
 
     async def update_status(
         self, item: JsonDict, phase: gang_placement.Phase, reason: str, text: str, offered: JsonDict | None = None
     ) -> JsonDict:
-        """Write the status of a record that was just read or written, unless it says something else by now."""
+        """Write the status of a record that was just read or written, unless it says something else by now.
+
+        A plan goes on without its status, so a record that changes under every try is no failure.
+        """
+        try:
+            return await self._update_status(item, phase, reason, text, offered)
+        except fenced_client.Contended:
+            return item
+
+    async def _update_status(
+        self, item: JsonDict, phase: gang_placement.Phase, reason: str, text: str, offered: JsonDict | None = None
+    ) -> JsonDict:
         identity = observed_gangs.Identity(item["metadata"]["namespace"], item["metadata"]["name"], "")
         for _ in range(fenced_client.TRIES):
             version = {"resourceVersion": item["metadata"]["resourceVersion"]}
@@ -167,7 +178,7 @@ class PlacementWriter:
                 continue
             faultpoint.reach("status-written")
             return written
-        return item
+        raise fenced_client.Contended(f"the status of {names.KIND} {identity.key} changed under every try")
 
     def _body(self, gang: observed_gangs.ObservedGang, planned: plans.Plan | None) -> JsonDict:
         key = gang.identity.key
@@ -193,7 +204,7 @@ class PlacementWriter:
             except errors.ApiError as error:
                 if not (error.conflict or error.exists or (error.missing and record is not None)):
                     raise
-        raise fenced_client.Refused(f"{names.KIND} {identity.key} changed under every try")
+        raise fenced_client.Contended(f"{names.KIND} {identity.key} changed under every try")
 
     def _turn(self, identity: observed_gangs.Identity) -> asyncio.Lock:
         """Return the lock of a record: what is said of a gang must not overwrite a plan that is written meanwhile."""

@@ -137,7 +137,7 @@ class PodWriter:
                     continue
                 raise
             return True
-        raise fenced_client.Refused(f"{path.rpartition('namespaces/')[2]} changed under every try")
+        raise fenced_client.Contended(f"{path.rpartition('namespaces/')[2]} changed under every try")
 
 
 def _domain(plan: plans.Plan) -> str:

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from tests.kube import live
 from tests.kube.days import clocks, days, steps, towns, truths
 
 
@@ -63,3 +64,161 @@ async def test_a_new_scheduler_says_at_once_that_it_keeps_no_devices(tmp_path, m
         await town.restart()
         await asyncio.sleep(1)
         assert truths.records(town)["gang-ring"][2] == "not planned yet: waiting for 2 of 3 pods"
+
+
+N0, N1, N2, N3 = (f"sim-b00-r00-n0{number}" for number in range(4))
+
+
+def status(town, name):
+    said = town.store.get(towns.RECORDS, "default", name)["status"]
+    return said["phase"], said["reason"], said["message"]
+
+
+def events(town, reason):
+    return [event["message"] for event in town.of("events") if event["reason"] == reason]
+
+
+@pytest.mark.parametrize("seed", [418, 422])
+def test_days_with_a_short_patience(seed):
+    day = days.of(seed)
+    assert not days.wrongs(days.Day(day.fleet, day.steps, day.settings | {"queue": "skip", "patience_s": 100.0}))
+
+
+@pytest.mark.parametrize("least", [0, 1], ids=["waits", "runs-short"])
+@clocks.virtual
+async def test_a_status_is_written_after_many_conflicts(least, tmp_path, monkeypatch):
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=2", {}) as town:
+        for gang in (towns.Gang("first", "bare", 1, 4), towns.Gang("late", "bare", 2, 8, least=least)):
+            town.submit(gang)
+            await asyncio.sleep(300)
+        town.failing += [409] * 20
+        town.taint(truths.seen(town)["first-0"].node, towns.CORDONED, True)
+        await asyncio.sleep(55)
+        assert "is cordoned" in status(town, "gang-late")[2] and not town.failing
+
+
+@clocks.virtual
+async def test_a_lone_pod_hears_its_new_reason_soon(tmp_path, monkeypatch):
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=1", {}) as town:
+        town.submit(towns.Gang("first", "bare", 1, 4))
+        await asyncio.sleep(5)
+        town.submit(towns.Gang("lone", "bare", 1, 8))
+        await asyncio.sleep(32)
+        town.taint(N0, towns.CORDONED, True)
+        await asyncio.sleep(6)
+        [pod] = town.pods("lone")
+        assert "NodesClosed" in pod["status"]["conditions"][0]["message"]
+        assert [text.partition(":")[0] for text in events(town, "GangWaiting")] == ["InsufficientGPUs", "NodesClosed"]
+        for step in range(20):  # a node that flaps gives each reason one Event a minute
+            town.taint(N0, towns.CORDONED, step % 2 == 1)
+            await asyncio.sleep(6)
+        waits = [event for event in town.of("events") if event["reason"] == "GangWaiting"]
+        assert sum((event.get("series") or {}).get("count", 1) for event in waits) <= 7
+
+
+@pytest.mark.parametrize("least", [0, 1], ids=["waits", "runs-short"])
+@clocks.virtual
+async def test_a_status_follows_the_users_of_a_claim(least, tmp_path, monkeypatch):
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=2", {}) as town:
+        town.create(towns.CLAIMS, {"metadata": {"name": "kept"}, "spec": live.template("", 1)["spec"]["spec"]})
+        row = {"request": "gpus", "driver": "gpu.muster.dev", "pool": N0, "device": "gpu-0"}
+        town.patch(towns.CLAIMS, "kept", {"status": {"allocation": {"devices": {"results": [row]}}}}, "status")
+        await asyncio.sleep(5)
+        town.submit(towns.Gang("late", "bare", 2, 8, least=least))
+        await asyncio.sleep(300)
+        assert "which no pod uses: delete it" in status(town, "gang-late")[2]
+        user = {"apiGroup": "example.com", "resource": "notebooks", "name": "mine", "uid": "1234"}
+        town.patch(towns.CLAIMS, "kept", {"status": {"reservedFor": [user]}}, "status")
+        await asyncio.sleep(35)
+        assert "end what status.reservedFor names" in status(town, "gang-late")[2]
+
+
+@pytest.mark.parametrize(("size", "least"), [(2, 0), (2, 1), (5, 0)], ids=["waits", "runs-short", "rejected"])
+@pytest.mark.parametrize("flaw", ["taint", "pool"])
+@clocks.virtual
+async def test_a_status_follows_a_new_node_that_gives_no_room(size, least, flaw, tmp_path, monkeypatch):
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=3", {}) as town:
+        town.remove(N2)
+        await town.restart()
+        for gang in (towns.Gang("first", "bare", 1, 4), towns.Gang("late", "bare", size, 8, least=least)):
+            town.submit(gang)
+            await asyncio.sleep(300)
+        before, (_, *slices) = status(town, "gang-late"), town.away[N2]
+        for part in slices:
+            part["spec"]["pool"]["name"] = "other" if flaw == "pool" else N2
+        town.bring_back(N2)
+        town.taint(N2, towns.SERVICE, flaw == "taint")
+        await asyncio.sleep(35)
+        said = status(town, "gang-late")
+        await town.restart()
+        await asyncio.sleep(35)
+        assert before != said == status(town, "gang-late")
+
+
+@clocks.virtual
+async def test_the_statuses_of_both_sides_follow_a_preemption_at_once(tmp_path, monkeypatch):
+    towns.quiet_scheduler(monkeypatch)
+    monkeypatch.setattr(towns, "END_S", 25.0)
+    async with days.lived_in(tmp_path, "hgx-h100=3", {"preempt": "execute"}) as town:
+        town.submit(towns.Gang("low", "bare", 3, 8))
+        await asyncio.sleep(30)
+        town._make(vip := towns.Gang("vip", "bare", 3, 8, 1000))
+        town._make(vip)
+        await asyncio.sleep(60)
+        assert "waiting for 1 of 3 pods" in status(town, "gang-vip")[2]
+        town._make(vip)
+        await asyncio.sleep(2)
+        assert status(town, "gang-vip")[:2] == ("Allocating", "DevicesInUse")
+        assert status(town, "gang-low")[2].startswith("evicted: its pods end")
+        assert not any("are given back" in text for text in events(town, "GangWaiting"))
+        await asyncio.sleep(10)
+        assert any("are given back" in text for text in events(town, "GangWaiting"))
+
+
+@clocks.virtual
+async def test_the_nearest_node_for_a_gang_that_grows_is_one_that_it_selects(tmp_path, monkeypatch):
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=4", {}) as town:
+        for node in (N1, N2, N3):
+            town.patch("nodes", node, {"metadata": {"labels": {"pool": "a"}}})
+        town.submit(towns.Gang("full", "bare", 1, 8, node=N2))
+        for name, gpus in (("half", 4), ("small", 1)):
+            town.submit(towns.Gang(name, "bare", 1, gpus, node=N3))
+        await asyncio.sleep(5)
+        for rank in range(4):
+            pod = live.pod(f"ring-{rank}", "ring", 4, "gpus-4", min_member="2", segment_size="2", segment_level="node")
+            pod["metadata"]["labels"], pod["spec"]["nodeSelector"] = {"gang": "ring"}, {"pool": "a"}
+            town.create("pods", pod)
+        await asyncio.sleep(60)
+        message = status(town, "gang-ring")[2]
+        assert message.startswith("2 pods run, 2 more wait") and f"{N3}, which lacks 5 GPUs" in message
+
+
+@pytest.mark.parametrize("listed", [False, True], ids=["one-class", "prioritised-list"])
+@clocks.virtual
+async def test_a_gang_waits_for_the_first_devices_of_its_class(listed, tmp_path, monkeypatch):
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=2", {}) as town:
+        town.remove(N0)
+        town.remove(N1)
+        await town.restart()
+        if listed:
+            template = live.template("gpus-8", 8)
+            [request] = template["spec"]["spec"]["devices"]["requests"]
+            request["firstAvailable"] = [{"name": "whole", **request.pop("exactly")}]
+            town.delete(towns.TEMPLATES, "gpus-8")
+            town.create(towns.TEMPLATES, template)
+        town.submit(towns.Gang("early", "bare", 2, 8))
+        await asyncio.sleep(60)
+        phase, reason, message = status(town, "gang-early")
+        assert (phase, reason) == ("Waiting", "WaitsForDevices") and f"DeviceClass {live.GPU_CLASS}: no node" in message
+        assert message in events(town, "GangWaiting") and not events(town, "GangInvalid")
+        assert all(pod["status"]["conditions"][0]["reason"] == "Unschedulable" for pod in town.pods())
+        town.bring_back(N0)
+        town.bring_back(N1)
+        await asyncio.sleep(30)
+        assert status(town, "gang-early")[0] == "Running"

@@ -16,7 +16,7 @@ from scheduler.kube.loop import patience, usage_updates
 from scheduler.kube.loop.gang_phases import unplaced_members
 from scheduler.kube.tracking import overdue_pods
 from scheduler.kube.views import refused_nodes
-from scheduler.kube.writer import devices_free, pod_writer
+from scheduler.kube.writer import claim_writer, devices_free, pod_writer
 from scheduler.model import names
 from tests.kube import live
 from tests.kube.loop import test_kinds_live
@@ -880,9 +880,9 @@ async def test_a_gang_whose_pods_may_not_be_changed_says_why_and_gives_its_devic
     await home.until(lambda: true(free_gpus(home) == 32))
 
 
-@pytest.mark.parametrize(("before", "size"), [(1, 3), (1, 2), (2, 4)])
+@pytest.mark.parametrize(("before", "size", "failures"), [(1, 3, 0), (1, 2, 0), (2, 4, 0), (1, 3, 2)])
 async def test_pods_that_join_another_gang_before_their_release_give_their_devices_back(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before: int, size: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before: int, size: int, failures: int
 ) -> None:
     """Volcano's controller writes the name of their group on pods that exist already."""
     release_all, stalled = pod_writer.PodWriter.release_all, asyncio.Event()
@@ -894,6 +894,7 @@ async def test_pods_that_join_another_gang_before_their_release_give_their_devic
         await release_all(self, *what)
 
     monkeypatch.setattr(pod_writer.PodWriter, "release_all", stall_once)
+    live.busy(monkeypatch, claim_writer.ClaimWriter, "take_back", failures)
     async with live.cluster(tmp_path) as home:
         await home.start()
         early = [f"early-{index}" for index in range(before)]

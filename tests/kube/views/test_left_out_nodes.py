@@ -20,7 +20,7 @@ def test_a_pod_without_suiting_devices_hears_which_nodes_are_left_out(tmp_path, 
         pod["metadata"]["labels"] = {"gang": "lone"}
         town.create("pods", pod)
         await asyncio.sleep(10)
-        [said] = [event["message"] for event in town.of("events") if event["reason"] == "GangInvalid"]
+        [said] = [event["message"] for event in town.of("events") if event["reason"] == "GangWaiting"]
         assert f"left out: {name} (" in said and "a pool must be named after its node" in said
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")

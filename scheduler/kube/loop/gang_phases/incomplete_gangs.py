@@ -59,7 +59,7 @@ class IncompleteGangs:
         overdue_at = since + (patience.BEHIND_S if soon else self.missing.patience.incomplete_s)
         overdue_at = min(overdue_at, max(since, _all_gated_since(gang.workload, now)) + patience.SAY_S)
         # The status of an earlier leader may name devices that only it has kept.
-        if now >= overdue_at or self.core.places.is_inherited(gang.key):
+        if now >= overdue_at or self.core.places.is_inherited(gang.key) or (gang.left and gang.recorded):
             self._say(gang, overdue)
             return
         if not soon:
@@ -95,6 +95,12 @@ class IncompleteGangs:
             if self.core.machine.knows(gang.key):
                 self.core.decide(events.GangCancelled(gang.key), now)
             gang.rejected(invalid=True)
+        if unpublished := view.unpublished(gang.workload, self.core.compiled):
+            beside = self.missing.kept_places(gang) + messages.left_out(self.core.compiled)
+            self.core.executor.say_unpublished(gang, unpublished, beside)
+            if gang.reserver:
+                self.core.answers[gang.key] = reservation_answer.Wait(gang.said)
+            return
         left_out = messages.left_out(self.core.compiled) if needs.UNSUITED in problem else ""  # these may have some
         self.core.executor.say_problem(gang, problem + left_out)
         if gang.reserver:
