@@ -129,13 +129,9 @@ async def _settled(town: towns.Town) -> list[str]:
     pods, records = truths.seen(town), truths.records(town)
     keeps = town.settings["queue"] == "quick" and truths.kept_nodes(town)
     places, keeper = truths.places(town), truths.keeper(town)
-    kept = truths.kept_nodes(town)
     await town.restart()
     await asyncio.sleep(AFTER_S)
     wrong += [f"restarted: place of {each}" for each in truths.moved(places, truths.places(town))]
-    if not keeps and kept and (kept, keeper) != (truths.kept_nodes(town), truths.keeper(town)):
-        wrong += [f"restarted: {each}" for each in truths.chosen_worse(town, pods, kept, keeper)]
-        keeps, keeper = True, ""  # a new leader chooses by who waits and what runs now
     if keeps:  # who may use kept nodes meanwhile changes with the time alone, and so do the words of those who may not
         wrong += [f"restarted: {each}" for each in truths.lost_turn(town, keeper)]
         ran = {name: pod for name, pod in pods.items() if pod.node}

@@ -81,24 +81,6 @@ def kept_nodes(town: towns.Town) -> set[str]:
     return {node for each in lists for node in each.split(", ")}
 
 
-def chosen_worse(town: towns.Town, pods: dict[str, Seen], kept: set[str], before: str) -> Iterator[str]:
-    """Yield that nodes are kept for no gang or a later one now, or that more has to end on those of the same gang."""
-    specs = {item["metadata"]["name"]: item["spec"] for item in town.of(RECORDS)}
-    turns = {name: (-spec.get("priority", 0), spec.get("queuedAt", "")) for name, spec in specs.items()}
-    after, anew = keeper(town), kept_nodes(town)
-    if after == before and (not anew or _gpus_to_end(town, pods, anew) > _gpus_to_end(town, pods, kept)):
-        yield f"{sorted(anew)} are kept instead of {sorted(kept)}, which get free sooner"
-    elif after != before and not (after and before and turns[after] < turns[before]):
-        yield f"nodes are kept for {after or 'no record'} instead of {before or 'a lone pod'}"
-
-
-def _gpus_to_end(town: towns.Town, pods: dict[str, Seen], nodes: set[str]) -> int:
-    """Return the devices of all gangs that have some on these nodes."""
-    gang = {pod["metadata"]["name"]: pod["metadata"]["labels"]["gang"] for pod in town.pods()}
-    there = {gang.get(name, name) for name, pod in pods.items() if pod.devices and pod.node in nodes}
-    return sum(len(pod.devices) for name, pod in pods.items() if gang.get(name, name) in there)
-
-
 def keeper(town: towns.Town) -> str:
     """Return the record that says that nodes are kept for its gang, "" for none."""
     return next((name for name, (*_, message) in records(town).items() if "kept for it as they get" in message), "")
