@@ -1,7 +1,7 @@
 """What one pod asks of one node."""
 
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
 from enum import Enum
 
 from scheduler.model import devices, node_admission
@@ -236,6 +236,11 @@ class PodRequest:
     def total_gpu_milli(self) -> int:
         """Return GPU milli asked for in whole or in shares; 0 for MIG and CPU-only requests."""
         return 0 if self.mig else self.gpus * self.gpu_milli if self.gpus else 0
+
+    def with_nodes(self, change: Callable[[node_admission.Admission], node_admission.Admission]) -> "PodRequest":
+        """Return it with other nodes, in each alternative too: what is said of a pod's node holds whichever it gets."""
+        alternatives = tuple(each.with_nodes(change) for each in self.alternatives)
+        return replace(self, nodes=change(self.nodes), alternatives=alternatives)
 
 
 def _constraint_problems(pod: PodRequest) -> Iterator[str]:

@@ -399,8 +399,7 @@ def _with_same_wishes(
 
 
 def _without_wishes(asked: requests.PodRequest) -> requests.PodRequest:
-    alternatives = tuple(map(_without_wishes, asked.alternatives))
-    return replace(asked, nodes=replace(asked.nodes, preferred=()), alternatives=alternatives)
+    return asked.with_nodes(lambda nodes: replace(nodes, preferred=()))
 
 
 def _in_same_words(asked: dict[int, requests.PodRequest]) -> dict[int, requests.PodRequest]:
@@ -422,11 +421,11 @@ def _alike(asked: dict[int, requests.PodRequest], chosen: dict[int, pods.Pod]) -
     if fixed or not all(pod.node for pod in chosen.values()) or len(set(map(_anywhere, asked.values()))) > 1:
         return asked
     nodes = node_admission.common(list(dict.fromkeys(request.nodes for request in asked.values())))
-    return dict.fromkeys(asked, replace(first, nodes=nodes))
+    return dict.fromkeys(asked, replace(first.with_nodes(lambda own: replace(nodes, closed=own.closed)), nodes=nodes))
 
 
 def _anywhere(asked: requests.PodRequest) -> requests.PodRequest:
-    return replace(asked, nodes=node_admission.Admission())
+    return asked.with_nodes(lambda _: node_admission.Admission())
 
 
 def expected(part: outlines.RoleOutline, identity: observed_gangs.Identity, request_of: RequestOf) -> Role:

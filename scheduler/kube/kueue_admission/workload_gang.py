@@ -1,5 +1,6 @@
 """A Kueue Workload as a gang whose pods do not exist yet: what an admission check is asked about."""
 
+import functools
 from collections.abc import Iterable
 from dataclasses import replace
 
@@ -286,17 +287,13 @@ def _flavored(
     NotYet
         A flavour is not seen yet.
     """
-    nodes = asked.nodes
+    added = [nodes for name, nodes in workload.additions if name == podset.name]
     for name in podset.flavors:
         flavor: kueue.Flavor | None = view.known.store[kueue.FLAVORS].get(("", name))
         if flavor is None:
             raise outlines.NotYet(f"ResourceFlavor {name}")
-        nodes = node_selection.both(nodes, flavor.nodes)
-    for name, added in workload.additions:
-        if name == podset.name:
-            nodes = node_selection.both(nodes, added)
-    alternatives = tuple(_flavored(each, podset, workload, view) for each in asked.alternatives)
-    return replace(asked, nodes=nodes, alternatives=alternatives)
+        added.append(flavor.nodes)
+    return asked.with_nodes(lambda own: functools.reduce(node_selection.both, added, own))
 
 
 def _of_owner(

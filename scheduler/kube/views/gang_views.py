@@ -315,8 +315,8 @@ class GangView:
         if self.fixed(pod):
             if pod.node:
                 volume_nodes.check_without_scheduler(pod, self.known)
-            return replace(wanted, nodes=node_selection.only(pod.place))
-        return replace(wanted, nodes=wanted.nodes.without(levels)) if levels else wanted
+            return wanted.with_nodes(lambda own: replace(node_selection.only(pod.place), closed=own.closed))
+        return wanted.with_nodes(lambda own: own.without(levels)) if levels else wanted
 
     def fixed(self, pod: pods.Pod) -> bool:
         """Return whether a pod can start on one node alone, and waits there for devices.

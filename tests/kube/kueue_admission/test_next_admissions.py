@@ -23,6 +23,17 @@ __all__ = ["home"]
 RING = "default/job-ring"
 
 
+async def come_to(home: live.Cluster, owner: dict[str, Any], hosts: list[str], **spec: Any) -> None:
+    """Start the Job ``ring`` with a pod for each host that Kueue has assigned."""
+    for index, host in enumerate(hosts):
+        pod = indexed(f"ring-{index}", owner, index)
+        pod["spec"] |= spec | {"nodeSelector": {test_kueue_whole.HOST: host}}
+        pod["metadata"]["annotations"]["kueue.x-k8s.io/workload"] = "job-ring"
+        pod["metadata"].setdefault("labels", {})["kueue.x-k8s.io/podset"] = "main"
+        await home.create(pod)
+    await home.api.patch(paths.of("batch/v1", "jobs", "default", "ring"), {"spec": {"suspend": False}}, client.MERGE)
+
+
 async def ends_slowly(home: live.Cluster, pods: int, between: str) -> None:
     """Take the quota from the Job ``ring``, and delete its pods; `between` says who reads them without an admission."""
     own = [paths.of("v1", "pods", "default", f"ring-{index}") for index in range(pods)]
@@ -84,13 +95,7 @@ async def test_each_rank_has_to_be_on_its_newly_assigned_host(home: live.Cluster
     owner = await test_kueue_whole.job(home, "ring", 2)
     await test_kueue_whole.admit(home, "ring", 2, dict.fromkeys(hosts[:2], 1))
     await test_kueue_whole.state(home, "ring", "Ready")
-    for index in range(2):
-        pod = indexed(f"ring-{index}", owner, index)
-        pod["spec"]["nodeSelector"] = {test_kueue_whole.HOST: hosts[index]}
-        pod["metadata"]["annotations"]["kueue.x-k8s.io/workload"] = "job-ring"
-        pod["metadata"].setdefault("labels", {})["kueue.x-k8s.io/podset"] = "main"
-        await home.create(pod)
-    await home.api.patch(paths.of("batch/v1", "jobs", "default", "ring"), {"spec": {"suspend": False}}, client.MERGE)
+    await come_to(home, owner, hosts[:2])
     await ends_slowly(home, 2, between)
     await test_kueue_whole.admit(home, "ring", 2, {hosts[0]: 1, hosts[last]: 1})
     if last == 1:
@@ -115,13 +120,53 @@ async def test_a_node_that_has_closed_is_no_place_for_the_next_pods(home: live.C
     assert test_kueue_whole.placed(home, "ring") != [closed]
 
 
-async def test_the_flavour_holds_for_each_alternative_of_a_claim(home: live.Cluster) -> None:
-    """The other nodes have room for the second choice, but Kueue will not let the pod go there."""
-    either = live.template("either", 8)
-    [request] = either["spec"]["spec"]["devices"]["requests"]
+def third() -> dict[str, Any]:
+    """Return a template for the GPU with the index 3."""
+    selector = {"cel": {"expression": 'device.attributes["gpu.muster.dev"].index == 3'}}
+    return live.template("third", 1, selectors=[selector])
+
+
+def either() -> dict[str, Any]:
+    """Return a template for eight GPUs, or else four."""
+    template = live.template("either", 8)
+    [request] = template["spec"]["spec"]["devices"]["requests"]
     exact = request.pop("exactly")
     request["firstAvailable"] = [exact | {"name": "all"}, exact | {"name": "half", "count": 4}]
-    await home.create(either, live.pod("other"))
+    return template
+
+
+async def test_pods_with_alternatives_start_on_their_assigned_hosts(home: live.Cluster) -> None:
+    """Each pod has another host in its selector, which must not make it another kind of pod."""
+    hosts, claims = (await nodes(home))[:2], live.pod("x", claim="either")["spec"]["resourceClaims"]
+    await home.create(either())
+    await home.start()
+    owner = await test_kueue_whole.job(home, "ring", 2, resourceClaims=claims)
+    await test_kueue_whole.admit(home, "ring", 2, dict.fromkeys(hosts, 1))
+    await test_kueue_whole.state(home, "ring", "Ready")
+    await come_to(home, owner, hosts, resourceClaims=claims)
+    assert await home.bound("ring-0", "ring-1") == {"ring-0": hosts[0], "ring-1": hosts[1]}
+    held = test_kueue_whole.shell(home).machine.held
+    assert len(held[RING].gang.roles) == 1
+    await ends_slowly(home, 2, "the leader")
+    assert len(held[RING].gang.roles) == 1
+
+
+@pytest.mark.parametrize("claim", ["either", "third"])
+async def test_a_pod_that_is_made_with_a_node_waits_for_what_suits_it_there(home: live.Cluster, claim: str) -> None:
+    """Other nodes have room for its second choice, and its own node has other GPUs than the one that it selects."""
+    await home.create(either(), third(), live.pod("other", claim=claim))
+    await home.start()
+    pod = live.pod("fixed", claim=claim, gated=False)
+    pod["spec"]["nodeName"] = (await home.bound("other"))["other"]
+    await home.create(pod)
+    machine, key = test_kueue_whole.shell(home).machine, "default/pod-fixed"
+    await until(lambda: machine.knows(key))
+    assert key not in machine.held
+
+
+async def test_the_flavour_holds_for_each_alternative_of_a_claim(home: live.Cluster) -> None:
+    """The other nodes have room for the second choice, but Kueue will not let the pod go there."""
+    await home.create(either(), live.pod("other"))
     await home.start()
     full = {test_kueue_whole.HOST: (await home.bound("other"))["other"]}
     await test_kueue_whole.create(home, "resourceflavors", "ResourceFlavor", "full", {"nodeLabels": full})
@@ -131,8 +176,7 @@ async def test_the_flavour_holds_for_each_alternative_of_a_claim(home: live.Clus
 
 
 async def test_a_flavour_leaves_a_pod_its_choice_of_gpus_and_its_wishes(home: live.Cluster) -> None:
-    third = {"cel": {"expression": 'device.attributes["gpu.muster.dev"].index == 3'}}
-    await home.create(live.template("third", 1, selectors=[third]))
+    await home.create(third())
     wished = (await nodes(home))[-1]
     term = {"matchExpressions": [{"key": test_kueue_whole.HOST, "operator": "In", "values": [wished]}]}
     wish = {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, "preference": term}]}}

@@ -106,7 +106,7 @@ def with_room_for_fellows(
     own = role.request.nodes
     there = node_admission.Requirement(node_admission.NAME, "In", nodes, field=True)
     wish = 1 + sum(weight for weight, _ in own.preferred), (there,)
-    request = replace(role.request, nodes=replace(own, preferred=(*own.preferred, wish)))
+    request = role.request.with_nodes(lambda each: replace(each, preferred=(*each.preferred, wish)))
     return replace(workload, gang=replace(gang, roles=(replace(role, request=request),)))
 
 
