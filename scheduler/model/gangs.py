@@ -3,7 +3,7 @@
 import itertools
 import math
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
@@ -404,11 +404,15 @@ def closed_to(gang: Gang, domains: Iterable[str], only: str = "") -> Gang:
 
 
 def _closed(role: Role, names: frozenset[str]) -> Role:
-    def close(pod: requests.PodRequest) -> requests.PodRequest:
-        nodes = replace(pod.nodes, closed=tuple(sorted(names | set(pod.nodes.closed))))
-        return replace(pod, nodes=nodes, alternatives=tuple(map(close, pod.alternatives)))
+    def close(nodes: node_admission.Admission) -> node_admission.Admission:
+        return replace(nodes, closed=tuple(sorted(names | set(nodes.closed))))
 
-    return replace(role, request=close(role.request))
+    return replace(role, request=role.request.with_nodes(close))
+
+
+def with_nodes(gang: Gang, change: Callable[[node_admission.Admission], node_admission.Admission]) -> Gang:
+    """Return a gang with other nodes for all its roles."""
+    return replace(gang, roles=tuple(replace(role, request=role.request.with_nodes(change)) for role in gang.roles))
 
 
 def first(gang: Gang, pods: int) -> Gang:

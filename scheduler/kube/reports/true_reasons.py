@@ -349,8 +349,7 @@ def _with_closed_nodes(
 
 def _tolerating(role: gangs.Role, own: node_admission.Admission) -> gangs.Role:
     """Return a role that tolerates only what its pods do."""
-    nodes = replace(role.request.nodes, tolerations=own.tolerations)
-    return replace(role, request=replace(role.request, nodes=nodes))
+    return replace(role, request=role.request.with_nodes(lambda nodes: replace(nodes, tolerations=own.tolerations)))
 
 
 def _of_growth(

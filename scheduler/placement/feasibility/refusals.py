@@ -75,11 +75,7 @@ def _passes(nodes: node_admission.Admission) -> bool:
 
 def lasting(gang: gangs.Gang) -> gangs.Gang:
     """Return a gang for which nothing counts that comes and goes: no taint, no closed domain and no other pod."""
-
-    def opened(pod: requests.PodRequest) -> requests.PodRequest:
-        return replace(pod, nodes=pod.nodes.lasting, alternatives=tuple(map(opened, pod.alternatives)))
-
-    return replace(gang, roles=tuple(replace(role, request=opened(role.request)) for role in gang.roles))
+    return gangs.with_nodes(gang, lambda nodes: nodes.lasting)
 
 
 def sums(

@@ -160,7 +160,12 @@ def test_the_terms_of_a_choice_add_up_to_its_cost(
         terms = dict(scored.terms(snapshot, wanted, choice))
         assert sum(terms.values()) == choice.cost
         assert terms.keys() <= ({"cost"} | scored.tables.weights.keys())
-        if pod.gpus and rule == "opportunity-cost":
+        if rule == "opportunity-cost" and pod.kind is requests.RequestKind.SHARE:
+            # A rest that no request of the target can use is worth nothing, so a share of it costs nothing.
+            worth, frees = scored.tables.prices.residual, snapshot.gpu_free[choice.node]
+            losses = {worth[free] - worth[free - pod.gpu_milli] for free in frees if free >= pod.gpu_milli}
+            assert terms.get("value", 0) in {scored.tables.weights["value"] * loss for loss in losses}
+        elif rule == "opportunity-cost" and pod.gpus:
             assert terms["value"] > 0
 
 

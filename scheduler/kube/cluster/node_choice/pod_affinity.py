@@ -12,7 +12,7 @@ from dataclasses import replace
 from scheduler.kube.cluster import mirror, world
 from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.objects import pod_spreading, pods
-from scheduler.model import gangs, levels, node_admission, requests
+from scheduler.model import gangs, levels, node_admission
 
 Requirement = node_admission.Requirement
 Term = pod_spreading.AffinityTerm
@@ -143,12 +143,10 @@ def drawn_to(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
 def undrawn(gang: gangs.Gang) -> gangs.Gang:
     """Return a gang as it would be if none of the pods ran beside which its own have to run."""
 
-    def free(pod: requests.PodRequest) -> requests.PodRequest:
-        selector = tuple(each for each in pod.nodes.selector if not each.passing.startswith(DRAWN))
-        alternatives = tuple(map(free, pod.alternatives))
-        return replace(pod, nodes=replace(pod.nodes, selector=selector), alternatives=alternatives)
+    def free(nodes: node_admission.Admission) -> node_admission.Admission:
+        return replace(nodes, selector=tuple(each for each in nodes.selector if not each.passing.startswith(DRAWN)))
 
-    return replace(gang, roles=tuple(replace(role, request=free(role.request)) for role in gang.roles))
+    return gangs.with_nodes(gang, free)
 
 
 def _drawing(pod: pods.Pod) -> tuple[Term, ...]:

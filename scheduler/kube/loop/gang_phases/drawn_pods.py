@@ -140,12 +140,7 @@ def _by_claim(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], Iter
 def _within(nodes: tuple[str, ...], gang: gangs.Gang) -> gangs.Gang:
     """Return a gang that keeps to some nodes."""
     there = node_admission.Requirement(node_admission.NAME, "In", nodes, field=True)
-
-    def kept(pod: requests.PodRequest) -> requests.PodRequest:
-        own = replace(pod.nodes, selector=tuple(sorted({*pod.nodes.selector, there})))
-        return replace(pod, nodes=own, alternatives=tuple(map(kept, pod.alternatives)))
-
-    return replace(gang, roles=tuple(replace(role, request=kept(role.request)) for role in gang.roles))
+    return gangs.with_nodes(gang, lambda own: replace(own, selector=tuple(sorted({*own.selector, there}))))
 
 
 def _unmade(pod: pods.Pod, known: world.World) -> Iterator[pods.Pod]:
