@@ -44,6 +44,7 @@ COUNTED_GROUPS = (
 VOLCANO_GROUPS = ("scheduling.k8s.io/group-name", "scheduling.volcano.sh/group-name")
 KAI_GROUP = "pod-group-name"
 KAI_QUEUE, VOLCANO_QUEUE = "kai.scheduler/queue", "scheduling.volcano.sh/queue-name"
+YUNIKORN_QUEUE = "yunikorn.apache.org/queue"
 KAI_PREEMPTIBILITY, VOLCANO_PREEMPTABLE = "kai.scheduler/preemptibility", "volcano.sh/preemptable"
 BATCH_WISHES = (KAI_QUEUE, VOLCANO_QUEUE, KAI_PREEMPTIBILITY, VOLCANO_PREEMPTABLE)
 """The labels and annotations for KAI and Volcano that Muster follows."""

@@ -122,6 +122,8 @@ KAI_PREEMPTIBILITY, KAI_PROTECTED = names.KAI_PREEMPTIBILITY, "non-preemptible"
 KAI_QUEUE = names.KAI_QUEUE
 QUEUES = (KAI_QUEUE, names.VOLCANO_QUEUE)
 """Labels or annotations by which a pod or its owner names the queue of the PodGroup that KAI or Volcano would make for it."""
+YUNIKORN_SHORT_QUEUE = "queue"
+"""The older label for `names.YUNIKORN_QUEUE`. It has no prefix, so it counts only on pods that name an application."""
 KAI_PRIORITY = "priorityClassName"
 """Label by which they name the class of that PodGroup."""
 BATCH_TOPOLOGIES = (
@@ -137,6 +139,9 @@ KAI_SUBGROUP = "kai.scheduler/subgroup-name"
 """Label of pods."""
 OTHER_GANGS = (*UNREAD_GROUPS, names.TASK_GROUP, *names.COUNTED_GROUPS)
 """All annotations and labels by which pods name a gang for another batch scheduler."""
+
+# Kubeflow's training operator and MPI operator; label of pods.
+REPLICA_TYPE = "training.kubeflow.org/replica-type"
 
 # Kueue.
 KUEUE_GROUP = "kueue.x-k8s.io/pod-group-name"

@@ -13,6 +13,9 @@ from scheduler.model.annotations import MAX_PODS
 Objects = Callable[[str, str, str], JsonObject | None]
 """Looks an object up by kind (the names in `marks`), namespace and name, as the API has it; None if it is not there."""
 
+Turn = tuple[int, bool]
+"""Orders the pods of a group: by their priority, the highest first, and then by whether they only follow another pod."""
+
 MAX_COMPLETIONS = 2**31 - 1
 """The limit of the API. Completions run one after the other, so the largest size of a gang does not bound them."""
 
@@ -26,10 +29,11 @@ class NotYet(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Neighbours:
-    """Some pods of a group that have to share a domain of a level."""
+    """Some pods of a group that have to share a domain of a level; with `nested`, those of several of its tasks."""
 
     name: str
     level: str
+    nested: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +50,8 @@ class IndexedPod:
         Whether that task may be a role of its own.
     neighbours : Neighbours or None
         Those with which its group wants it in one domain; they are a role of their own.
+    turn : Turn
+        Pods with a smaller one get the first free ranks, and their roles come first.
     """
 
     index: int | None
@@ -54,6 +60,7 @@ class IndexedPod:
     task: str = ""
     parted: bool = False
     neighbours: Neighbours | None = None
+    turn: Turn = (0, False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,8 +1,9 @@
 """Which pod has which rank.
 
 The first that applies to a pod counts: ``muster.dev/rank``; the index that its owner gave it; for pods without an index,
-the rank that it was placed with; else the free ranks in the order of names, where w-2 comes before w-10. So the pod
-that comes in the place of a lost one gets its rank, and no other pod moves.
+the rank that it was placed with; else the free ranks in the order of names, where w-2 comes before w-10. In a PodGroup,
+more important pods and those that lead it come first. So the pod that comes in the place of a lost one gets its rank, and
+no other pod moves.
 
 Of several pods with one rank the newest counts, and one that is being deleted gives way to any other: controllers make
 the next pod before the last one is gone. Two living pods on which the user wrote the same rank are refused. An index
@@ -163,9 +164,9 @@ def _filled(
     return chosen
 
 
-def _in_order(seat: outlines.IndexedPod) -> tuple[int, list[str | int], str]:
-    """Order pods by index, then by name; owners that write no index put it there."""
-    return -1 if seat.index is None else seat.index, by_numbers(seat.pod.name), seat.pod.name
+def _in_order(seat: outlines.IndexedPod) -> tuple[outlines.Turn, int, list[str | int], str]:
+    """Order pods by their turn, then by index, then by name; owners that write no index put it there."""
+    return seat.turn, -1 if seat.index is None else seat.index, by_numbers(seat.pod.name), seat.pod.name
 
 
 def by_numbers(name: str) -> list[str | int]:

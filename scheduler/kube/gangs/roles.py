@@ -308,10 +308,11 @@ def _spare_last(several: Sequence[Role], owner: topology_requests.Notes) -> tupl
     """Return roles with the pods at the end that may be left out: a gang that starts with fewer leaves out its last ranks.
 
     One role may stand on the border, with pods of both kinds. Others are parted there. Those whose pods have to be near each
-    other, or apart, can't be: they start whole.
+    other, or apart, can't be: they start whole. The parts of a subgroup's role still share the domain of their `Role.group`.
     """
     mixed = [role for role in several if 0 < role.spare < role.count]
-    bound = {role.name for role in mixed if len(mixed) > 1 and _has_topology(role, owner)}
+    ungrouped = (role for role in mixed if role.part.role or not role.group)
+    bound = {role.name for role in ungrouped if len(mixed) > 1 and _has_topology(role, owner)}
     border = max(mixed, key=lambda role: (role.name in bound, role.spare), default=None)
     first: list[Role] = []
     last: list[Role] = []
@@ -512,7 +513,9 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> Ite
     called = _called(kinds, part.where)
     left = part.numbers or range(len(part.slots))
     several = Counter(seats[0].neighbours for seats in kinds.values())
-    for kind in sorted(kinds, key=lambda kind: (_lowest(kinds[kind]), kind[:2], _order(kinds[kind][0]))):
+    ranked = any(names.RANK in seat.pod.annotations for seat in staying)  # a role that moved up would take such a rank
+    turns = {kind: () if ranked else min(seat.turn for seat in seats) for kind, seats in kinds.items()}
+    for kind in sorted(kinds, key=lambda kind: (_lowest(kinds[kind]), turns[kind], kind[:2], _order(kinds[kind][0]))):
         pods_of = kinds[kind]
         numbers = left[: len(pods_of)]
         chosen = ranks.seated(range(len(pods_of)), False, pods_of, first, numbers)
@@ -526,6 +529,8 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> Ite
 def _task(seat: outlines.IndexedPod) -> str:
     """Return what makes a role of a pod and its likes beside their request: their task and their neighbours."""
     task, near = seat.task if seat.parted else "", seat.neighbours.name if seat.neighbours else ""
+    if task and seat.neighbours and seat.neighbours.nested:
+        return task  # it has no other neighbours
     return near if not task or f"{near}-".startswith(f"{task}-") else "-".join(filter(None, (task, near)))
 
 

@@ -140,7 +140,7 @@ def test_a_launcher_waits_for_its_group_only_where_that_is_read() -> None:
     assert not companions.waits(launcher, {}, (), bodies.Cluster().find)
 
 
-@pytest.mark.parametrize(("least", "wanted"), [(3, "abh"), (4, "aabh"), (2, "aa")])
+@pytest.mark.parametrize(("least", "wanted"), [(3, "abh"), (4, "aabh"), (2, "ah")])
 def test_ray_starts_with_a_pod_of_each_worker_group_if_its_sum_covers_these(least: int, wanted: str) -> None:
     def ray(name: str) -> pods.Pod:
         kind = "head" if name == "head" else "worker"
@@ -699,3 +699,137 @@ def test_each_subgroup_starts_and_stays_in_a_domain(lived: Play, kind: str) -> N
         assert started(town) == "0011", "the node of its subgroup is full"
 
     lived(play, 3)
+
+
+def subgroup(name: str, parent: str = "", level: str = "") -> JsonDict:
+    wanted = {"topologyConstraint": {"topology": "t", "requiredTopologyLevel": level}} if level else {}
+    return {"name": name, **({"parent": parent} if parent else {}), **wanted}
+
+
+@pytest.mark.parametrize(
+    ("listed", "levels", "together", "unread"),
+    [
+        ([("p", "", "rack"), ("a", "p"), ("b", "P"), ("c",)], ["rack", "rack", ""], 2, False),
+        ([("p", "", "rack"), ("q", "p"), ("a", "q", "rack"), ("b", "p"), ("c", "q")], ["rack"] * 3, 3, False),
+        ([("p", "", "block"), ("q", "p", "rack"), ("a", "q"), ("b", "q"), ("c", "p")], ["rack", "rack", ""], 2, True),
+        ([("p", "", "rack"), ("a", "p", "node"), ("b", "p"), ("c",)], ["node", "", ""], 0, True),
+        ([("p", "q", "rack"), ("q", "p"), ("a", "p"), ("b", "q"), ("c",)], ["", "", ""], 0, True),
+    ],
+)
+def test_the_level_of_a_parent_holds_for_all_pods_below_it(
+    listed: list[tuple[str, ...]], levels: list[str], together: int, unread: bool
+) -> None:
+    cluster = bodies.Cluster(group(KAI, {"subGroups": [subgroup(*each) for each in listed]}))
+    seen = cluster.gang(*of_tasks(KAI, "abc"))
+    assert seen.gang and not seen.gang.constraint.required
+    assert [(role.name, role.constraint.required) for role in seen.gang.roles] == list(zip("abc", levels, strict=True))
+    assert sum(map(len, seen.gang.groups)) == together
+    assert ("topologyConstraint" in "".join(marked_groups.unread(seen, cluster.find))) == unread
+
+
+def test_the_children_of_a_subgroup_start_and_stay_in_its_domain(lived: Play) -> None:
+    def create(town: towns.Town, name: str) -> None:
+        pod = live.pod(name, claim="four")
+        pod["metadata"] |= marked(KAI, name[0])
+        pod["metadata"]["labels"]["gang"] = "g"
+        town.create("pods", pod)
+
+    async def play(town: towns.Town) -> None:
+        await serve(town, KAI)
+        listed = [subgroup("p", level="node"), subgroup("b", "p"), subgroup("c", "p"), subgroup("a")]
+        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": {"subGroups": listed}})
+        for name in ("a-0", "b-0", "c-0"):
+            create(town, name)
+        await asyncio.sleep(30)
+        await town.restart()
+        create(town, "c-1")
+        await asyncio.sleep(60)
+        nodes = {pod["metadata"]["name"]: pod["spec"].get("nodeName") for pod in town.pods("g")}
+        assert started(town) == "abc" and nodes["b-0"] == nodes["c-0"] != nodes["a-0"]
+
+    lived(play, 3)
+
+
+@pytest.mark.parametrize(
+    ("labels", "notes", "tenant", "unread"),
+    [
+        ({}, {names.YUNIKORN_QUEUE: "q"}, "q", ""),
+        ({names.YUNIKORN_QUEUE: "q"}, {names.YUNIKORN_QUEUE: "other"}, "q", ""),
+        ({"queue": "other", "applicationId": "x"}, {names.YUNIKORN_QUEUE: "q"}, "q", ""),
+        ({"queue": "q", "spark-app-selector": "x"}, {}, "q", ""),
+        ({"queue": "q"}, {}, "ml", ""),
+        ({"queue": "other", "applicationId": "x"}, {}, "ml", "queue has no effect"),
+        ({names.YUNIKORN_QUEUE: "root.default"}, {}, "ml", ""),
+    ],
+)
+def test_the_queue_of_yunikorn_is_the_tenant_or_is_said_to_have_no_effect(
+    labels: JsonDict, notes: JsonDict, tenant: str, unread: str
+) -> None:
+    cluster = bodies.Cluster()
+    cluster.items[marks.TENANT, "", "q"] = {}
+    seen = cluster.gang(bodies.pod("a-0", labels=labels, annotations=notes))
+    said = "".join(marked_groups.unread(seen, cluster.find))
+    assert seen.gang and seen.gang.tenant == tenant and unread in said and bool(said) == bool(unread)
+
+
+@pytest.mark.parametrize("listed", [True, False])
+@pytest.mark.parametrize(("task", "priority"), [("master", 0), ("mpimaster", 0), ("more-important", 5)])
+def test_a_group_that_shrinks_keeps_its_master(lived: Play, task: str, priority: int, listed: bool) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, VOLCANO)
+        tasks = {"minTaskMember": {task: 1, "executor": 2}} if listed else {}
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 2, **tasks}})
+        master = live.pod(f"{task}-0")
+        master["metadata"] |= marked(VOLCANO, task) | {"labels": {"gang": "g"}}
+        master["spec"]["priority"] = priority
+        town.create("pods", master)
+        for index in range(2):
+            make(town, f"executor-{index}", marked(VOLCANO, "executor"))
+        await asyncio.sleep(30)
+        assert started(town) == "eem"
+        await town.restart()
+        await job(town, "urgent", priority=100)
+        await asyncio.sleep(60)
+        assert started(town) == "em" and running(town, "urgent")
+
+    lived(play, 3)
+
+
+@pytest.mark.parametrize(
+    "labels",
+    [{marks.RAY_NODE: "head"}, {marks.SPARK_ROLE: "driver"}, {"training.kubeflow.org/replica-type": "chief"}],
+)
+def test_a_group_starts_with_the_pod_that_leads_it_whatever_that_asks_for(labels: JsonDict) -> None:
+    cluster = bodies.Cluster(group(SIGS, {"minMember": 2}))
+    cluster.requests["z"] = requests.PodRequest(gpus=64)
+    members = [bodies.pod(name, labels={marks.SIGS_GROUP: "g"}) for name in "ab"]
+    assert needed(cluster.gang(*members, bodies.pod("z", labels={marks.SIGS_GROUP: "g", **labels}))) == "az"
+
+
+@pytest.mark.parametrize(("needs", "each"), [({}, 1), ({"minSubGroup": 1}, 2)])
+def test_below_a_parent_with_a_level_only_the_minimums_are_needed(lived: Play, needs: JsonDict, each: int) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, KAI)
+        children = [subgroup(name, "p") | {"minMember": each} for name in "ab"]
+        spec = {"subGroups": [subgroup("p", level="node") | needs, *children]}
+        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": spec})
+        for name in ("a-0", "a-1", "b-0", "b-1"):
+            pod = live.pod(name, claim="four")
+            pod["metadata"] |= marked(KAI, name[0])
+            pod["metadata"]["labels"]["gang"] = "g"
+            town.create("pods", pod)
+        await asyncio.sleep(30)
+        await town.restart()
+        await asyncio.sleep(60)
+        assert started(town) == ("aa" if needs else "ab")
+        assert len({pod["spec"].get("nodeName") for pod in town.pods("g")} - {None}) == 1
+
+    lived(play, 2)
+
+
+def test_a_master_takes_no_rank_that_is_written_on_another_pod() -> None:
+    ranked = bodies.pod("e", annotations=marked(VOLCANO, "executor")["annotations"] | {names.RANK: "0"})
+    cluster = bodies.Cluster(group(VOLCANO, {"minMember": 2}))
+    cluster.requests["m"] = requests.PodRequest(gpus=64)
+    seen = cluster.gang(ranked, bodies.pod("m", **marked(VOLCANO, "master")))
+    assert seen.complete and [member.pod.name for member in seen.members] == ["e", "m"]

@@ -75,6 +75,12 @@ class Subgroup:
         for child in self.children:
             yield from child.innermost()
 
+    def below(self) -> Iterator["Subgroup"]:
+        """Yield all subgroups below it, each before its children."""
+        for child in self.children:
+            yield child
+            yield from child.below()
+
     def has_choice(self, of_nested: bool = False) -> bool:
         """Return whether it, or one below, needs only some of its children; with `of_nested`, of some that have children."""
         among = not of_nested or any(child.children for child in self.children)
@@ -141,13 +147,25 @@ class Group:
         if not any(map(self._level, listed)) or self._has_own_words(members):
             return {}
         if self.kind == marks.KAI_POD_GROUP:
-            inner = self.tasks()
-            levels = {each["name"]: self._level(each) for each in listed if each["name"] in inner}
-            named = {pod.uid: (self.task_of(pod), levels.get(self.task_of(pod), "")) for pod in members}
-        else:
-            parts = {pod.uid: _partition(listed, pod) for pod in members}
-            named = {uid: (name, self._level(policy)) for uid, (name, policy) in parts.items()}
+            near = self._near()
+            return {pod.uid: near[self.task_of(pod)] for pod in members if self.task_of(pod) in near}
+        parts = {pod.uid: _partition(listed, pod) for pod in members}
+        named = {uid: (name, self._level(policy)) for uid, (name, policy) in parts.items()}
         return {uid: outlines.Neighbours(name, level) for uid, (name, level) in named.items() if level}
+
+    def _near(self) -> dict[str, outlines.Neighbours]:
+        """Return for each subgroup of KAI the outermost one, itself or above it, whose level holds for it.
+
+        A role shares one domain with others. So the level of a parent gives way where one below it requires another.
+        """
+        levels = {each["name"]: self._level(each) for each in self._subgroups()}
+        near = {name: outlines.Neighbours(name, levels[name]) for name in self.tasks() if levels[name]}
+        for parent in reversed(list(root.below())) if (root := self._tree()) else ():
+            below = [each.name for each in parent.below()]
+            level = levels[parent.name]
+            if below and level and all(levels[name] in ("", level) for name in below):
+                near |= dict.fromkeys((parent.name, *below), outlines.Neighbours(parent.name, level, nested=True))
+        return near
 
     def _has_own_words(self, members: Iterable[pods.Pod]) -> bool:
         above = outlines.annotations(self.item or {})
@@ -291,8 +309,9 @@ class Group:
 
     def _unread_of_parts(self, planned: bool, parted: bool) -> Iterator[str]:
         """Yield the fields that its parts have, but for sizes where it is `planned`, and levels where it is `parted`."""
+        near = self._near() if self.kind == marks.KAI_POD_GROUP else {}
         for part in self._parts():
-            has_pods = part["name"] in self.tasks() if self.kind == marks.KAI_POD_GROUP else part.get("matchLabelKeys")
+            has_pods = part["name"] in near if self.kind == marks.KAI_POD_GROUP else part.get("matchLabelKeys")
             read = parted and has_pods and self._level(part)
             held = (
                 *((NETWORK, CONSTRAINT) if read else ()),

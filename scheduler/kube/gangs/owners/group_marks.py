@@ -18,8 +18,11 @@ from scheduler.model import names
 
 Entries = Mapping[str, str]
 
-DEFAULT_QUEUES = ("default", "default-queue")
+DEFAULT_QUEUES = ("default", "default-queue", "root.default")
 """The queues that operators write where users name none."""
+
+LEADERS = ("master", "chief", "launcher", "leader", "driver", "head")
+"""With one of these words ends the task of a pod without which the others of its group can't work."""
 
 ALLOWING = ("1", "t", "T", "true", "True", "TRUE")
 """Volcano evicts a pod with its mark only for these values: any other protects, also one that is no Boolean."""
@@ -177,9 +180,28 @@ def value(items: Sequence[JsonObject], key: str) -> str | None:
 
 
 def queues(items: Sequence[JsonObject]) -> dict[str, str]:
-    """Return the queues that some objects name, by the mark that does. In KAI the owner's wins, in Volcano the pod's."""
+    """Return the queues that some objects name, by the mark that does. In KAI the owner's wins, in Volcano the pod's.
+
+    YuniKorn reads only the pod, which is the last of the objects.
+    """
     named = ((key, value(items if key == marks.KAI_QUEUE else items[::-1], key)) for key in marks.QUEUES)
-    return {key: queue for key, queue in named if queue and queue not in DEFAULT_QUEUES}
+    return {key: queue for key, queue in (*named, _of_yunikorn(items[-1])) if queue and queue not in DEFAULT_QUEUES}
+
+
+def _of_yunikorn(pod: JsonObject) -> tuple[str, str]:
+    """Return the mark by which a pod names its queue in YuniKorn, and that queue; "" for none."""
+    labels, notes = outlines.labels(pod), outlines.annotations(pod)
+    queue = labels.get(names.YUNIKORN_QUEUE) or notes.get(names.YUNIKORN_QUEUE, "")
+    if queue or not any(key in labels or key in notes for key in marks.APPLICATIONS):
+        return names.YUNIKORN_QUEUE, queue
+    return f"the label {marks.YUNIKORN_SHORT_QUEUE}", labels.get(marks.YUNIKORN_SHORT_QUEUE, "")
+
+
+def turn(pod: pods.Pod) -> outlines.Turn:
+    """Return how early a pod of a group gets its rank: the last ranks start last, and leave first."""
+    keys = marks.VOLCANO_TASK, marks.REPLICA_TYPE, marks.RAY_NODE, marks.SPARK_ROLE
+    tasks = (pod.annotations.get(marks.VOLCANO_TASK, ""), *(pod.labels.get(key, "") for key in keys))
+    return -pod.priority, not any(task.lower().endswith(LEADERS) for task in tasks)
 
 
 def protects(item: JsonObject) -> bool:

@@ -14,6 +14,7 @@ from scheduler.kube.gangs.owners import (
     batch_pod_groups,
     composite_pod_groups,
     disruptions,
+    group_marks,
     group_rules,
     linked_groups,
     namesakes,
@@ -197,7 +198,7 @@ def grown(
         done = least
     else:
         done = sum(map(outlines.has_succeeded, members))
-    seated = tuple(outlines.IndexedPod(_any_index(member), member) for member in members)
+    seated = tuple(outlines.IndexedPod(_any_index(pod), pod, turn=group_marks.turn(pod)) for pod in members)
     part = _mixed(where, seated, max(disruptions.places(members, least), least - done))
     needed = max(1, least - done, min(least, disruptions.running(members)))
     return outlines.GangOutline(identity, pods.Owner(), where, (part,), min_member=needed)
