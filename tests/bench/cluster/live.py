@@ -121,6 +121,10 @@ class Bench(stock.Bench):
         """Return what `foreign_ratio` would be if Muster's own process took no time."""
         return _median([each.times_rate for each in self._paired(fleet).limit])
 
+    def foreign_unguarded(self, fleet: presets.Fleet) -> tuple[float, str]:
+        """Return `foreign_ratio` without the extender for preemption."""
+        return _median([each.times_rate for each in self._paired(fleet).unguarded])
+
     def foreign_cost(self, fleet: presets.Fleet) -> tuple[float, str]:
         """Return the processor time of all programs for a pod without claims, as a multiple of that without Muster."""
         return _median([each.times_cpu for each in self._paired(fleet).muster])
@@ -172,6 +176,7 @@ class Bench(stock.Bench):
             if not isinstance(rounds, Exception):
                 figures[f"{name}, no claims"] = [each.as_json() for each in rounds.muster]
                 figures[f"{name}, no claims, limit"] = [each.as_json() for each in rounds.limit]
+                figures[f"{name}, no claims, one extender"] = [each.as_json() for each in rounds.unguarded]
         return figures
 
     def _taken(self, fleet: presets.Fleet) -> Taken:
@@ -179,11 +184,12 @@ class Bench(stock.Bench):
         return stock.once(self.seen, f"{len(fleet)} nodes", lambda: asyncio.run(_take(made, len(fleet), self.rounds)))
 
     def _paired(self, fleet: presets.Fleet) -> unclaimed_pods.Rounds:
-        made, _ = self._cluster(fleet)
-
         def take() -> unclaimed_pods.Rounds:
-            with stock.started(self.version, fleet) as (twin, _):
-                return asyncio.run(unclaimed_pods.take((made, twin), self.rounds))
+            self.opened.close()
+            self.ready.clear()
+            start = functools.partial(stock.started, self.version, fleet, heartbeats=False)
+            with start() as (first, _), start() as (second, _):
+                return asyncio.run(unclaimed_pods.take((first, second), self.rounds))
 
         return stock.once(self.paired, f"{len(fleet)} nodes", take)
 
@@ -260,7 +266,7 @@ def measurements(made: Bench, fleets: Sequence[presets.Fleet] = FLEETS) -> Itera
     yield from extender.measurements()
     for fleet in fleets:
         where = f"@ {len(fleet)} nodes"
-        yield from _unclaimed_figures(made, fleet)  # first: both clusters are still alike
+        yield from _unclaimed_figures(made, fleet)  # first: they have clusters of their own
         yield f"pods bound by stock {where}", functools.partial(made.stock_rate, fleet)
         yield f"pods bound with Muster {where}", functools.partial(made.muster_rate, fleet)
         yield f"times stock {where}", functools.partial(made.ratio, fleet)
@@ -288,4 +294,8 @@ def _unclaimed_figures(made: Bench, fleet: presets.Fleet) -> Iterator[tuple[str,
     yield f"pods without claims bound {where}", functools.partial(made.foreign_rate, fleet)
     yield f"pods without claims, times stock {where}", functools.partial(made.foreign_ratio, fleet)
     yield f"pods without claims, times the CPU of stock {where}", functools.partial(made.foreign_cost, fleet)
+    yield (
+        f"pods without claims, times stock with one extender {where}",
+        functools.partial(made.foreign_unguarded, fleet),
+    )
     yield f"pods without claims, limit times stock {where}", functools.partial(made.foreign_limit, fleet)

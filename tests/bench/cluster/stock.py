@@ -96,11 +96,14 @@ class Bench:
 
 
 @contextlib.contextmanager
-def started(version: str, fleet: presets.Fleet) -> Iterator[tuple[clusters.Cluster, float]]:
+def started(version: str, fleet: presets.Fleet, heartbeats: bool = True) -> Iterator[tuple[clusters.Cluster, float]]:
     """Run a cluster with a fleet; yield it with the seconds until all nodes were Ready."""
     with clusters.Cluster(clusters.Options(version), report=say) as made:
         begin = time.monotonic()
-        kwok.start(made.start())
+        kwok.start(made.start(), heartbeats=heartbeats)
+        if not heartbeats:
+            made.parts.stop("kube-controller-manager")
+            made.control.start_controllers("--node-monitor-grace-period=24h")
         asyncio.run(_filled(made.kubeconfig, fleet, made.kubernetes.minor))
         yield made, time.monotonic() - begin
 

@@ -1,6 +1,8 @@
 """What Muster costs pods without claims: the same burst on two clusters that take `turns`, one of them with Muster.
 
 The clusters change parts after half of the rounds, so that a difference between them favours neither.
+Their nodes send no heartbeats. Those of 5,000 nodes take a share of the machine by the clock, so a longer burst would
+pay for more of them, and the nodes turn NotReady where they come late.
 """
 
 import asyncio
@@ -53,14 +55,17 @@ class Rounds:
     ----------
     limit : list of Round
         Beside a Muster that takes no time itself.
+    unguarded : list of Round
+        With Muster, but without the extender for preemption.
     """
 
     muster: list[Round] = field(default_factory=list)
     limit: list[Round] = field(default_factory=list)
+    unguarded: list[Round] = field(default_factory=list)
 
 
 async def take(pair: Sequence[clusters.Cluster], rounds: int) -> Rounds:
-    """Take so many rounds with Muster on each of two clusters, and as many of the limit."""
+    """Take so many rounds with Muster on each of two clusters, and as many of each other kind."""
     taken = Rounds()
     async with contextlib.AsyncExitStack() as stack:
         apis = [await stack.enter_async_context(await client.Client.connect(made.kubeconfig)) for made in pair]
@@ -70,6 +75,8 @@ async def take(pair: Sequence[clusters.Cluster], rounds: int) -> Rounds:
                 taken.limit += await _rounds("limit", plain, ours, rounds)
             await ours.on()
             taken.muster += await _rounds("muster", plain, ours, rounds)
+            ours.schedule({"extenders": [entry for entry in ours.site.extenders() if "managedResources" in entry]})
+            taken.unguarded += await _rounds("unguarded", plain, ours, rounds)
             await ours.off()
     return taken
 
@@ -81,6 +88,7 @@ async def _rounds(name: str, plain: product.Product, ours: product.Product, coun
 
 
 async def _round(name: str, both: Sequence[product.Product], pods: int) -> Round:
+    await asyncio.gather(*(_collect_garbage(each.api) for each in both))
     sides = [turns.Side(each.site.home.parts) for each in both]
     async with turns.taken(sides):
         runs = (_run(each.api, side, name, pods) for each, side in zip(both, sides, strict=True))
@@ -88,6 +96,11 @@ async def _round(name: str, both: Sequence[product.Product], pods: int) -> Round
     await asyncio.gather(*(burst.clear(each.api, name) for each in both))
     stock.say(f"{name}: {done.ours.bound.rate:.1f} pods/s, {done.times_rate:.3f} times stock")
     return done
+
+
+async def _collect_garbage(api: client.Client) -> None:
+    """Have an API server collect now: at 5,000 nodes that takes seconds, and would fall into some bursts by chance."""
+    await api.request("GET", "/debug/pprof/heap", params={"gc": "1"})
 
 
 async def _run(api: client.Client, side: turns.Side, name: str, pods: int) -> Run:

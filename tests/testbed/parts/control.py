@@ -99,13 +99,13 @@ class ControlPlane:
             argv += ["--runtime-config=" + ",".join(f"{api}=true" for api in self.version.apis)]
         self.parts.start("kube-apiserver", argv, ready=lambda: self.says_ok("/readyz"), deadline_s=READY_S)
 
-    def start_controllers(self) -> None:
+    def start_controllers(self, *flags: str) -> None:
         accounts = self.authority.issue("service-accounts")
         config = self.kubeconfig("system:kube-controller-manager")
         argv = [self.bins["kube-controller-manager"], *self._client_flags(config), "--leader-elect=false"]
         argv += [f"--secure-port={self.manager_port}", "--use-service-account-credentials=true"]
         argv += [f"--service-account-private-key-file={accounts.key}", f"--root-ca-file={self.authority.ca}"]
-        argv += ["--kube-api-qps=2000", "--kube-api-burst=2000", "--concurrent-job-syncs=20", *self._gates()]
+        argv += ["--kube-api-qps=2000", "--kube-api-burst=2000", "--concurrent-job-syncs=20", *self._gates(), *flags]
         self._start_secure("kube-controller-manager", argv, self.manager_port)
 
     def start_scheduler(self, changes: Mapping[str, Any] | None = None) -> None:

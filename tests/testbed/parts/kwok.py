@@ -42,32 +42,35 @@ class NoStages(Exception):
     """kwok's module does not hold the stages where they are expected; the message names the folder."""
 
 
-def start(cluster: Cluster, without: Collection[str] = ()) -> process.Process:
+def start(cluster: Cluster, without: Collection[str] = (), heartbeats: bool = True) -> process.Process:
     """Start kwok for a cluster and wait until it answers.
 
     Parameters
     ----------
     without : collection of str
         Names of stages that are left out: without ``pod-complete`` the pods of Jobs run until somebody ends them.
+    heartbeats : bool
+        Whether nodes renew their leases and their status.
 
     Raises
     ------
     NoStages
     """
     config = cluster.folder / "kwok.yaml"
+    without = without if heartbeats else (*without, "node-heartbeat-with-lease")
     config.write_text(configuration(build.module_folder("kwok"), without), encoding="utf-8")
     address = f"127.0.0.1:{ports.one()}"
-    argv = [build.binary("kwok"), *arguments(cluster.kubeconfig, config, address)]
+    argv = [build.binary("kwok"), *arguments(cluster.kubeconfig, config, address, LEASE_S if heartbeats else 0)]
     return cluster.parts.start("kwok", argv, ready=lambda: answers(address), deadline_s=READY_S)
 
 
-def arguments(kubeconfig: Path, config: Path, address: str) -> list[str]:
+def arguments(kubeconfig: Path, config: Path, address: str, lease_s: int = LEASE_S) -> list[str]:
     """Return kwok's command line."""
     return [
         f"--kubeconfig={kubeconfig}",
         f"--config={config}",
         f"--manage-nodes-with-annotation-selector={SELECTOR}",
-        f"--node-lease-duration-seconds={LEASE_S}",
+        f"--node-lease-duration-seconds={lease_s}",
         f"--server-address={address}",
         "--v=WARN",  # each renewal of a lease is two lines otherwise, 100 kB a second with 5,000 nodes
     ]
