@@ -39,7 +39,7 @@ class Kind:
     required : bool
         The server has it always: an answer of 404 is trouble and not absence.
     spare : bool
-        It only makes plans better: the start does not wait for a list of it, since the scheduler may lack the right.
+        It only makes plans better: the start waits for one try to list it, since the scheduler may lack the right.
     missing : callable
         Returns what a deleted object is while it may come back, None for one that is gone at once.
     label : str

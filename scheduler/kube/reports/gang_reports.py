@@ -193,7 +193,9 @@ class GangReports:
 
     def say_bound(self, gang: tracked_gangs.TrackedGang) -> None:
         """All pods are bound: what was said before does not hold any more."""
-        if gang.says(""):
+        behind = self.writer.records.behind
+        if gang.says("") or gang.key in behind:
+            behind.discard(gang.key)
             self._remark(gang, "", "")
 
     def record_again(self, gang: tracked_gangs.TrackedGang) -> None:

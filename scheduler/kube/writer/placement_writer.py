@@ -36,6 +36,8 @@ class PlacementWriter:
         What the records said of that when this leader began.
     forecast : set of gang key
         Those whose records had an expected start then.
+    behind : set of gang key
+        Those whose pods were released, and whose status could not be made to say so.
     """
 
     api: fenced_client.FencedClient
@@ -45,6 +47,7 @@ class PlacementWriter:
     lasts_s: Callable[[str], float | None] = field(default=lambda _: None, init=False)
     inherited: dict[str, gang_placement.Queued] = field(default_factory=dict, init=False)
     forecast: set[str] = field(default_factory=set, init=False)
+    behind: set[str] = field(default_factory=set, init=False)
 
     async def write(self, gang: observed_gangs.ObservedGang, new: plans.Plan) -> JsonDict:
         """Write a plan down, and return its record; raises `fenced_client.Refused` for one that no object can hold."""
@@ -71,6 +74,7 @@ class PlacementWriter:
 
     async def finish(self, gang: observed_gangs.ObservedGang) -> None:
         """Delete the record of a gang that is gone: as it was read, so that a late request takes no later plan away."""
+        self.behind.discard(gang.identity.key)
         async with self._turn(gang.identity):
             for _ in range(fenced_client.TRIES):
                 record = await self.read(gang.identity)

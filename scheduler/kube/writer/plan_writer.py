@@ -246,12 +246,14 @@ class PlanWriter:
 
     async def say_running(self, item: JsonDict) -> None:
         """Write into the status that all pods were released; the gang runs even if that fails."""
-        metadata = item["metadata"]
+        key, running = f"{item['metadata']['namespace']}/{item['metadata']['name']}", gang_placement.Phase.RUNNING
         try:
-            with self.observer.stage(f"{metadata['namespace']}/{metadata['name']}", "status"):
-                await self.records.update_status(item, gang_placement.Phase.RUNNING, "", "")
+            with self.observer.stage(key, "status"):
+                item = await self.records.update_status(item, running, "", "")
         except (*FAILED, fenced_client.Fenced) as error:
             log.warning("status not written", placement=item["metadata"]["name"], problem=fenced_client.in_words(error))
+        if (item.get("status") or {}).get("phase") != running.value:
+            self.records.behind.add(key)
 
 
 def _not_undone(why: str, error: Exception, plan: plans.Plan) -> StartFailed:

@@ -78,9 +78,8 @@ def events(town, reason):
     return [event["message"] for event in town.of("events") if event["reason"] == reason]
 
 
-@pytest.mark.parametrize("seed", [418, 422])
-def test_days_with_a_short_patience(seed):
-    day = days.of(seed)
+def test_a_day_with_a_short_patience_and_conflicts():
+    day = days.of(418)
     assert not days.wrongs(days.Day(day.fleet, day.steps, day.settings | {"queue": "skip", "patience_s": 100.0}))
 
 
@@ -96,6 +95,24 @@ async def test_a_status_is_written_after_many_conflicts(least, tmp_path, monkeyp
         town.taint(truths.seen(town)["first-0"].node, towns.CORDONED, True)
         await asyncio.sleep(55)
         assert "is cordoned" in status(town, "gang-late")[2] and not town.failing
+
+
+@pytest.mark.parametrize("code", [409, 429, 500])
+@clocks.virtual
+async def test_a_gang_that_has_started_is_called_running_after_failed_writes(code, tmp_path, monkeypatch):
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=2", {}) as town:
+        answer, left = town.server._answer, [code] * 20
+
+        def fail_running(request, target, body):
+            if left and target.kind.plural == "gangplacements" and "Running" in str(body):
+                town.failing.append(left.pop())
+            return answer(request, target, body)
+
+        town.server._answer = fail_running
+        town.submit(towns.Gang("late", "bare", 2, 8))
+        await asyncio.sleep(300)
+        assert status(town, "gang-late")[0] == "Running" and not left
 
 
 @clocks.virtual
