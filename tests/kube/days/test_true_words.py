@@ -319,9 +319,15 @@ def test_exclusive_placement_is_called_as_users_wrote_it(lived, label, annotatio
             pod["spec"]["affinity"] = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
             pod["spec"]["nodeSelector"] = {levels.HOSTNAME: N0}
             town.create("pods", pod)
+            if name == "a-0":  # only a leader has the term
+                follower = live.pod("a-1", claim="gpus-1")
+                follower["metadata"]["labels"] = {label: key}
+                follower["spec"]["nodeSelector"] = {levels.HOSTNAME: N0}
+                town.create("pods", follower)
             await asyncio.sleep(10)
         text = events(town, "GangWaiting")[-1]
         assert f"exclusive-topology of a {kind}" in text and "c045d7" not in text and "podAntiAffinity" not in text
+        assert text.count("exclusive-topology") == 1
         assert "the only node with such devices that has" in text
 
     lived(play)

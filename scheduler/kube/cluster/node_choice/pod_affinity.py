@@ -41,7 +41,11 @@ def requirements(pod: pods.Pod, known: world.World) -> tuple[Requirement, ...]:
     """Return what the affinity between a pod and the pods of other gangs leaves of the nodes, sorted."""
     gang, terms = _gang(pod, known), known.repelling.about(pod, _namespace_labels(pod, known))
     others = known.once(("repelled", terms, gang), lambda: tuple(_of_others(terms, gang, known))) if terms else ()
-    return tuple(sorted({*_own(pod, known), *others}))
+    own = set(_own(pod, known))
+    # A rule that both sides have closes the same nodes twice, and one reason is enough.
+    why = {(each.key, each.operator, each.values): each.passing for each in sorted(own)}
+    said = (replace(each, passing=why.get((each.key, each.operator, each.values), each.passing)) for each in others)
+    return tuple(sorted({*own, *said}))
 
 
 def is_concerned(pod: pods.Pod, known: world.World) -> bool:
