@@ -66,7 +66,8 @@ class MissingPods:
             else:
                 text = messages.short(gang, lost, kept_s, self._nodeless(gang), self.former_pods(gang))
                 full = "" if gang.growth else used_quotas.in_the_way(self.core.view, gang.workload)
-                quota = f"; {full}; raise it, or wait until others end" if full else ""
+                small = full and used_quotas.too_small(self.core.view, gang.workload)
+                quota = full and f"; {small or f'{full}; raise it, or wait until others end'}"
                 self.core.executor.say_short(gang, text + quota + overdue + self.blocked_names(gang))
         else:
             self.core.registry.look_at(gang, said_at)

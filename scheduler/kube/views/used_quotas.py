@@ -1,24 +1,45 @@
 """ResourceQuotas that keep missing pods or claims of a gang from being made: those of pods that wait use them up too."""
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from fractions import Fraction
 
 from scheduler.apiserver.json_objects import JsonObject
-from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.objects import claims, device_classes, pods
 from scheduler.kube.views import gang_views
-from scheduler.model import quantities
+from scheduler.model import quantities, reasons
 from scheduler.model.claims import MAX_RESULTS
+
+COUNTS = ("pods", "count/pods")
+MEMORY = ("memory", "requests.memory")
 
 
 def in_the_way(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> str:
     """Say which quota keeps the missing pods or claims of a gang from being made; "" for none."""
-    space = workload.identity.namespace
-    quotas = (item for (own, _), item in view.known.store["resourcequotas"].items() if own == space)
+    quotas = _of_namespace(view, workload)
     if workload.missing and workload.members:
         return full(quotas, workload.members[0].pod)
     return full_for_claims(quotas, view.unmade_claims(workload), view.classes())
+
+
+def too_small(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> str:
+    """Say which quota could not hold a gang even without others, and what helps; "" where that is not certain."""
+    living = [member.pod for member in workload.members if not member.pod.gone]
+    if not living:
+        return ""
+    taken = [_taken_at_least(view, pod) for pod in living]
+    for name, resource, most, _ in _limits(_of_namespace(view, workload)):
+        each = [amounts.get(resource, Fraction(0)) for amounts in taken]
+        # Missing pods may be of another template, which asks for less.
+        alike = resource in COUNTS or workload.identity.kind == marks.JOB
+        if sum(each) + (workload.missing * min(each) if alike else 0) > quantities.parse(most):
+            size = reasons.counted(len(living) + workload.missing, "pod")
+            return (
+                f"ResourceQuota {name} is too small for the gang's {size}, even without others ({resource}: {most}); "
+                "raise it, or ask for less"
+            )
+    return ""
 
 
 def full(quotas: Iterable[JsonObject], pod: pods.Pod) -> str:
@@ -35,18 +56,42 @@ def full_for_claims(
 
 
 def _full(quotas: Iterable[JsonObject], asked: Mapping[str, Fraction], what: str) -> str:
-    """Say which quota has no room for something; quotas for some pods only, by scope, are left out."""
+    """Say which quota has no room for something."""
+    for name, resource, most, now in _limits(quotas):
+        more = asked.get(resource)
+        if more and quantities.parse(now) + more > quantities.parse(most):
+            return f"ResourceQuota {name} has no room for another {what} ({resource}: {now} of {most} used)"
+    return ""
+
+
+def _of_namespace(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> list[JsonObject]:
+    space = workload.identity.namespace
+    return [item for (own, _), item in view.known.store["resourcequotas"].items() if own == space]
+
+
+def _limits(quotas: Iterable[JsonObject]) -> Iterator[tuple[str, str, str, str]]:
+    """Yield quota, resource, limit and use; quotas for some pods only, by scope, are left out."""
     for quota in sorted(quotas, key=lambda item: str(item["metadata"]["name"])):
         spec, status = quota.get("spec") or {}, quota.get("status") or {}
         if spec.get("scopes") or spec.get("scopeSelector"):
             continue
         used = status.get("used") or {}
         for resource, most in sorted((status.get("hard") or {}).items()):
-            more, now = asked.get(resource), used.get(resource, "0")
-            if more and quantities.parse(now) + more > quantities.parse(most):
-                name = quota["metadata"]["name"]
-                return f"ResourceQuota {name} has no room for another {what} ({resource}: {now} of {most} used)"
-    return ""
+            yield quota["metadata"]["name"], resource, most, used.get(resource, "0")
+
+
+def _taken_at_least(view: gang_views.GangView, pod: pods.Pod) -> Mapping[str, Fraction]:
+    """Return what a pod and the claims from its templates take of a quota."""
+    taken = dict(_asked(pod))
+    for resource in MEMORY:  # a pod's memory is rounded up to MiB
+        taken[resource] = max(Fraction(0), taken[resource] - (1 << 20))
+    templates = view.known.store["templates"]
+    for ref in () if pod.group else pod.claims:  # the pods of a PodGroup may share the claim of one template
+        made = view.known.claim(pod.namespace, ref.claim) if ref.template else None
+        spec = made.spec if made else templates.get((pod.namespace, ref.template))
+        for resource, amount in (_claimed(spec, view.classes()) if spec else {}).items():
+            taken[resource] = taken.get(resource, Fraction(0)) + amount
+    return taken
 
 
 def _asked(pod: pods.Pod) -> Mapping[str, Fraction]:

@@ -64,7 +64,7 @@ def test_a_gang_that_runs_names_the_quota_which_keeps_out_a_replacement(
         town.submit(towns.Gang("train", "bare", 2, 4))
         await asyncio.sleep(10)
         assert town.home.scheduler and town.home.scheduler.loop
-        quota = {"metadata": {"name": "team"}, "status": {"hard": {resource: "1"}, "used": {resource: "1"}}}
+        quota = {"metadata": {"name": "team"}, "status": {"hard": {resource: "2"}, "used": {resource: "2"}}}
         town.home.scheduler.loop.known.store["resourcequotas"]["default", "team"] = quota  # the server has no such kind
         monkeypatch.setattr(town.server.controllers, "_make_claims", lambda _: None)
         town.delete("pods", "train-1", 0)
@@ -75,5 +75,46 @@ def test_a_gang_that_runs_names_the_quota_which_keeps_out_a_replacement(
         await asyncio.sleep(20)
         said = truths.records(town)["gang-train"][2]
         assert said.startswith("the gang runs") and f"ResourceQuota team has no room for another {what}" in said
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+CLAIMS = "count/resourceclaims.resource.k8s.io"
+
+
+@pytest.mark.parametrize(
+    ("kind", "resource", "hard", "is_too_small"),
+    [
+        ("job", "pods", 3, True),
+        ("job", "pods", 4, False),
+        ("bare", "pods", 3, True),
+        ("claims", CLAIMS, 3, True),
+        ("claims", CLAIMS, 4, False),
+        ("runs", "pods", 3, True),
+    ],
+)
+def test_nobody_is_told_to_wait_for_a_quota_that_is_too_small_for_the_gang_alone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, resource: str, hard: int, is_too_small: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await asyncio.sleep(5)
+        assert town.home.scheduler and town.home.scheduler.loop
+        status = {"hard": {resource: str(hard)}, "used": {resource: str(hard)}}
+        quotas = town.home.scheduler.loop.known.store["resourcequotas"]
+        quotas["default", "team"] = {"metadata": {"name": "team"}, "status": status}
+        if kind == "claims":
+            monkeypatch.setattr(town.server.controllers, "_make_claims", lambda _: None)
+        if kind == "job":
+            make = towns.Town._make
+            monkeypatch.setattr(towns.Town, "_make", lambda self, gang: self.made[gang.name] < 2 and make(self, gang))
+        town.submit(towns.Gang("train", "job" if kind == "job" else "bare", 4, 1))
+        if kind == "runs":
+            await asyncio.sleep(10)
+        if kind in ("bare", "runs"):
+            town.delete("pods", "train-1", 0)
+        await asyncio.sleep(60)
+        [(_, _, said, *_)] = truths.records(town).values()
+        small = f"ResourceQuota team is too small for the gang's 4 pods, even without others ({resource}: {hard})"
+        assert (small in said, "wait until others end" in said) == (is_too_small, not is_too_small), said
 
     test_later_runs.live(tmp_path, monkeypatch, play)

@@ -132,6 +132,8 @@ class IncompleteGangs:
         space, full = gang.workload.identity.namespace, used_quotas.in_the_way(self.core.view, gang.workload)
         if not full:
             return ""
+        if small := used_quotas.too_small(self.core.view, gang.workload):
+            return small
         others = sorted(
             key
             for key, other in self.core.registry.gangs.items()
