@@ -6,7 +6,7 @@ machine nor its place changed, the very same `Scoring` comes back.
 
 import itertools
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -45,6 +45,10 @@ class Options:
     drivers: tuple[str, ...] = (claims.DRIVER, nvidia_reader.DRIVER)
     claimed: Mapping[str, str] = field(default_factory=dict)
 
+    def plans(self, row: claims.Allocation) -> bool:
+        """Return whether an allocated device is of those that Muster plans."""
+        return row.driver in self.drivers and not nvidia_reader.is_passthrough(row.driver, row.device)
+
 
 log = structlog.get_logger()
 
@@ -59,6 +63,9 @@ RENAMED = resource_slices.DeviceTaint("muster.dev/renamed", "", "NoSchedule")
 
 CONTESTED = resource_slices.DeviceTaint("muster.dev/other-driver", "", "NoSchedule")
 """On the GPUs of a node while a claim has some by another driver: the names of two drivers need not mean the same GPUs."""
+
+PASSED = resource_slices.DeviceTaint("muster.dev/passthrough", "", "NoSchedule")
+"""On GPUs that a claim has for a virtual machine: their driver withdraws them only when it has prepared that claim."""
 
 WITHDRAWN = "its devices are not published any more"
 """Why a node is closed whose slices are all gone: its kubelet deletes those of a driver that is down."""
@@ -174,6 +181,8 @@ class Fleet:
         Which GPUs claims have whose names have come to mean other ones.
     in_use : Counter of (node, driver)
         GPUs and partitions that claims have, of the drivers whose devices are planned.
+    passed : Counter of node
+        GPUs that claims have for virtual machines.
     """
 
     options: Options = field(default_factory=Options)
@@ -206,6 +215,7 @@ class Fleet:
     allocated: Callable[[str], Iterable[tuple[str, str]]] = _unused
     renamed: dict[str, dict[tuple[str, str], str]] = field(default_factory=dict)
     in_use: Counter[tuple[str, str]] = field(default_factory=Counter)
+    passed: Counter[str] = field(default_factory=Counter)
 
     def __post_init__(self) -> None:
         self._reorder()
@@ -219,7 +229,9 @@ class Fleet:
                 self._nodes[name] = value
                 self.dirty.add(name)
             case resource_slices.ResourceSlice(name=name, node=owner):
-                self._parts.setdefault(owner, {})[name] = value
+                if before := self._parts.setdefault(owner, {}).get(name):
+                    self._slice_changed(before)
+                self._parts[owner][name] = value
                 self._slice_changed(value)
             case taint_rules.Rule(name=name):
                 self._rules[name] = value
@@ -273,7 +285,7 @@ class Fleet:
         tainted = tuple(self._tainted())
         self._device_taints = {}
         for name, device, taint in tainted:
-            if taint not in (UNPUBLISHED, PLUGGED, RENAMED, CONTESTED):  # which nobody can tolerate
+            if taint not in (UNPUBLISHED, PLUGGED, RENAMED, CONTESTED, PASSED):  # which nobody can tolerate
                 before = self._device_taints.get((name, device), ())
                 self._device_taints[name, device] = (*before, (taint.key, taint.value, taint.effect))
         closed = self._closed()
@@ -341,7 +353,7 @@ class Fleet:
                 entries.append(f"{row.pool}/{row.device}={uuid}")
         return ",".join(entries)
 
-    def count_use(self, rows: Iterable[claims.Allocation], step: int) -> bool:
+    def count_use(self, rows: Sequence[claims.Allocation], step: int) -> bool:
         """Take that a claim has devices (1), or had them (-1); return whether that may close or open the GPUs of a node."""
         gpus = [
             (row.pool, row.driver)
@@ -352,7 +364,11 @@ class Fleet:
             self.in_use[key] += step
             if not self.in_use[key]:
                 del self.in_use[key]
-        return any(node in self._machines and self._machines[node].driver not in ("", driver) for node, driver in gpus)
+        passed = Counter(row.pool for row in rows if nvidia_reader.is_passthrough(row.driver, row.device))
+        self.passed = self.passed + passed if step > 0 else self.passed - passed
+        return bool(passed) or any(
+            node in self._machines and self._machines[node].driver not in ("", driver) for node, driver in gpus
+        )
 
     def note_gpu(self, claim: str, row: claims.Allocation, uuid: str) -> None:
         """Take which GPU a device was when a claim got it, unless its node is known to call it so still."""
@@ -372,18 +388,19 @@ class Fleet:
         return self._catalog
 
     def _others(self) -> Iterator[resource_slices.ResourceSlice]:
-        """Yield the slices of other drivers from which kube-scheduler allocates, with the taints that rules put on them."""
+        """Yield the slices, or parts of them, from which kube-scheduler allocates, with the taints that rules put on them."""
         pools: dict[tuple[str, str, str], list[resource_slices.ResourceSlice]] = {}
         for part in (part for parts in self._parts.values() for part in parts.values()):
-            if part.driver not in self.options.drivers:
+            if part.driver not in self.options.drivers or part.driver == nvidia_reader.DRIVER:
                 pools.setdefault((part.driver, part.pool, part.node), []).append(part)
         published = Counter((part.driver, part.pool, part.generation) for parts in pools.values() for part in parts)
         for (driver, pool, _), parts in pools.items():
             rules = [rule for rule in self._rules.values() if rule.driver in ("", driver) and rule.pool in ("", pool)]
             generation = max(part.generation for part in parts)
             for part in parts:
-                if part.generation == generation and published[driver, pool, generation] >= part.count:
-                    yield _with_rules(part, rules) if rules else part
+                left = resource_slices.passthrough(part) if driver in self.options.drivers else part
+                if left and part.generation == generation and published[driver, pool, generation] >= part.count:
+                    yield _with_rules(left, rules) if rules else left
 
     def _forget_catalog(self) -> None:
         self._catalog, self._moved = None, True
@@ -450,7 +467,7 @@ class Fleet:
         """Look at a node again, or only at what other drivers publish."""
         if part.driver in self.options.drivers:
             self.dirty.add(part.node)
-        else:
+        if part.driver not in self.options.drivers or resource_slices.passthrough(part):
             self._forget_catalog()
 
     def _reorder(self) -> None:
@@ -521,6 +538,17 @@ class Fleet:
         moved = set(held.values())
         return [device for device in machine.devices() if machine.uuid_of(device) in moved]
 
+    def _passed_through(self, machine: NodeDevices) -> list[str]:
+        """Return the GPUs of a node that claims have for virtual machines."""
+        name = machine.topology.name
+        if name not in self.passed:
+            return []
+        contents = (*machine.contents, *(part.content for part in self._pools(name).get(machine.driver, ())))
+        addresses = {device: bus for content in contents for device, bus in resource_slices.bus_ids(content).items()}
+        held = (device for _, device in self.allocated(name) if nvidia_reader.is_passthrough(machine.driver, device))
+        taken = set(map(addresses.get, held))
+        return [gpu.name for gpu in machine.topology.gpus if gpu.pci_bus_id in taken]
+
     def _pools(self, name: str) -> dict[str, list[resource_slices.ResourceSlice]]:
         """Group the slices of a node by driver, in the drivers' order."""
         parts = self._parts.get(name, {}).values()
@@ -575,6 +603,7 @@ class Fleet:
             name = machine.topology.name
             yield from ((name, device, taint) for device, taint in machine.taints)
             yield from ((name, device, RENAMED) for device in self._held_by_former_names(machine))
+            yield from ((name, device, PASSED) for device in self._passed_through(machine))
             offered = self._nodes[name].extended
             if machine.driver and any(count and extended_resources.of_gpus(resource) for resource, count in offered):
                 yield from ((name, gpu.name, PLUGGED) for gpu in machine.topology.gpus)
@@ -630,6 +659,8 @@ def _in_words(taint: resource_slices.DeviceTaint) -> str:
         return "published no more"
     if taint == RENAMED:
         return "in use under a former name"
+    if taint == PASSED:
+        return "passed through to a virtual machine"
     if taint == CONTESTED:
         return "a claim has GPUs of their node by another driver"
     if taint == PLUGGED:

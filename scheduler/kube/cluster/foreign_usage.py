@@ -19,7 +19,7 @@ from scheduler.kube.objects import claims, node_devices, pods
 from scheduler.model import node_admission, nodes
 from scheduler.model.claims import MILLI, AllocatedHolding, Allocation, Partition, partitions_of
 from scheduler.model.devices import WHOLE_GPU_MILLI
-from scheduler.model.resource_slices import extended_resources
+from scheduler.model.resource_slices import extended_resources, nvidia_reader
 from scheduler.snapshot import snapshots
 
 log = structlog.get_logger()
@@ -352,7 +352,11 @@ def devices(machine: node_devices.NodeDevices, rows: Iterable[Allocation]) -> sn
     """Return allocated devices of a machine as a grant without CPU and pod slot; None for devices that are not ours."""
     mine = [row for row in rows if row.driver == machine.driver and row.pool == machine.topology.name]
     known = machine.devices()
-    strange = [row.device for row in mine if row.device not in known]
+    strange = [
+        row.device
+        for row in mine
+        if row.device not in known and not nvidia_reader.is_passthrough(row.driver, row.device)
+    ]
     if strange:
         log.warning("allocated devices are not published", node=machine.topology.name, devices=strange)
     held = machine.held([row for row in mine if row.device in known])

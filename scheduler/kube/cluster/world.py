@@ -354,7 +354,7 @@ class World:
         if machine is None or machine.driver:
             return False
         rows = (row for claim in self.on_pool[node].values() for row in claim.rows or () if row.pool == node)
-        return any(row.driver in self.options.drivers for row in rows)
+        return any(map(self.options.plans, rows))
 
     def look_for(self, wanted: node_admission.Admission) -> bool:
         """Have the labels and taints that a pod's place depends on kept with the nodes; return whether that is news."""
@@ -480,11 +480,7 @@ class World:
             self.standalone[change.key] = change.after
             self.unsettled.add(change.key)
         self.foreign_changed |= self.foreign_claims.pop(change.key, None) is not None
-        if (
-            change.after
-            and change.after.node
-            and any(row.driver not in self.options.drivers for row in change.after.rows)
-        ):
+        if change.after and change.after.node and not all(map(self.options.plans, change.after.rows)):
             self.foreign_claims[change.key], self.foreign_changed = change.after, True
 
     def _ask(self, before: claims.Spec | None, after: claims.Spec | None) -> None:

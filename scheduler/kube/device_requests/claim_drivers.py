@@ -4,6 +4,7 @@ A claim of another driver beside ours (an IMEX channel, a NIC of dranet) is left
 pinned to. The plan takes only nodes that publish such devices, and puts no more pods on a node than these suffice for.
 """
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -16,6 +17,9 @@ from scheduler.model import node_admission, requests
 Specs = Mapping[str, claims.Spec]
 Classes = Mapping[str, device_classes.DeviceClass]
 
+PASSTHROUGH = re.compile(r"""\.type\s*==\s*["']vfio["']""")
+"""How a selector asks NVIDIA's driver for a GPU for a virtual machine. The driver's name then says nothing."""
+
 
 def planned(request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> bool | None:
     """Return whether a request is for devices that Muster plans; None while its class is not known, or not understood."""
@@ -23,7 +27,8 @@ def planned(request: claims.Request, classes: Classes, catalog: device_catalog.C
     if device_class is None:
         return None
     selectors = (*device_class.selectors, *request.selectors)
-    if any(driver in text for driver in catalog.drivers for text in selectors):
+    named = any(driver in text for driver in catalog.drivers for text in selectors)
+    if named and not any(map(PASSTHROUGH.search, selectors)):
         return True
     try:
         return catalog.match(device_catalog.DeviceFilter(selectors)).most > 0

@@ -14,7 +14,7 @@ import orjson
 
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.objects import node_selection
-from scheduler.model.resource_slices import fields, muster_reader
+from scheduler.model.resource_slices import fields, muster_reader, nvidia_reader
 
 IDENTITIES = ("uuid", "parentUUID", "nvlinkDomain")
 """Attributes that differ from node to node; a selector can't be translated where it reads one."""
@@ -164,6 +164,21 @@ def binding_conditions(content: Content) -> Mapping[str, JsonObject]:
     bodies = ((entry["name"], entry.get("basic", entry)) for entry in entries)
     conditions = ((name, {key: body[key] for key in CONDITIONS if body.get(key)}) for name, body in bodies)
     return {name: given for name, given in conditions if given}
+
+
+def passthrough(part: ResourceSlice) -> ResourceSlice | None:
+    """Return a slice with only its GPUs for virtual machines, None if it has none."""
+    if part.driver != nvidia_reader.DRIVER or nvidia_reader.PASSTHROUGH.encode() not in part.content.data:
+        return None
+    entries = [entry for entry in part.content.entries() if nvidia_reader.is_passthrough(part.driver, entry["name"])]
+    return replace(part, content=_content(orjson.dumps(["", entries]))) if entries else None
+
+
+def bus_ids(content: Content) -> dict[str, str]:
+    """Return the PCI address of each device that has one."""
+    attributes = ((entry["name"], entry.get("basic", entry)["attributes"]) for entry in content.entries())
+    addresses = ((name, own.get(muster_reader.STANDARD_BUS, {}).get("string")) for name, own in attributes)
+    return {name: address for name, address in addresses if address}
 
 
 def newest(parts: Sequence[ResourceSlice]) -> list[ResourceSlice]:

@@ -77,7 +77,7 @@ def claims_text(known: world.World, machine: decision_machine.Machine, gang: gan
     asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
     suiting = np.bitwise_or.reduce([machine.scoring.demand(each).eligible for each in asked])
     for key, claim in sorted((known.standalone | late).items()):
-        pools = {row.pool for row in claim.rows or () if row.driver in known.options.drivers}
+        pools = {row.pool for row in claim.rows or () if known.options.plans(row)}
         if any(pool in fleet.row and suiting[fleet.row[pool]] for pool in pools):
             said += filter(None, [(key in late and _why_late(known, claim)) or _why_kept(known, machine, claim, gang)])
         if len(said) == FEW:

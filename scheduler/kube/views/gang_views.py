@@ -364,8 +364,8 @@ class GangView:
 
     def _unpublished(self, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
         """Return whether a pod has devices that its node does not publish now."""
-        drivers = self.known.live.options.drivers
-        held = [row for claim in self.claims_of(pod).values() for row in claim.rows or () if row.driver in drivers]
+        plans = self.known.live.options.plans
+        held = [row for claim in self.claims_of(pod).values() for row in claim.rows or () if plans(row)]
         machine = self.known.live.machine(pod.place) if pod.place in compiled.topology.row else None
         return bool(held) and (machine is None or foreign_usage.devices(machine, held) is None)
 
@@ -553,8 +553,8 @@ class GangView:
         if shared_claims.holder(pod, self.known) is not None:
             return None  # what it uses is counted with the other pod
         own = self.claims_of(pod)
-        drivers = self.known.live.options.drivers
-        held_rows = (row for claim in own.values() for row in claim.rows or () if row.driver in drivers)
+        plans = self.known.live.options.plans
+        held_rows = (row for claim in own.values() for row in claim.rows or () if plans(row))
         pools = foreign_usage.by_pool(held_rows)
         planned = (self.known.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, self.known))
         allocated = all(claim is not None and claim.rows is not None for claim in planned)

@@ -3,6 +3,7 @@
 They carry products, uuids, PCIe and NUMA, and memory. They carry no NVLinks and no PCIe switches: `catalog.assume`
 supplies those of a known machine where that is wanted. A GPU that is cut into static MIG partitions is published by its
 partitions alone. With the feature gate DynamicMIG, every partition that could be made is published, so they overlap.
+With PassthroughSupport, each GPU is published a second time, for virtual machines, as ``gpu-vfio-INDEX``.
 
 References
 ----------
@@ -23,6 +24,14 @@ from scheduler.model.resource_slices import fields, muster_reader
 DRIVER = "gpu.nvidia.com"
 
 _NAME = re.compile(r"gpu-(\d+)(?:-mig-(.+)-(\d+)-(\d+))?")
+
+PASSTHROUGH = "gpu-vfio-"
+"""Start of the names of GPUs for virtual machines. Only the PCI address tells which GPU such a device is."""
+
+
+def is_passthrough(driver: str, device: str) -> bool:
+    """Return whether a device is a GPU for a virtual machine, which kube-scheduler allocates."""
+    return driver == DRIVER and device.startswith(PASSTHROUGH)
 
 
 def topology(name: str, published: Sequence[fields.PublishedDevice]) -> nodes.NodeTopology:

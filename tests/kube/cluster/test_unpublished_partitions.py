@@ -130,3 +130,42 @@ async def test_what_a_user_writes_on_a_claim_closes_no_gpu(tmp_path: Path) -> No
         await home.start()
         await home.create(live.pod("b", claim="four"))
         await home.bound("b")
+
+
+async def test_a_gpu_for_a_virtual_machine_is_left_to_kube_scheduler_and_given_to_no_container(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        [node] = await nodes(home)
+        for item in (await home.api.list(SLICES))[0]:
+            await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
+        for kind in ("gpu", "vfio"):
+            theirs = live.device_class(f"{kind}.example.com")
+            text = f"device.driver == '{DRIVER}' && device.attributes['{DRIVER}'].type == '{kind}'"
+            theirs["spec"]["selectors"] = [{"cel": {"expression": text}}]
+            await home.api.create(paths.of(paths.RESOURCE, "deviceclasses"), theirs)
+            await home.create(live.template(kind, 1, f"{kind}.example.com"))
+        buses = [{"resource.kubernetes.io/pciBusID": f"0000:{bus}:00.0"} for bus in ("1a", "2a")]
+        devices = [whole(gpu, **bus) for gpu, bus in enumerate(buses)]
+        devices.append(whole(0, type="vfio", uuid="other", **buses[1]) | {"name": "gpu-vfio-0"})
+        pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
+        spec = {"driver": DRIVER, "nodeName": node, "pool": pool, "devices": devices}
+        item = {"apiVersion": paths.RESOURCE, "kind": "ResourceSlice", "metadata": {"name": node}, "spec": spec}
+        await home.api.create(SLICES, item)
+        await home.start()
+        await home.create(live.pod("machine", claim="vfio"))
+
+        async def released() -> bool:
+            return not (await home.pods())["machine"]["spec"].get("schedulingGates")
+
+        await home.until(released)
+        [claim], _ = await home.api.list(paths.of(paths.RESOURCE, "resourceclaims"))
+        request = claim["spec"]["devices"]["requests"][0]["name"]
+        results = [{"request": request, "driver": DRIVER, "pool": node, "device": "gpu-vfio-0"}]
+        path = paths.of(paths.RESOURCE, "resourceclaims", "default", claim["metadata"]["name"])
+        await home.api.patch(f"{path}/status", {"status": {"allocation": {"devices": {"results": results}}}})
+        await home.create(live.pod("first", claim="gpu"))
+        await home.bound("first")
+        assert (await home.claims())["first"] == [f"{node}/gpu-0"]
+        await home.create(live.pod("second", claim="gpu"))
+        assert "passed through to a virtual machine" in " ".join(await home.until(lambda: notes(home, "second")))
+        await home.api.delete(paths.of("v1", "pods", "default", "machine"), grace_s=0)
+        await home.bound("second")

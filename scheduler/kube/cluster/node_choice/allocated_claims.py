@@ -181,7 +181,7 @@ def _is_placed(pod: pods.Pod, known: world.World) -> bool:
 
 def _allocated(pod: pods.Pod, known: world.World) -> Iterator[claims.Claim]:
     for claim in (known.claim(pod.namespace, ref.claim) for ref in pod.claims):
-        if claim and claim.rows is not None and not any(row.driver in known.options.drivers for row in claim.rows):
+        if claim and claim.rows is not None and not any(known.options.plans(row) for row in claim.rows):
             yield claim
 
 

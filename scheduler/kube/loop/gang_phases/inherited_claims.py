@@ -127,7 +127,7 @@ class InheritedClaims:
         known = self.core.known
         users = filter(None, map(known.pod, known.gangs.users(claim)))
         staying = {user.uid for user in users if shared_claims.stays(user)}
-        ours = any(row.driver in known.options.drivers for row in claim.rows or ())
+        ours = any(known.options.plans(row) for row in claim.rows or ())
         return ours and bool(staying) and known.receivers.get(claim.uid) not in staying
 
     def _orphans(self) -> Iterator[gangs.Gang]:
