@@ -671,12 +671,17 @@ def _in_words(taint: resource_slices.DeviceTaint) -> str:
 def _with_lost(last: NodeDevices, current: NodeDevices) -> NodeDevices:
     """Return a node with the devices that it has lost, marked; one that has others than before is what it is now."""
     had, has = _names(last), _names(current)
-    if last.driver != current.driver or not has < had:
+    if last.driver != current.driver or not has < had or not _kinds(current) <= _kinds(last):
         return current
     lost = tuple((name, UNPUBLISHED) for name in sorted(had - has))
     published = set(current.identities.values())
     kept = {key: value for key, value in last.identities.items() if key[1] == "nvlinkDomain" or value not in published}
     return replace(last, identities={**kept, **current.identities}, taints=(*current.taints, *lost))
+
+
+def _kinds(machine: NodeDevices) -> set[tuple[object, ...]]:
+    """Return what each GPU of a node is and how it is divided; neither changes when another one is lost."""
+    return {(gpu.name, gpu.model, gpu.mig_enabled, gpu.shareable) for gpu in machine.topology.gpus}
 
 
 def _names(machine: NodeDevices) -> set[str]:

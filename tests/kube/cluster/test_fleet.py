@@ -10,7 +10,7 @@ from scheduler.kube.cluster import fleet, node_domains
 from scheduler.kube.objects import device_classes, nodes, resource_slices, taint_rules
 from scheduler.kube.tracking import messages
 from scheduler.model import devices, levels
-from scheduler.model.machine_models import catalog
+from scheduler.model.machine_models import catalog, gpu_models
 from scheduler.model.nodes import NodeTopology
 from scheduler.model.resource_slices import node_slices
 from tests.kube import fleets
@@ -245,6 +245,24 @@ def test_a_device_that_is_published_no_more_has_failed_and_comes_back() -> None:
     assert without_nic.scoring is before.scoring and not without_nic.failed
     assert [(node, device) for node, device, _ in without_nic.tainted] == [("a", "nic-2")]
     assert not publish(7).tainted
+
+
+@pytest.mark.parametrize("change", [{"mig_enabled": True}, {"shareable": False}, {"model": gpu_models.A100_SXM4_40}])
+def test_a_node_with_fewer_gpus_of_another_kind_is_what_it_publishes(change: dict[str, Any]) -> None:
+    """Clouds give the name of a node that is gone to a machine of another type."""
+    machine = catalog.build("hgx-h100", "a")
+    live = told(machine)
+    live.compile(MUSTER)
+    other = replace(machine, gpus=tuple(replace(gpu, **change) for gpu in machine.gpus))
+    for item in node_slices.encode(machine):
+        live.remove(resource_slices.read(item))
+    for item in node_slices.encode(other, form=node_slices.layout(37)):
+        kept = [device for device in item["spec"].get("devices", ()) if not device["name"].startswith("gpu-7")]
+        live.update(resource_slices.read(item | {"spec": item["spec"] | {"devices": kept}}))
+    assert not live.compile(MUSTER).closed
+    [published] = live.machines()
+    [(name, value)] = change.items()
+    assert [getattr(gpu, name) for gpu in published.topology.gpus] == [value] * 7
 
 
 def test_a_node_without_a_past_is_left_out_while_its_slices_have_a_gap() -> None:
