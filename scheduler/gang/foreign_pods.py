@@ -170,6 +170,24 @@ class ForeignPods:
         yields = ((holder, self._by_holder[holder].yields) for holder in there)
         return {holder for holder, own in yields if own is not None and own < priority}
 
+    def crowding(self, snapshot: snapshots.Snapshot, node: str, priority: int) -> frozenset[str]:
+        """Return the pods without devices for which a node lacks CPU or memory even when those that end now are gone.
+
+        They have taken what was meant for a gang of a priority, and kube-scheduler has none of them leave for it.
+        """
+        there = {holder: self._by_holder[holder] for holder in self._by_node.get(node, ())}
+        if node not in self.short or self.ending.isdisjoint(there):
+            return frozenset()
+        gone = self.ending | self.pressed((node,), priority) | self.yielding((), priority)
+        staying = {holder: pod for holder, pod in there.items() if holder not in gone and pod.yields is not None}
+        given = [pod.taken for holder, pod in there.items() if pod.taken and (holder in gone or holder in staying)]
+        row = snapshot.topology.row[node]
+        cpu = max(0, int(snapshot.cpu_free[row])) + sum(grant.cpu_milli for grant in given)
+        memory = max(0, int(snapshot.memory_free[row])) + sum(grant.memory_mib for grant in given)
+        cpu -= sum(pod.wanted.cpu_milli for pod in staying.values())
+        memory -= sum(pod.wanted.memory_mib for pod in staying.values())
+        return frozenset(staying if min(cpu, memory) < 0 else ())
+
     def without(
         self, snapshot: snapshots.Snapshot, gone: Collection[str], given_back: Sequence[snapshots.Grant] = ()
     ) -> snapshots.Snapshot:

@@ -1,10 +1,11 @@
-"""Takes gangs off nodes that close before their pods are bound: cordoned, not ready, or about to be removed."""
+"""Takes gangs off nodes that close before their pods are bound: cordoned, not ready, about to be removed, or filled by others."""
 
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
 from scheduler.gang import events, machine_state
 from scheduler.kube.cluster import fleet
+from scheduler.kube.gangs import plans
 from scheduler.kube.loop import decisions
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.model import node_admission
@@ -18,9 +19,11 @@ class ClosedNodes:
     _compiled: fleet.Compiled | None = None
     _closed: Mapping[str, str] = field(default_factory=dict)
     _absent: frozenset[str] = frozenset()
+    _crowded: dict[str, frozenset[str]] = field(default_factory=dict)
 
     def update(self, now: float) -> None:
         """Look at the gangs whose pods are not bound, if other nodes or devices are closed than before."""
+        self._update_crowded(now)
         if self.core.compiled is self._compiled:
             return
         self._compiled = self.core.compiled
@@ -42,6 +45,33 @@ class ClosedNodes:
                 gang.waits()
                 self.core.decide(events.BindFailed(gang.key, f"node {node} {closed[node]}"), now)
 
+    def _update_crowded(self, now: float) -> None:
+        """Place those gangs again whose CPU or memory other pods have taken while their devices are waited for.
+
+        kube-scheduler keeps no room for a pod with a gate. Released, such a pod would hold its devices and never be bound.
+        """
+        unbegun, before, self._crowded = self.core.executor.unbegun, self._crowded, {}
+        for gang in list(self.core.registry.gangs.values()) if unbegun and self.core.machine.foreign.short else ():
+            if gang.task in unbegun and (others := self._crowding(gang)):
+                self._crowded[gang.key] = others
+                if others != before.get(gang.key):  # else the machine has chosen the node in spite of them
+                    self.core.place_again(gang, now)
+
+    def _crowding(self, gang: tracked_gangs.TrackedGang) -> frozenset[str]:
+        """Return the pods that leave too little for those of a gang which are not released yet."""
+        holding, machine = self.core.holding(gang), self.core.machine
+        if holding is None:
+            return frozenset()
+        nodes = {pod.node for pod in self._fresh(gang)}
+        each = (machine.foreign.crowding(machine.snapshot, node, holding.gang.priority) for node in nodes)
+        return frozenset().union(*each)
+
+    def _fresh(self, gang: tracked_gangs.TrackedGang) -> list[plans.PlannedPod]:
+        """Return the pods of a plan for which nothing is written yet."""
+        stands = self.core.executor.unbegun[gang.task]
+        written = {pod.uid for pod in stands.pods} if stands is not None else set()
+        return [pod for pod in gang.plan.pods if pod.uid not in written] if gang.plan else []
+
     def _update_absent(self) -> None:
         """Look at the gangs on nodes whose objects were deleted, or have come back: their status says so."""
         before, self._absent = self._absent, frozenset(self.core.known.live.absent())
@@ -62,11 +92,9 @@ class ClosedNodes:
 
     def _spoilt(self, gang: tracked_gangs.TrackedGang) -> bool:
         """Return whether a pod that is not released yet can't start any more on the node or the devices of its plan."""
-        holding, stands = self.core.holding(gang), self.core.executor.unbegun[gang.task]
-        if gang.plan is None or holding is None:
+        holding, fresh = self.core.holding(gang), self._fresh(gang)
+        if holding is None:
             return False
-        written = {pod.uid for pod in stands.pods} if stands is not None else set()
-        fresh = [pod for pod in gang.plan.pods if pod.uid not in written]
         admitted = {member.pod.uid: member.pod.nodes for member in gang.workload.members}
         if any(pod.uid in admitted and self.core.compiled.closes(pod.node, admitted[pod.uid]) for pod in fresh):
             return True

@@ -14,6 +14,7 @@ from scheduler.kube.gangs import plans
 from scheduler.kube.loop import control_loop, patience
 from scheduler.kube.tracking import overdue_pods
 from scheduler.kube.writer import devices_free, pod_writer
+from scheduler.model import quantities
 from tests.kube import live
 from tests.kube.days import clocks
 from tests.kube.loop.test_members_and_bindings import owned
@@ -68,6 +69,40 @@ async def waits_for(home: live.Cluster, pod: str) -> None:
         return any("when these have ended" in note and pod in note for note in notes)
 
     await home.until(ask)
+
+
+@pytest.mark.parametrize("resource", ["cpu", "memory"])
+@pytest.mark.parametrize(("priority", "tenths", "waits"), [(100, 3, True), (100, 1, False), (50, 3, False)])
+async def test_a_preemptor_holds_no_gpus_of_a_node_that_others_filled_while_its_victim_ended(
+    tmp_path: Path, resource: str, priority: int, tenths: int, waits: bool
+) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        [node], _ = await home.api.list("/api/v1/nodes")
+        whole = quantities.parse(node["status"]["allocatable"][resource])
+
+        def sized(name: str, priority: int, tenths: int) -> dict[str, Any]:
+            pod = live.pod(name)
+            pod["spec"]["priority"] = priority
+            pod["spec"]["containers"][0]["resources"]["requests"][resource] = str(whole * tenths // 10)
+            return pod
+
+        await home.start(preempt="execute")
+        await home.create(sized("victim", 0, 5))
+        await home.bound("victim")
+        await slow(home, "victim")
+        await home.create(sized("big", 100, 8))
+        await asyncio.sleep(3)
+        assert "deletionTimestamp" in (await home.pods())["victim"]["metadata"]
+        small = sized("small", priority, tenths)
+        del small["spec"]["resourceClaims"], small["spec"]["schedulingGates"]
+        small["spec"]["nodeName"] = node["metadata"]["name"]
+        await home.api.create(PODS, small)
+        await asyncio.sleep(1)
+        await home.api.patch(f"{PODS}/victim", {"metadata": {"finalizers": None}}, client.MERGE)
+        await asyncio.sleep(5)
+        assert bool((await home.claims()).get("big")) is not waits
+        await home.api.delete(f"{PODS}/small", grace_s=0)
+        await home.bound("big")
 
 
 async def test_room_that_appears_elsewhere_is_taken_while_the_old_pods_still_end(
