@@ -2,7 +2,7 @@
 
 import operator
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field, fields
 from functools import cache
 from typing import Any, TypeVar
@@ -56,6 +56,8 @@ class GangIndex:
         Finds the objects of `GROUPS`.
     tiers : Counter of (int, str)
         Volcano's HyperNodes by number and name of their tiers.
+    levels : frozenset of str
+        All spellings of the fleet's levels.
     """
 
     dirty: dict[str, observed_gangs.Identity] = field(default_factory=dict)
@@ -63,6 +65,7 @@ class GangIndex:
     by_node: set[str] = field(default_factory=set)
     objects: outlines.Objects = nothing
     tiers: Counter[tuple[int, str]] = field(default_factory=Counter)
+    levels: frozenset[str] = frozenset()
     starting: dict[str, dict[str, pods.Pod]] = field(default_factory=dict)
     _grouped: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _sharing: dict[mirror.Key, Counter[str]] = field(default_factory=dict)
@@ -120,6 +123,12 @@ class GangIndex:
         before = self.tiers
         self.tiers = before + Counter(filter(None, [change.after])) - Counter(filter(None, [change.before]))
         if self.tiers.keys() != before.keys():
+            self._mark_grouped()
+
+    def note_levels(self, spellings: Iterable[str]) -> None:
+        """Take the levels of the fleet: the name of a tier may be one now, or no more."""
+        before, self.levels = self.levels, frozenset(spellings)
+        if any((name in before) != (name in self.levels) for _, name in self.tiers):
             self._mark_grouped()
 
     def served(self, kind: str) -> None:

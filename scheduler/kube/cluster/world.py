@@ -278,7 +278,8 @@ class World:
         if kind == marks.WATCHED:
             return {} if gang_index.GROUPS[name] in self.store.served else None
         if kind == marks.TIERS:
-            return {"tiers": tuple(self.gangs.tiers)}
+            unknown = {called for _, called in self.gangs.tiers if called not in self.gangs.levels}
+            return {"tiers": tuple(self.gangs.tiers), "unknown": unknown}
         return self.store[gang_index.GROUPS[kind]].get((namespace, name))
 
     def _serving(self, kind: str) -> None:
@@ -339,6 +340,7 @@ class World:
     ) -> fleet.Compiled:
         """Return the fleet of this moment; nodes whose devices pods have, and which publish none, are among those left out."""
         compiled = self.live.compile(chosen, expected)
+        self.gangs.note_levels(compiled.spellings)
         silent = dict.fromkeys(filter(self._is_silent, self.on_pool), UNPUBLISHED)
         return replace(compiled, rejected={**silent, **compiled.rejected}) if silent else compiled
 

@@ -31,7 +31,10 @@ WATCHED = "Watched"
 TENANT = "Tenant"
 """By the name of a tenant: something if the quotas name it."""
 TIERS = "Tiers"
-"""Without a name: the distinct ``tiers`` of Volcano's HyperNodes, each a number and a name."""
+"""Without a name: the distinct ``tiers`` of Volcano's HyperNodes, each a number and a name.
+
+The names that are no level of the fleet are also in ``unknown``.
+"""
 PRIORITY_CLASS = "PriorityClass"
 
 # JobSet; labels of its Jobs and their pods.

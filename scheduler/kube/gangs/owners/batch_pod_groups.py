@@ -339,20 +339,25 @@ class Group:
         if (network.get("mode") or "hard") != "hard":
             return ""
         if isinstance(highest := network.get("highestTierAllowed"), int):
-            return _level_of_tier(highest, (self.objects(marks.TIERS, "", "") or {}).get("tiers") or ())
+            known = self.objects(marks.TIERS, "", "") or {}
+            level = _level_of_tier(highest, known.get("tiers") or ())
+            # The user has written only a number, so a name that is no level is no reason to refuse the gang.
+            return "" if level in known.get("unknown", ()) else level
         return str(network.get("highestTierName") or "")
 
 
 def _level_of_tier(highest: int, tiers: Collection[Tier]) -> str:
-    """Return the name of the highest tier that a number allows; "" where its HyperNodes have none, or different ones.
+    """Return the name of the highest tier that a number allows; "" where its HyperNodes have none.
 
-    Above its HyperNodes Volcano has one more tier, the whole cluster.
+    Above its HyperNodes Volcano has one more tier, the whole cluster. A tier with several names means several networks.
+    Volcano then also allows the lower HyperNodes of a network that lacks the highest tier, so no one level says the same.
     """
     allowed = [number for number, _ in tiers if number <= highest]
     if len(allowed) == len(tiers) and allowed and max(allowed) < highest:
         return "cluster"
+    named = [number for number, name in tiers if name and number <= highest]
     called = {name for number, name in tiers if number == max(allowed, default=None)}
-    return called.pop() if len(called) == 1 else ""
+    return called.pop() if len(called) == 1 and len(named) == len(set(named)) else ""
 
 
 def _has_level(notes: Mapping[str, str]) -> bool:

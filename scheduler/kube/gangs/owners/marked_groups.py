@@ -35,7 +35,8 @@ QUEUE_REMEDY = f"for a queue's quota, name it as a tenant in --quotas and in the
 LEVEL_REMEDY = f"for a topology, name a node label in the annotation {names.REQUIRED_LEVEL} or {names.PREFERRED_LEVEL}"
 
 TIER_REMEDY = (
-    "a networkTopology holds with the mode hard, and a number only if all HyperNodes of its tier have the same tierName"
+    "a networkTopology holds with the mode hard, and a number only if the HyperNodes of its tier have one tierName"
+    " that is a level (--level-labels), and no lower tier has several"
 )
 
 PRIORITY = "spec.priorityClassName"

@@ -112,6 +112,9 @@ def test_further_subgroups_join_whole(tmp_path: Path, monkeypatch: pytest.Monkey
         ([(1, "rack"), (2, "block")], 3, "cluster"),
         ([(1, "rack"), (2, "block")], 0, ""),
         ([(1, "rack"), (1, "block")], 1, ""),
+        ([(1, "rack"), (1, "tor"), (2, "block")], 2, ""),
+        ([(1, "rack"), (1, ""), (2, "block")], 2, "block"),
+        ([(1, "rack"), (2, "block"), (2, "spine")], 1, "rack"),
         ([(1, "")], 1, ""),
         ([], 1, ""),
     ],
@@ -124,11 +127,12 @@ def test_the_number_of_a_tier_is_the_level_of_its_name(tiers: list[tuple[int, st
     assert (marked_groups.TIER_REMEDY in "".join(marked_groups.unread(whole, cluster.find))) == (not level)
 
 
-def test_a_gang_keeps_to_the_tier_that_hyper_nodes_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def hyper_node(town: towns.Town, number: int, name: str) -> None:
-        item = {"metadata": {"name": f"tier-{number}"}, "spec": {"tier": number, "tierName": name}}
-        town.create("hypernodes.topology.volcano.sh", item)
+def hyper_node(town: towns.Town, number: int, name: str) -> None:
+    item = {"metadata": {"name": f"tier-{number}"}, "spec": {"tier": number, "tierName": name}}
+    town.create("hypernodes.topology.volcano.sh", item)
 
+
+def test_a_gang_keeps_to_the_tier_that_hyper_nodes_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def play(town: towns.Town) -> None:
         await test_kinds_live.install(town.home, "topology.volcano.sh/v1alpha1", "HyperNode", "Cluster")
         await serve(town, VOLCANO)
@@ -143,5 +147,48 @@ def test_a_gang_keeps_to_the_tier_that_hyper_nodes_name(tmp_path: Path, monkeypa
         hyper_node(town, 2, "muster.dev/rack")
         await asyncio.sleep(40)
         assert started(town) == "ab" and "does not read" not in said(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+TIER_1: JsonDict = {"networkTopology": {"mode": "hard", "highestTierAllowed": 1}}
+
+
+async def submit(town: towns.Town, spec: JsonDict, tier_name: str) -> None:
+    """Make a group of two pods, which each fill a node, in a cluster with one tier."""
+    await test_kinds_live.install(town.home, "topology.volcano.sh/v1alpha1", "HyperNode", "Cluster")
+    await serve(town, VOLCANO)
+    hyper_node(town, 1, tier_name)
+    town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 2, **spec}})
+    for name in "ab":
+        make(town, name, of_subgroup(VOLCANO, "0"))
+    await asyncio.sleep(40)
+
+
+@pytest.mark.parametrize("spec", [TIER_1, {"subGroupPolicy": [{"matchLabelKeys": [PARTITION], **TIER_1}]}])
+def test_a_number_whose_tier_is_no_level_refuses_no_gang(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spec: JsonDict
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await submit(town, spec, "volcano.sh/tor")
+        assert started(town) == "ab" and marked_groups.TIER_REMEDY in said(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_a_number_holds_once_its_tier_is_a_level(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    label = "network.topology.nvidia.com/accelerator"
+
+    async def play(town: towns.Town) -> None:
+        nodes = [node["metadata"]["name"] for node in town.of("nodes")]
+        make(town, "first", {}, "first")
+        await asyncio.sleep(20)
+        await submit(town, TIER_1, label)
+        for node in nodes:
+            town.patch("nodes", node, {"metadata": {"labels": {label: f"of-{node}"}}})
+        await asyncio.sleep(20)
+        town.delete("pods", "first", 0)
+        await asyncio.sleep(60)
+        assert not started(town) and "no accelerator can hold gang default/group-g" in said(town)
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
