@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.gang import holdings
 from scheduler.gang.node_choice import even_domains, separate_roles
-from scheduler.model import gangs, node_admission, reasons, requests
+from scheduler.model import gangs, node_admission, reasons
 from scheduler.placement import placements, searches
 from scheduler.placement.evictions import preemption, victim_search
 
@@ -22,19 +22,14 @@ Victims = Sequence[victim_search.Running]
 def opened(gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
     """Return a gang for which the nodes are open that only pods of some other gangs, by name, keep it off."""
 
-    def open_in(pod: requests.PodRequest) -> requests.PodRequest:
-        selector = tuple(_without(requirement, gone) for requirement in pod.nodes.selector)
-        if selector == pod.nodes.selector:
-            return pod
-        return replace(pod, nodes=replace(pod.nodes, selector=tuple(each for each in selector if each is not None)))
+    def open_in(nodes: node_admission.Admission) -> node_admission.Admission:
+        selector = tuple(_without(requirement, gone) for requirement in nodes.selector)
+        if selector == nodes.selector:
+            return nodes
+        return replace(nodes, selector=tuple(each for each in selector if each is not None))
 
-    roles = tuple(
-        replace(
-            role, request=replace(open_in(role.request), alternatives=tuple(map(open_in, role.request.alternatives)))
-        )
-        for role in gang.roles
-    )
-    return gang if roles == gang.roles else replace(gang, roles=roles)
+    after = gangs.with_nodes(gang, open_in)
+    return gang if after.roles == gang.roles else after
 
 
 def _without(requirement: node_admission.Requirement, gone: Collection[str]) -> node_admission.Requirement | None:

@@ -33,9 +33,8 @@ GROUPS = {
 }
 """Kinds that say of which gang the pods of a PodGroup are, with their stores."""
 
-
-def nothing(kind: str, namespace: str, name: str) -> None:
-    """Find no object."""
+nothing = outlines.nothing
+"""The lookup of an index without a mirror."""
 
 
 @dataclass(slots=True, eq=False)

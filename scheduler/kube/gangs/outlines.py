@@ -23,6 +23,10 @@ END_UPDATE = "delete the older ReplicaSet; strategy Recreate avoids this"
 """The remedy where a Deployment is updated before its gang has started."""
 
 
+def nothing(kind: str, namespace: str, name: str) -> None:
+    """Find no object."""
+
+
 class NotYet(ValueError):
     """Something has still to come before more can be said; the message names it: "claims of pod ml/w-0"."""
 

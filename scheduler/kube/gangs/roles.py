@@ -410,9 +410,11 @@ def _in_same_words(asked: dict[int, requests.PodRequest]) -> dict[int, requests.
 
 
 def _without_words(asked: requests.PodRequest) -> requests.PodRequest:
-    selector = tuple(replace(each, passing="closed") if each.passing else each for each in asked.nodes.selector)
-    alternatives = tuple(map(_without_words, asked.alternatives))
-    return replace(asked, nodes=replace(asked.nodes, selector=selector), alternatives=alternatives)
+    def wordless(nodes: node_admission.Admission) -> node_admission.Admission:
+        selector = tuple(replace(each, passing="closed") if each.passing else each for each in nodes.selector)
+        return replace(nodes, selector=selector)
+
+    return asked.with_nodes(wordless)
 
 
 def _alike(asked: dict[int, requests.PodRequest], chosen: dict[int, pods.Pod]) -> dict[int, requests.PodRequest]:

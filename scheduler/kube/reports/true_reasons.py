@@ -402,15 +402,14 @@ def _with_domain_to_grow(
         return refusal
     top = tree.level_index(asked.constraint.required) or 0
     inside = short_resources.inside(empty, int(tree.ancestor[top][next(iter(kept.values())).node]))
-    room = tree.sums((node_capacity.pods_that_fit(empty, pod) * inside).astype(np.int64)) * (
-        tree.level == tree.level[named]
-    )
+    fit = node_capacity.pods_that_fit(empty, pod)
+    room = tree.sums((fit * inside).astype(np.int64)) * (tree.level == tree.level[named])
     segment = role.segment if role.segment and role.segment.level == refusal.level else None
     if len(new) > 1 or not room.any() or segment is None or role.constraint.required:
         return replace(refusal, nearest="")  # the engine does not say which of the new pods it has refused
     grants = machine.held[event.gang.name].placement.grants
     now = machine.open_to(event.gang, [grant for old, grant in enumerate(grants) if old not in event.stays])
-    free = tree.sums(np.bitwise_count(now.free_mask).astype(np.int64) * (node_capacity.pods_that_fit(empty, pod) > 0))
+    free = tree.sums(np.bitwise_count(now.free_mask).astype(np.int64) * (fit > 0))
     vertex = int(np.where(room > 0, free, -1).argmax())
     there = refusals.refuse(
         now, gangs.Gang(asked.name, (gangs.Role(role.name, segment.size, role.request),)), [pod], vertex
@@ -483,7 +482,7 @@ def _with_oversized_pods(
 def _without_rules(asked: gangs.Gang, gang: gangs.Gang) -> gangs.Gang:
     """Return what the engine was asked for a gang, with only those nodes closed that the gang has closed by itself."""
     own = {name for role in gang.roles for name in _closed(role.request)}
-    return replace(asked, roles=tuple(replace(role, request=_opened(role.request, own)) for role in asked.roles))
+    return gangs.with_nodes(asked, lambda nodes: _opened(nodes, own))
 
 
 def _kept_off(machine: decision_machine.Machine, asked: gangs.Gang, refusal: reasons.Rejection) -> reasons.Rejection:
@@ -497,18 +496,16 @@ def _closed(request: requests.PodRequest) -> set[str]:
     return {name for each in (request, *request.alternatives) for name in each.nodes.closed}
 
 
-def _opened(request: requests.PodRequest, own: set[str]) -> requests.PodRequest:
-    """Return a request without what other pods and its volumes make of its nodes.
+def _opened(nodes: node_admission.Admission, own: set[str]) -> node_admission.Admission:
+    """Return the nodes of a request without what other pods and its volumes make of them.
 
     Selectors and taints hold, and what the gang has closed by itself, its `own`: such as GPUs that its claims don't select.
     """
-    nodes = request.nodes
     selector = tuple(each for each in nodes.selector if not (each.passing or each.volume))
     terms = tuple(tuple(each for each in term if not (each.passing or each.volume)) for term in nodes.terms)
     anywhere = any(before and not term for before, term in zip(nodes.terms, terms, strict=True))
     closed = tuple(name for name in nodes.closed if name in own)
-    nodes = replace(nodes, selector=selector, terms=() if anywhere else terms, closed=closed)
-    return replace(request, nodes=nodes, alternatives=tuple(_opened(each, own) for each in request.alternatives))
+    return replace(nodes, selector=selector, terms=() if anywhere else terms, closed=closed)
 
 
 def _closing(machine: decision_machine.Machine, gang: gangs.Gang) -> Reason:

@@ -101,10 +101,6 @@ class Policy:
     least: int
 
 
-def _nothing(kind: str, namespace: str, name: str) -> None:
-    """Find no object."""
-
-
 @dataclass(frozen=True, slots=True)
 class Group:
     """A PodGroup that a pod names; `item` is None while it does not exist, and `objects` finds the tiers of Volcano."""
@@ -113,7 +109,7 @@ class Group:
     namespace: str
     name: str
     item: JsonObject | None
-    objects: outlines.Objects = _nothing
+    objects: outlines.Objects = outlines.nothing
 
     @property
     def where(self) -> str:
