@@ -125,6 +125,10 @@ class Bench(stock.Bench):
         """Return `foreign_ratio` without the extender for preemption."""
         return _median([each.times_rate for each in self._paired(fleet).unguarded])
 
+    def foreign_unguarded_limit(self, fleet: presets.Fleet) -> tuple[float, str]:
+        """Return `foreign_limit` without the extender for preemption."""
+        return _median([each.times_rate for each in self._paired(fleet).unguarded_limit])
+
     def foreign_cost(self, fleet: presets.Fleet) -> tuple[float, str]:
         """Return the processor time of all programs for a pod without claims, as a multiple of that without Muster."""
         return _median([each.times_cpu for each in self._paired(fleet).muster])
@@ -177,6 +181,7 @@ class Bench(stock.Bench):
                 figures[f"{name}, no claims"] = [each.as_json() for each in rounds.muster]
                 figures[f"{name}, no claims, limit"] = [each.as_json() for each in rounds.limit]
                 figures[f"{name}, no claims, one extender"] = [each.as_json() for each in rounds.unguarded]
+                figures[f"{name}, no claims, one extender, limit"] = [each.as_json() for each in rounds.unguarded_limit]
         return figures
 
     def _taken(self, fleet: presets.Fleet) -> Taken:
@@ -299,3 +304,7 @@ def _unclaimed_figures(made: Bench, fleet: presets.Fleet) -> Iterator[tuple[str,
         functools.partial(made.foreign_unguarded, fleet),
     )
     yield f"pods without claims, limit times stock {where}", functools.partial(made.foreign_limit, fleet)
+    yield (
+        f"pods without claims, limit times stock with one extender {where}",
+        functools.partial(made.foreign_unguarded_limit, fleet),
+    )

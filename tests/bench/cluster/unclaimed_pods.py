@@ -57,11 +57,14 @@ class Rounds:
         Beside a Muster that takes no time itself.
     unguarded : list of Round
         With Muster, but without the extender for preemption.
+    unguarded_limit : list of Round
+        Without that extender, and without Muster's own time.
     """
 
     muster: list[Round] = field(default_factory=list)
     limit: list[Round] = field(default_factory=list)
     unguarded: list[Round] = field(default_factory=list)
+    unguarded_limit: list[Round] = field(default_factory=list)
 
 
 async def take(pair: Sequence[clusters.Cluster], rounds: int) -> Rounds:
@@ -71,11 +74,14 @@ async def take(pair: Sequence[clusters.Cluster], rounds: int) -> Rounds:
         apis = [await stack.enter_async_context(await client.Client.connect(made.kubeconfig)) for made in pair]
         first, second = [await product.Product.install(made, api) for made, api in zip(pair, apis, strict=True)]
         for plain, ours in ((first, second), (second, first)):
+            unguarded = {"extenders": [entry for entry in ours.site.extenders() if "managedResources" in entry]}
             async with ours.idle():
                 taken.limit += await _rounds("limit", plain, ours, rounds)
+                ours.schedule(unguarded)
+                taken.unguarded_limit += await _rounds("unguarded-limit", plain, ours, rounds)
             await ours.on()
             taken.muster += await _rounds("muster", plain, ours, rounds)
-            ours.schedule({"extenders": [entry for entry in ours.site.extenders() if "managedResources" in entry]})
+            ours.schedule(unguarded)
             taken.unguarded += await _rounds("unguarded", plain, ours, rounds)
             await ours.off()
     return taken
