@@ -9,6 +9,7 @@ from scheduler.gang.node_choice import closed_domains
 from scheduler.kube.cluster import world
 from scheduler.model import gangs, node_admission, reasons
 from scheduler.placement.feasibility import node_capacity, short_resources
+from scheduler.snapshot import admissions, topologies
 
 NAMED = 3
 """Domains that are named."""
@@ -30,7 +31,8 @@ def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang
             continue
         counts = closed_domains.pods_by_domain(gang, rule, machine.held, fleet)
         least = min(counts.values(), default=0)
-        if refusal.reason is not reasons.Reason.SPREAD and max(counts.values(), default=0) - least < rule.skew:
+        crowded = (vertex for vertex, pods in counts.items() if pods - least >= rule.skew)
+        if refusal.reason is not reasons.Reason.SPREAD and not may_use(fleet, gang, crowded):
             continue
         above = fleet.tree.ancestor[fleet.tree.levels.index(rule.level)]
         said = []
@@ -49,6 +51,12 @@ def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang
             why = f" ({'; '.join(whys[:NAMED])})" if whys else ""
             return f"; its topology spread also counts {names}, where no pod of it has room now{why}"
     return ""
+
+
+def may_use(fleet: topologies.Topology, gang: gangs.Gang, domains: Iterable[int]) -> bool:
+    """Return whether the selectors, volumes and tolerations of a gang let a pod of it into one of some domains."""
+    usable = fleet.tree.sums(admissions.of_any_pod(fleet, gang).lasting.astype(np.int64))
+    return any(usable[vertex] for vertex in domains)
 
 
 def _pinned_limit(machine: decision_machine.Machine, gang: gangs.Gang) -> int:

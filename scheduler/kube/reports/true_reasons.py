@@ -5,6 +5,7 @@ refusals are in decision logs word for word, and stay as they are.
 """
 
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import replace
 
 import numpy as np
@@ -12,9 +13,10 @@ import numpy as np
 from scheduler.gang import decision_machine, effects, events, machine_state, queues, replacements, serving
 from scheduler.gang.node_choice import closed_domains, followed_gangs, short_gangs
 from scheduler.kube.cluster import foreign_usage
+from scheduler.kube.reports import empty_domains
 from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.placement import alternatives, engine
-from scheduler.placement.feasibility import blocks, node_capacity, refusals, role_pools, short_resources
+from scheduler.placement.feasibility import blocks, node_capacity, refusals, role_pools, short_resources, unsuited_nodes
 from scheduler.snapshot import admissions, snapshots, trees
 
 Reason = reasons.Reason
@@ -113,6 +115,7 @@ def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> r
         refusal = _on_usable_nodes(machine, entry, refusal)
     elif refusal.reason is Reason.GPUS and entry.gang.size > 1 and alternatives.exist(entry.gang):
         refusal = _by_any_alternative(machine, entry, refusal)
+    refusal = _without_idle_rules(machine, entry, refusal)
     refusal = _by_rule(machine, entry, refusal) if refusal.reason in SHORTAGES else refusal
     refusal = _by_closed_nodes(machine, entry.gang, refusal) if refusal.reason in SHORTAGES else refusal
     return _with_other_shortages(machine, entry, refusal) if refusal.reason in SHORTAGES else refusal
@@ -298,13 +301,28 @@ def _with_other_shortages(
     return replace(refusal, detail=blocks.join(refusal.detail, detail))
 
 
+def _without_idle_rules(
+    machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection
+) -> reasons.Rejection:
+    """Return a shortage without the rules that close only domains which its gang could not use anyway."""
+    if not entry.gang.balances or refusal.reason not in SHORTAGES:
+        return refusal
+    fleet, asked = machine.scoring.topology, machine.asked_whole(entry)
+    closed = (vertex for vertex, _ in closed_domains.excess(asked, machine.held, fleet, soft=False))
+    if empty_domains.may_use(fleet, asked, closed):
+        return refusal
+    pod = machine.scoring.demand(asked.roles[0].request)
+    idle = unsuited_nodes.crowded(fleet.tree, asked, pod).split(", ")
+    return replace(refusal, detail=blocks.join(*(part for part in refusal.detail.split(", ") if part not in idle)))
+
+
 def _by_rule(machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection) -> reasons.Rejection:
     """Return the rule that keeps a gang off nodes with room, if it would start there; else the shortage."""
-    asked = machine.asked_whole(entry)
-    opened = _without_rules(asked, entry.gang)
-    if opened == asked or not engine.fits(machine.open_to(entry.gang), opened, machine.scoring, machine.tiers):
-        return refusal
-    return _kept_off(machine, asked, refusal)
+
+    def fits(asked: gangs.Gang) -> bool:
+        return engine.fits(machine.open_to(entry.gang), asked, machine.scoring, machine.tiers)
+
+    return _kept_off(machine, entry.gang, machine.asked_whole(entry), refusal, fits)
 
 
 def _by_closed_nodes(
@@ -372,11 +390,11 @@ def _of_growth(
     if refusal.reason is Reason.TOO_LARGE:
         return machine.never(event.gang) or _of_too_many(machine, room, _new_pods(asked, kept), refusal)
     refusal = _of_all_new_pods(machine, room, asked, kept, refusal) if kept else refusal
-    opened = _without_rules(asked, event.gang)
-    if opened == asked:
-        return refusal
-    answer = replacements.fill(room, opened, kept, machine.scoring, machine.tiers)
-    return refusal if isinstance(answer, reasons.Rejection) else _kept_off(machine, asked, refusal)
+
+    def fits(opened: gangs.Gang) -> bool:
+        return not isinstance(replacements.fill(room, opened, kept, machine.scoring, machine.tiers), reasons.Rejection)
+
+    return _kept_off(machine, event.gang, asked, refusal, fits)
 
 
 def _with_domain_to_grow(
@@ -479,33 +497,42 @@ def _with_oversized_pods(
     return replace(refusal, detail=f"{refusal.detail}; quota alone would not help: {never.detail}")
 
 
-def _without_rules(asked: gangs.Gang, gang: gangs.Gang) -> gangs.Gang:
-    """Return what the engine was asked for a gang, with only those nodes closed that the gang has closed by itself."""
-    own = {name for role in gang.roles for name in _closed(role.request)}
-    return gangs.with_nodes(asked, lambda nodes: _opened(nodes, own))
+def _kept_off(
+    machine: decision_machine.Machine,
+    gang: gangs.Gang,
+    asked: gangs.Gang,
+    refusal: reasons.Rejection,
+    fits: Callable[[gangs.Gang], bool],
+) -> reasons.Rejection:
+    """Return the rule in the place of a shortage where a gang would fit on nodes which it may not use.
 
-
-def _kept_off(machine: decision_machine.Machine, asked: gangs.Gang, refusal: reasons.Rejection) -> reasons.Rejection:
-    """Return a shortage as the refusal of a gang that would fit on nodes which it may not use."""
+    A spread is the reason only if the gang would fit without it, and still be beside its volumes and the pods it needs.
+    """
+    own = {name for role in gang.roles for name in _closed(role.request)}  # such as GPUs that its claims don't select
+    reopened = gangs.with_nodes(
+        asked, lambda nodes: replace(nodes, closed=tuple(filter(own.__contains__, nodes.closed)))
+    )
+    anywhere = gangs.with_nodes(reopened, _unbound)
+    if anywhere == asked or not fits(anywhere):
+        return refusal
+    reason = _closing(machine, asked)
+    if reason is not Reason.CLOSED and reopened != anywhere and not fits(reopened):
+        reason = Reason.CLOSED
     lacks = f"{'room for ' if refusal.resource == 'pods' else ''}{reasons.amount(refusal.missing, refusal.resource)}"
     detail = blocks.join(f"nodes that it may not use have room, the others lack {lacks}", refusal.detail)
-    return replace(refusal, reason=_closing(machine, asked), nearest="", detail=detail)
+    return replace(refusal, reason=reason, nearest="", detail=detail)
 
 
 def _closed(request: requests.PodRequest) -> set[str]:
     return {name for each in (request, *request.alternatives) for name in each.nodes.closed}
 
 
-def _opened(nodes: node_admission.Admission, own: set[str]) -> node_admission.Admission:
-    """Return the nodes of a request without what other pods and its volumes make of them.
-
-    Selectors and taints hold, and what the gang has closed by itself, its `own`: such as GPUs that its claims don't select.
-    """
+def _unbound(nodes: node_admission.Admission) -> node_admission.Admission:
+    """Return the nodes of a request without what other pods and its volumes require of their labels."""
     selector = tuple(each for each in nodes.selector if not (each.passing or each.volume))
     terms = tuple(tuple(each for each in term if not (each.passing or each.volume)) for term in nodes.terms)
     anywhere = any(before and not term for before, term in zip(nodes.terms, terms, strict=True))
-    closed = tuple(name for name in nodes.closed if name in own)
-    return replace(nodes, selector=selector, terms=() if anywhere else terms, closed=closed)
+    return replace(nodes, selector=selector, terms=() if anywhere else terms)
 
 
 def _closing(machine: decision_machine.Machine, gang: gangs.Gang) -> Reason:
