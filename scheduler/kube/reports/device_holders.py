@@ -28,9 +28,11 @@ def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang
         or first.request.kind not in (requests.RequestKind.WHOLE, requests.RequestKind.SHARE)
     ):
         return ""
-    suiting = machine.scoring.demand(first.request).eligible & fleet.all_gpus
-    count = int(np.bitwise_count(suiting).sum())
-    if not 0 < count <= FEW or count == fleet.total_gpus:
+    present = fleet.all_gpus.copy()
+    present[[fleet.row[name] for name in known.live.absent() if name in fleet.row]] = 0
+    suiting = machine.scoring.demand(first.request).eligible & present
+    count, total = int(np.bitwise_count(suiting).sum()), int(np.bitwise_count(present).sum())
+    if not 0 < count <= FEW or count == total:
         return ""
     said = []
     for row in np.flatnonzero(suiting).tolist():
@@ -41,7 +43,7 @@ def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang
             for gpu in node.gpus
             if int(suiting[row]) >> gpu.index & 1 and gpu.name in users
         ]
-    only = f"only {count} of {fleet.total_gpus} GPUs {'suits' if count == 1 else 'suit'} what it asks for"
+    only = f"only {count} of {total} GPUs {'suits' if count == 1 else 'suit'} what it asks for"
     return f"; {only}: {', '.join(said)}" if said else ""
 
 

@@ -17,6 +17,7 @@ from tests.gang import test_machine_live
 from tests.kube import live
 from tests.kube.cluster.node_choice import growth
 from tests.kube.cluster.test_pods_beside_others import notes
+from tests.patience import until
 
 PODS = "/api/v1/namespaces/default/pods"
 
@@ -50,6 +51,22 @@ async def test_the_holder_of_the_only_gpu_that_suits_is_named(home: live.Cluster
     await home.bound("first")
     await home.create(live.pod("second", claim="third"))
     await told(home, "second", "only 1 of 8 GPUs suits what it asks for", f"of {name}, which pod default/first has")
+
+
+@pytest.mark.parametrize("nodes", [2, 5])
+async def test_the_gpus_of_a_deleted_node_are_not_counted_among_those_that_suit(tmp_path: Path, nodes: int) -> None:
+    async with live.cluster(tmp_path, f"hgx-h100={nodes}") as home:
+        first, *others = (node["metadata"]["name"] for node in (await home.api.list("/api/v1/nodes"))[0])
+        selector = {"cel": {"expression": 'device.attributes["gpu.muster.dev"].index == 3'}}
+        await home.create(live.template("third", 1, selectors=[selector]))
+        await home.start()
+        for name in others:
+            await home.api.delete(f"/api/v1/nodes/{name}")
+        await until(lambda: len(home.scheduler.loop.known.live.absent()) == len(others))  # type: ignore[union-attr]
+        await home.create(live.pod("first", claim="third"))
+        await home.bound("first")
+        await home.create(live.pod("second", claim="third"))
+        assert f"only 1 of 8 GPUs suits what it asks for: gpu-3 of {first}" in await told(home, "second", "lacks 1 GPU")
 
 
 async def test_the_gpus_of_a_first_alternative_are_not_called_the_only_ones(home: live.Cluster) -> None:
