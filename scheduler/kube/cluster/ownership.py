@@ -1,14 +1,14 @@
 """Whether a claim asks for devices that Muster plans, and whether those devices are kept for it by the ownership taint."""
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.cluster import world
-from scheduler.kube.device_requests import claim_drivers, needs
+from scheduler.kube.device_requests import claim_drivers, needs, passthrough_requests
 from scheduler.kube.objects import claims, device_classes, pods, resource_slices, taint_rules
 from scheduler.model import names
-from scheduler.model.resource_slices import extended_resources
+from scheduler.model.resource_slices import extended_resources, nvidia_reader
 
 
 def concerns(spec: claims.Spec, known: world.World) -> bool | None:
@@ -108,13 +108,15 @@ def watched(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Req
 
 def _requests(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Request]]:
     """Yield the requests of a pod that mean devices of ours, alternatives one by one, with their claim or template."""
+    ways = ((claim, way) for claim, request in _all_requests(pod, known) for way in request.alternatives or (request,))
+    return ((claim, way) for claim, way in ways if _ours(way, known))
+
+
+def _all_requests(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Request]]:
     for ref in pod.claims:
         made = known.claim(pod.namespace, ref.claim) if ref.claim else None
         spec = made.spec if made else known.store["templates"].get((pod.namespace, ref.template))
-        for request in spec.requests if spec else ():
-            yield from (
-                (ref.template or ref.claim, each) for each in request.alternatives or (request,) if _ours(each, known)
-            )
+        yield from ((ref.template or ref.claim, request) for request in (spec.requests if spec else ()))
 
 
 def barred(pod: pods.Pod, known: world.World) -> str:
@@ -135,9 +137,26 @@ def barred(pod: pods.Pod, known: world.World) -> str:
             )
         return (
             f"claim {claim}, request {request.name}: adminAccess has no effect without a toleration of the taint "
-            f"{TAINT}; write a claim or template with tolerations: [{{key: {names.OWNED}, operator: Exists}}] in the request"
+            f"{TAINT}; {TOLERATE}"
         )
+    for claim, request in _all_requests(pod, known):
+        if all(_lacks_toleration(way, known) for way in request.alternatives or (request,)):
+            return (
+                f"claim {claim}, request {request.name}: kube-scheduler allocates GPUs for virtual machines, and all of "
+                f"them have the taint {TAINT}; {TOLERATE}"
+            )
     return ""
+
+
+def _lacks_toleration(request: claims.Request, known: world.World) -> bool:
+    """Return whether a request is for GPUs for virtual machines, and only the ownership taint keeps it from all of them."""
+    device_class: device_classes.DeviceClass | None = known.store["classes"].get(("", request.device_class))
+    if device_class is None or not passthrough_requests.are_meant((*device_class.selectors, *request.selectors)):
+        return False
+    tolerant = replace(request, tolerations=(*request.tolerations, {"key": names.OWNED, "operator": "Exists"}))
+    kinds, classes = map(claim_drivers.kind_of, (request, tolerant)), {device_class.name: device_class}
+    plain, tolerating = (claim_drivers.supply(kind, classes, known.live.catalog()).groups for kind in kinds)
+    return bool(tolerating) and not plain
 
 
 def _is_marked(known: world.World) -> bool:
@@ -199,6 +218,8 @@ def _tolerates(item: JsonObject) -> bool:
 
 TAINT = f"{names.OWNED}:NoSchedule"
 
+TOLERATE = f"write a claim or template with tolerations: [{{key: {names.OWNED}, operator: Exists}}] in the request"
+
 
 @dataclass(slots=True, eq=False)
 class Owned:
@@ -224,9 +245,10 @@ class Owned:
 
 
 def _bare(part: resource_slices.ResourceSlice) -> Iterator[str]:
-    """Yield the devices that their slice does not mark."""
+    """Yield the devices that their slice does not mark; GPUs for virtual machines need no mark."""
     marked = {name for name, taint in part.taints if _marks(taint)}
-    return (entry["name"] for entry in part.content.entries() if entry["name"] not in marked)
+    bare = (entry["name"] for entry in part.content.entries() if entry["name"] not in marked)
+    return (name for name in bare if not nvidia_reader.is_passthrough(part.driver, name))
 
 
 def _left(part: resource_slices.ResourceSlice, devices: Iterable[str], rules: list[taint_rules.Rule]) -> Iterator[str]:

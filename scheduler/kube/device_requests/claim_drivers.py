@@ -4,21 +4,17 @@ A claim of another driver beside ours (an IMEX channel, a NIC of dranet) is left
 pinned to. The plan takes only nodes that publish such devices, and puts no more pods on a node than these suffice for.
 """
 
-import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import cast
 
-from scheduler.kube.device_requests import cel, cel_device, device_catalog, needs
+from scheduler.kube.device_requests import cel, cel_device, device_catalog, needs, passthrough_requests
 from scheduler.kube.objects import claims, device_classes, node_selection
 from scheduler.model import node_admission, requests
 
 Specs = Mapping[str, claims.Spec]
 Classes = Mapping[str, device_classes.DeviceClass]
-
-PASSTHROUGH = re.compile(r"""\.type\s*==\s*["']vfio["']""")
-"""How a selector asks NVIDIA's driver for a GPU for a virtual machine. The driver's name then says nothing."""
 
 
 def planned(request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> bool | None:
@@ -28,12 +24,13 @@ def planned(request: claims.Request, classes: Classes, catalog: device_catalog.C
         return None
     selectors = (*device_class.selectors, *request.selectors)
     named = any(driver in text for driver in catalog.drivers for text in selectors)
-    if named and not any(map(PASSTHROUGH.search, selectors)):
+    is_passthrough = named and passthrough_requests.are_meant(selectors)
+    if named and not is_passthrough:
         return True
     try:
         return catalog.match(device_catalog.DeviceFilter(selectors)).most > 0
     except device_catalog.SelectorError:
-        return None
+        return False if is_passthrough else None
 
 
 def split(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> tuple[Specs, Specs]:

@@ -6,7 +6,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol
 
-from scheduler.kube.device_requests import claim_drivers, constraints, device_catalog, gpu_layouts, needs
+from scheduler.kube.device_requests import (
+    claim_drivers,
+    constraints,
+    device_catalog,
+    gpu_layouts,
+    needs,
+    passthrough_requests,
+)
 from scheduler.kube.device_requests.needs import RequestError
 from scheduler.kube.objects import device_classes, node_selection, pods
 from scheduler.kube.objects.claims import Claim, Request, Spec
@@ -76,6 +83,7 @@ def of(
     """
     catalog = fleet.catalog()
     planned, left = claim_drivers.split(specs, classes, catalog)
+    passthrough_requests.check_apart(planned, left, classes, catalog)
     limits = claim_drivers.limits(left, classes, catalog)
     plugged, counted = _of_resources(pod, classes, fleet)
     pod = _bounded(replace(pod, resources=tuple(sorted((*pod.resources, *counted)))), limits)
