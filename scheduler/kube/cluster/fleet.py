@@ -515,7 +515,8 @@ class Fleet:
         if best.driver:
             if last is not None and last.identities != best.identities:
                 self._note_renamed(node.name, last, best)
-            best = self._whole[node.name] = best if last is None else _with_lost(last, best)
+            in_use = (device for _, device in self.allocated(node.name))
+            best = self._whole[node.name] = best if last is None else _with_lost(last, best, in_use)
         return on_node(best, node, self._labels, opened)
 
     def _note_renamed(self, name: str, last: NodeDevices, current: NodeDevices) -> None:
@@ -668,20 +669,41 @@ def _in_words(taint: resource_slices.DeviceTaint) -> str:
     return f"has taint {node_admission.spelled((taint.key, taint.value, taint.effect))}"
 
 
-def _with_lost(last: NodeDevices, current: NodeDevices) -> NodeDevices:
-    """Return a node with the devices that it has lost, marked; one that has others than before is what it is now."""
+def _with_lost(last: NodeDevices, current: NodeDevices, in_use: Iterable[str]) -> NodeDevices:
+    """Return a node with the devices that it has lost, marked; one that has others than before is what it is now.
+
+    A lost device that is `in_use` stays in any case: its pod would else be counted on the GPU that moves up to its place.
+    """
     had, has = _names(last), _names(current)
-    if last.driver != current.driver or not has < had or not _kinds(current) <= _kinds(last):
+    if last.driver != current.driver or not has < had:
         return current
-    lost = tuple((name, UNPUBLISHED) for name in sorted(had - has))
+    lost = had - has
+    if not _kinds(current) <= _kinds(last) and lost.isdisjoint(map(_whole_device, in_use)):
+        return current
+    renewed = {gpu.name: gpu for gpu in current.topology.gpus}
+    gpus = tuple(
+        replace(renewed.get(gpu.name, gpu), index=gpu.index, device_name=gpu.device_name) for gpu in last.topology.gpus
+    )
+    try:
+        topology = replace(last.topology, gpus=gpus)
+    except ValueError:  # they can't be GPUs of one node
+        return current
+    gone = [entry for content in last.contents for entry in content.entries() if _whole_device(entry["name"]) in lost]
     published = set(current.identities.values())
     kept = {key: value for key, value in last.identities.items() if key[1] == "nvlinkDomain" or value not in published}
-    return replace(last, identities={**kept, **current.identities}, taints=(*current.taints, *lost))
+    taints = (*current.taints, *((name, UNPUBLISHED) for name in sorted(lost)))
+    contents = (*current.contents, resource_slices.content_of(gone))
+    return NodeDevices(topology, current.driver, contents, {**kept, **current.identities}, taints)
+
+
+def _whole_device(device: str) -> str:
+    """Return the name of the GPU of a partition, and of any other device its own."""
+    return device.partition("-mig-")[0]
 
 
 def _kinds(machine: NodeDevices) -> set[tuple[object, ...]]:
-    """Return what each GPU of a node is and how it is divided; neither changes when another one is lost."""
-    return {(gpu.name, gpu.model, gpu.mig_enabled, gpu.shareable) for gpu in machine.topology.gpus}
+    """Return what each GPU of a node is, where, and how it is divided; none of that changes when another one is lost."""
+    return {(gpu.name, gpu.model, gpu.pci_bus_id, gpu.mig_enabled, gpu.shareable) for gpu in machine.topology.gpus}
 
 
 def _names(machine: NodeDevices) -> set[str]:

@@ -171,7 +171,12 @@ def passthrough(part: ResourceSlice) -> ResourceSlice | None:
     if part.driver != nvidia_reader.DRIVER or nvidia_reader.PASSTHROUGH.encode() not in part.content.data:
         return None
     entries = [entry for entry in part.content.entries() if nvidia_reader.is_passthrough(part.driver, entry["name"])]
-    return replace(part, content=_content(orjson.dumps(["", entries]))) if entries else None
+    return replace(part, content=content_of(entries)) if entries else None
+
+
+def content_of(entries: Sequence[JsonObject]) -> Content:
+    """Return some entries of other contents as a content of their own."""
+    return _content(orjson.dumps(["", entries]))
 
 
 def bus_ids(content: Content) -> dict[str, str]:

@@ -7,6 +7,7 @@ import pytest
 
 from scheduler import policies
 from scheduler.kube.cluster import fleet, node_domains
+from scheduler.kube.device_requests import cel_device
 from scheduler.kube.objects import device_classes, nodes, resource_slices, taint_rules
 from scheduler.kube.tracking import messages
 from scheduler.model import devices, levels
@@ -263,6 +264,29 @@ def test_a_node_with_fewer_gpus_of_another_kind_is_what_it_publishes(change: dic
     [published] = live.machines()
     [(name, value)] = change.items()
     assert [getattr(gpu, name) for gpu in published.topology.gpus] == [value] * 7
+
+
+@pytest.mark.parametrize("in_use", [(), ("gpu-7",)], ids=["free", "in use"])
+@pytest.mark.parametrize("change", ["driver version", "places"])
+def test_the_gpus_beside_a_lost_one_are_what_is_published_now(change: str, in_use: tuple[str, ...]) -> None:
+    """Selectors read their attributes. A driver may also give the name of one GPU to another."""
+    machine = replace(catalog.build("hgx-h100", "a"), driver_version="570.1.0")
+    live = told(machine)
+    live.allocated = lambda _: [("claim", device) for device in in_use]
+    live.compile(MUSTER)
+    pairs = zip(machine.gpus, reversed(machine.gpus), strict=True)
+    turned = tuple(replace(gpu, index=was.index, uuid=was.uuid) for was, gpu in pairs)
+    other = replace(machine, gpus=turned) if change == "places" else replace(machine, driver_version="580.1.0")
+    [item] = node_slices.encode(other)
+    kept = [device for device in item["spec"]["devices"] if device["name"] != "gpu-7"]
+    for _ in range(2):
+        live.update(resource_slices.read(item | {"spec": item["spec"] | {"devices": kept}}))
+        failed = live.compile(MUSTER).failed
+        assert failed == ((("a", 7),) if in_use or change != "places" else ())
+        [published], [shape] = live.machines(), live.catalog().shapes
+        assert [gpu.pci_bus_id for gpu in published.topology.gpus[:7]] == [gpu.pci_bus_id for gpu in other.gpus[:7]]
+        version = shape.devices["gpu-0"].seen.attributes[published.driver]["driverVersion"]
+        assert version == cel_device.to_version(other.driver_version)
 
 
 def test_a_node_without_a_past_is_left_out_while_its_slices_have_a_gap() -> None:

@@ -1,5 +1,6 @@
 """A driver may stop publishing a partition that a pod still has; what may overlap it is given to nobody."""
 
+import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -169,3 +170,32 @@ async def test_a_gpu_for_a_virtual_machine_is_left_to_kube_scheduler_and_given_t
         assert "passed through to a virtual machine" in " ".join(await home.until(lambda: notes(home, "second")))
         await home.api.delete(paths.of("v1", "pods", "default", "machine"), grace_s=0)
         await home.bound("second")
+
+
+async def test_pods_run_on_when_a_gpu_in_use_is_lost_and_another_one_is_partitioned(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        [node] = await nodes(home)
+        for item in (await home.api.list(SLICES))[0]:
+            await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
+        theirs = live.device_class(DRIVER)
+        theirs["spec"]["selectors"] = [{"cel": {"expression": f"device.driver == '{DRIVER}'"}}]
+        await home.api.create(paths.of(paths.RESOURCE, "deviceclasses"), theirs)
+        for kind in ("gpu", "mig"):
+            text = f"device.attributes['{DRIVER}'].type == '{kind}'"
+            await home.create(live.template(kind, 1, DRIVER, selectors=[{"cel": {"expression": text}}]))
+        pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
+        spec = {"driver": DRIVER, "nodeName": node, "pool": pool, "devices": [whole(gpu) for gpu in range(3)]}
+        item = {"apiVersion": paths.RESOURCE, "kind": "ResourceSlice", "metadata": {"name": node}, "spec": spec}
+        await home.api.create(SLICES, item)
+        await home.start()
+        for name in "ab":
+            await home.create(live.pod(name, claim="gpu"))
+            await home.bound(name)
+        assert await home.claims() == {"a": [f"{node}/gpu-0"], "b": [f"{node}/gpu-1"]}
+        devices = [whole(1), partition(2, "1g.10gb", 0)]
+        await home.api.patch(f"{SLICES}/{node}", {"spec": {"devices": devices, "pool": {"generation": 2}}})
+        await home.create(live.pod("c", claim="mig"))
+        await home.bound("c")
+        await asyncio.sleep(60)
+        staying = [name for name, pod in (await home.pods()).items() if "deletionTimestamp" not in pod["metadata"]]
+        assert sorted(staying) == ["a", "b", "c"]
