@@ -6,7 +6,7 @@ what is left, until it is free.
 
 import math
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.model import devices, gangs, node_admission
@@ -170,23 +170,34 @@ class ForeignPods:
         yields = ((holder, self._by_holder[holder].yields) for holder in there)
         return {holder for holder, own in yields if own is not None and own < priority}
 
-    def crowding(self, snapshot: snapshots.Snapshot, node: str, priority: int) -> frozenset[str]:
-        """Return the pods without devices for which a node lacks CPU or memory even when those that end now are gone.
+    def ends_on(self, node: str) -> bool:
+        """Return whether a holder on a node is being deleted."""
+        return not self.ending.isdisjoint(self._by_node.get(node, ()))
 
-        They have taken what was meant for a gang of a priority, and kube-scheduler has none of them leave for it.
+    def crowding(
+        self, snapshot: snapshots.Snapshot, gang: gangs.Gang, grant: snapshots.Grant, counts: Callable[[str], bool]
+    ) -> frozenset[str]:
+        """Return the holders for which a node lacks something of a gang's grant, even when those that end now are gone.
+
+        They have taken what was meant for the gang, and kube-scheduler has none of them leave for it. `counts` says which
+        holders may be such.
         """
-        there = {holder: self._by_holder[holder] for holder in self._by_node.get(node, ())}
-        if node not in self.short or self.ending.isdisjoint(there):
+        node = snapshot.topology.nodes[grant.node].name
+        if node not in self.short:
             return frozenset()
-        gone = self.ending | self.pressed((node,), priority) | self.yielding((), priority)
-        staying = {holder: pod for holder, pod in there.items() if holder not in gone and pod.yields is not None}
-        given = [pod.taken for holder, pod in there.items() if pod.taken and (holder in gone or holder in staying)]
-        row = snapshot.topology.row[node]
-        cpu = max(0, int(snapshot.cpu_free[row])) + sum(grant.cpu_milli for grant in given)
-        memory = max(0, int(snapshot.memory_free[row])) + sum(grant.memory_mib for grant in given)
-        cpu -= sum(pod.wanted.cpu_milli for pod in staying.values())
-        memory -= sum(pod.wanted.memory_mib for pod in staying.values())
-        return frozenset(staying if min(cpu, memory) < 0 else ())
+        there = {holder: self._by_holder[holder] for holder in self._by_node.get(node, ())}
+        gone = self.ending | self.yielding((), gang.in_pods)
+        gone |= self.pressed((node,), gang.in_pods) if gang.preempts else set()
+        staying = {holder: pod for holder, pod in there.items() if holder not in gone and counts(holder)}
+        free = {name: snapshot.resource_free(name) for name, _ in grant.resources}
+        free |= {"cpu": snapshot.cpu_free, "memory": snapshot.memory_free, "pods": snapshot.pods_free}
+        left = Counter({name: max(0, int(amounts[grant.node])) for name, amounts in free.items()})
+        for holder, pod in there.items():
+            if pod.taken and (holder in gone or holder in staying):
+                left.update(_amounts(pod.taken))
+        for pod in staying.values():
+            left.subtract(_amounts(pod.wanted))
+        return frozenset(staying if any(left[name] < 0 for name in +_amounts(grant)) else ())
 
     def without(
         self, snapshot: snapshots.Snapshot, gone: Collection[str], given_back: Sequence[snapshots.Grant] = ()
@@ -280,6 +291,11 @@ class ForeignPods:
         self._by_holder[holder] = replace(pod, taken=taken)
         if replace(taken, node=0) != pod.wanted:
             self.short.add(pod.node)
+
+
+def _amounts(grant: snapshots.Grant) -> Counter[str]:
+    """Return what a grant takes of its node beside devices."""
+    return Counter({"cpu": grant.cpu_milli, "memory": grant.memory_mib, "pods": grant.pods, **dict(grant.resources)})
 
 
 def _take(snapshot: snapshots.Snapshot, pod: ForeignPod) -> snapshots.Grant | None:

@@ -4,7 +4,7 @@ from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
 from scheduler.gang import events, machine_state
-from scheduler.kube.cluster import fleet
+from scheduler.kube.cluster import fleet, ownership
 from scheduler.kube.gangs import plans
 from scheduler.kube.loop import decisions
 from scheduler.kube.tracking import tracked_gangs
@@ -46,7 +46,7 @@ class ClosedNodes:
                 self.core.decide(events.BindFailed(gang.key, f"node {node} {closed[node]}"), now)
 
     def _update_crowded(self, now: float) -> None:
-        """Place those gangs again whose CPU or memory other pods have taken while their devices are waited for.
+        """Place those gangs again whose room on a node other pods have taken while their devices are waited for.
 
         kube-scheduler keeps no room for a pod with a gate. Released, such a pod would hold its devices and never be bound.
         """
@@ -62,9 +62,17 @@ class ClosedNodes:
         holding, machine = self.core.holding(gang), self.core.machine
         if holding is None:
             return frozenset()
-        nodes = {pod.node for pod in self._fresh(gang)}
-        each = (machine.foreign.crowding(machine.snapshot, node, holding.gang.priority) for node in nodes)
+        nodes, rows = {pod.node for pod in self._fresh(gang)}, machine.snapshot.topology.nodes
+        if not any(map(machine.foreign.ends_on, nodes)):
+            return frozenset()
+        grants = (grant for grant in holding.placement.grants if rows[grant.node].name in nodes)
+        each = (machine.foreign.crowding(machine.snapshot, holding.gang, grant, self._is_other) for grant in grants)
         return frozenset().union(*each)
+
+    def _is_other(self, holder: str) -> bool:
+        """Return whether a holder is a pod that asks for no devices of ours; one that does may be a victim."""
+        pod = self.core.known.pod_of(holder.rpartition("pod/")[2])
+        return pod is not None and ownership.foreign(pod, self.core.known)
 
     def _fresh(self, gang: tracked_gangs.TrackedGang) -> list[plans.PlannedPod]:
         """Return the pods of a plan for which nothing is written yet."""

@@ -10,12 +10,16 @@ from typing import Any
 import pytest
 
 from scheduler.apiserver import client, errors, paths
+from scheduler.gang import foreign_pods
 from scheduler.kube.gangs import plans
 from scheduler.kube.loop import control_loop, patience
 from scheduler.kube.tracking import overdue_pods
 from scheduler.kube.writer import devices_free, pod_writer
-from scheduler.model import quantities
+from scheduler.model import gangs, quantities, requests
+from scheduler.model.machine_models import catalog
+from scheduler.snapshot import snapshots
 from tests.kube import live
+from tests.kube.cluster.test_fleet import MUSTER, told
 from tests.kube.days import clocks
 from tests.kube.loop.test_members_and_bindings import owned
 from tests.patience import patient, until
@@ -103,6 +107,68 @@ async def test_a_preemptor_holds_no_gpus_of_a_node_that_others_filled_while_its_
         assert bool((await home.claims()).get("big")) is not waits
         await home.api.delete(f"{PODS}/small", grace_s=0)
         await home.bound("big")
+
+
+@pytest.mark.parametrize("case", ["another node", "a host port", "a nominated pod", "another driver's pod"])
+async def test_a_preemptor_holds_no_gpus_whatever_others_took_of_any_of_its_nodes(tmp_path: Path, case: str) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=2") as home:
+        [node, _], _ = await home.api.list("/api/v1/nodes")
+        whole = quantities.parse(node["status"]["allocatable"]["cpu"])
+
+        def sized(pod: dict[str, Any]) -> dict[str, Any]:
+            pod["spec"]["priority"] = 100
+            [container] = pod["spec"]["containers"]
+            if case == "a host port":
+                container["ports"] = [{"containerPort": 80, "hostPort": 80}]
+            else:
+                container["resources"]["requests"]["cpu"] = str(whole * 6 // 10)
+            return pod
+
+        await home.start(preempt="execute")
+        await home.create(live.pod("victim-0"), live.pod("victim-1"))
+        places = await home.bound("victim-0", "victim-1")
+        ending = ["victim-1"] if case == "another node" else ["victim-0", "victim-1"]
+        await slow(home, *ending)
+        await home.create(*(sized(live.pod(f"big-{index}", "big", 2)) for index in range(2)))
+        await asyncio.sleep(3)
+        assert {name for name, pod in (await home.pods()).items() if "deletionTimestamp" in pod["metadata"]} == {
+            *ending
+        }
+        other = sized(live.pod("other", claim="theirs", gated=False))
+        if case == "another driver's pod":
+            theirs = live.device_class("theirs")
+            theirs["spec"]["selectors"] = [{"cel": {"expression": "device.driver == 'example.com'"}}]
+            await home.api.create(paths.of(paths.RESOURCE, "deviceclasses"), theirs)
+            await home.create(live.template("theirs", 1, "theirs"))
+        else:
+            del other["spec"]["resourceClaims"]
+        other["spec"] |= {"schedulerName": "none"} if case == "a nominated pod" else {"nodeName": places["victim-0"]}
+        await home.api.create(PODS, other)
+        if case == "a nominated pod":
+            await home.api.patch(f"{PODS}/other/status", {"status": {"nominatedNodeName": places["victim-0"]}})
+        await asyncio.sleep(1)
+        for name in ending:
+            await home.api.patch(f"{PODS}/{name}", {"metadata": {"finalizers": None}}, client.MERGE)
+        await asyncio.sleep(5)
+        assert not any(map((await home.claims()).get, ("big-0", "big-1")))
+        await home.api.delete(f"{PODS}/other", grace_s=0)
+        await home.bound("big-0", "big-1")
+
+
+@pytest.mark.parametrize(
+    ("standing", "is_crowded"),
+    [({}, False), ({"preempts": False}, True), ({"pod_priority": 0}, True)],
+    ids=["more important", "preemptionPolicy Never", "more important only for Kueue"],
+)
+def test_only_the_pods_that_kube_scheduler_would_evict_leave_room(standing: dict[str, Any], is_crowded: bool) -> None:
+    machine = catalog.build("hgx-h100", "a")
+    snapshot, others = snapshots.empty(told(machine).compile(MUSTER).topology), foreign_pods.ForeignPods()
+    grant = snapshots.Grant(0, cpu_milli=machine.cpu_milli * 6 // 10)
+    snapshot.hold(grant)
+    others.put(snapshot, "small", "a", grant)
+    others.rank("small", 50)
+    gang = gangs.Gang("big", (gangs.Role("all", 1, requests.PodRequest(gpus=8)),), priority=100, **standing)
+    assert others.crowding(snapshot, gang, grant, bool) == ({"small"} if is_crowded else set())
 
 
 async def test_room_that_appears_elsewhere_is_taken_while_the_old_pods_still_end(
