@@ -806,6 +806,18 @@ def test_a_group_starts_with_the_pod_that_leads_it_whatever_that_asks_for(labels
     assert needed(cluster.gang(*members, bodies.pod("z", labels={marks.SIGS_GROUP: "g", **labels}))) == "az"
 
 
+@pytest.mark.parametrize(
+    ("task", "leads"),
+    [("ray-head", True), ("rayhead", True), ("job_Master", True), ("lookahead", False), ("webdriver", False)],
+)
+def test_only_a_whole_word_makes_a_task_lead(task: str, leads: bool) -> None:
+    cluster = bodies.Cluster(group(SIGS, {"minMember": 2}))
+    cluster.requests["z"] = requests.PodRequest(gpus=64)
+    members = [bodies.pod(name, labels={marks.SIGS_GROUP: "g"}) for name in "ab"]
+    last = bodies.pod("z", labels={marks.SIGS_GROUP: "g", marks.REPLICA_TYPE: task})
+    assert needed(cluster.gang(*members, last)) == ("az" if leads else "ab")
+
+
 @pytest.mark.parametrize(("needs", "each"), [({}, 1), ({"minSubGroup": 1}, 2)])
 def test_below_a_parent_with_a_level_only_the_minimums_are_needed(lived: Play, needs: JsonDict, each: int) -> None:
     async def play(town: towns.Town) -> None:

@@ -24,6 +24,11 @@ DEFAULT_QUEUES = ("default", "default-queue", "root.default")
 LEADERS = ("master", "chief", "launcher", "leader", "driver", "head")
 """With one of these words ends the task of a pod without which the others of its group can't work."""
 
+FRAMEWORKS = ("mpi", "ray", "spark", "flink", "tf", "torch", "pytorch", "horovod", "paddle", "xgboost", "jax", "job")
+"""Such a word may follow one of these without a dash, as in Volcano's example ``mpimaster``."""
+
+LEADING = re.compile(rf"(?<![a-z])(?:{'|'.join(FRAMEWORKS)})?(?:{'|'.join(LEADERS)})$")
+
 ALLOWING = ("1", "t", "T", "true", "True", "TRUE")
 """Volcano evicts a pod with its mark only for these values: any other protects, also one that is no Boolean."""
 
@@ -201,7 +206,7 @@ def turn(pod: pods.Pod) -> outlines.Turn:
     """Return how early a pod of a group gets its rank: the last ranks start last, and leave first."""
     keys = marks.VOLCANO_TASK, marks.REPLICA_TYPE, marks.RAY_NODE, marks.SPARK_ROLE
     tasks = (pod.annotations.get(marks.VOLCANO_TASK, ""), *(pod.labels.get(key, "") for key in keys))
-    return -pod.priority, not any(task.lower().endswith(LEADERS) for task in tasks)
+    return -pod.priority, not any(LEADING.search(task.lower()) for task in tasks)
 
 
 def protects(item: JsonObject) -> bool:
