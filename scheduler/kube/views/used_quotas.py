@@ -1,7 +1,7 @@
 """ResourceQuotas that keep missing pods or claims of a gang from being made: those of pods that wait use them up too."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from fractions import Fraction
 
 from scheduler.apiserver.json_objects import JsonObject
@@ -39,6 +39,18 @@ def too_small(view: gang_views.GangView, workload: observed_gangs.ObservedGang) 
                 f"ResourceQuota {name} is too small for the gang's {size}, even without others ({resource}: {most}); "
                 "raise it, or ask for less"
             )
+    own = _used_up_alone(_of_namespace(view, workload), living) if workload.missing else ""
+    return own and f"{own}, and only the gang's own pods use it; raise it, or ask for less"
+
+
+def _used_up_alone(quotas: Iterable[JsonObject], living: Sequence[pods.Pod]) -> str:
+    """Say which quota has no room for another pod of a gang although no other pod counts in it; "" for none."""
+    staying = [_asked(pod) for pod in living if not pod.deleting]
+    for name, resource, most, now in _limits(quotas):
+        each, used = [amounts.get(resource, Fraction(0)) for amounts in staying], quantities.parse(now)
+        least = min(each, default=Fraction(0))
+        if least and sum(each) >= used > quantities.parse(most) - least:
+            return _no_room(name, "pod", resource, now, most)
     return ""
 
 
@@ -60,8 +72,12 @@ def _full(quotas: Iterable[JsonObject], asked: Mapping[str, Fraction], what: str
     for name, resource, most, now in _limits(quotas):
         more = asked.get(resource)
         if more and quantities.parse(now) + more > quantities.parse(most):
-            return f"ResourceQuota {name} has no room for another {what} ({resource}: {now} of {most} used)"
+            return _no_room(name, what, resource, now, most)
     return ""
+
+
+def _no_room(name: str, what: str, resource: str, now: str, most: str) -> str:
+    return f"ResourceQuota {name} has no room for another {what} ({resource}: {now} of {most} used)"
 
 
 def _of_namespace(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> list[JsonObject]:
@@ -86,12 +102,22 @@ def _taken_at_least(view: gang_views.GangView, pod: pods.Pod) -> Mapping[str, Fr
     for resource in MEMORY:  # a pod's memory is rounded up to MiB
         taken[resource] = max(Fraction(0), taken[resource] - (1 << 20))
     templates = view.known.store["templates"]
-    for ref in () if pod.group else pod.claims:  # the pods of a PodGroup may share the claim of one template
+    for ref in _unshared(view, pod):
         made = view.known.claim(pod.namespace, ref.claim) if ref.template else None
         spec = made.spec if made else templates.get((pod.namespace, ref.template))
         for resource, amount in (_claimed(spec, view.classes()) if spec else {}).items():
             taken[resource] = taken.get(resource, Fraction(0)) + amount
     return taken
+
+
+def _unshared(view: gang_views.GangView, pod: pods.Pod) -> list[pods.ClaimRef]:
+    """Return the claims of a pod but those that its PodGroup lists too: all pods of the group have one claim for each."""
+    group = view.object(marks.POD_GROUP, pod.namespace, pod.group) if pod.group else {}
+    if group is None:
+        return []
+    listed = (group.get("spec") or {}).get("resourceClaims") or ()
+    shared = {(entry.get("name"), entry.get("resourceClaimTemplateName")) for entry in listed}
+    return [ref for ref in pod.claims if (ref.name, ref.template) not in shared]
 
 
 def _asked(pod: pods.Pod) -> Mapping[str, Fraction]:

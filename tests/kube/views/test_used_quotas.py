@@ -1,13 +1,17 @@
 """What a ResourceQuota leaves for the missing pods of a gang."""
 
 import asyncio
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from scheduler.apiserver import access, client
+from scheduler.kube.cluster import world
+from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import claims, device_classes, pods
-from scheduler.kube.views import used_quotas
+from scheduler.kube.views import gang_views, used_quotas
 from tests.kube import live
 from tests.kube.days import test_later_runs, towns, truths
 
@@ -118,3 +122,42 @@ def test_nobody_is_told_to_wait_for_a_quota_that_is_too_small_for_the_gang_alone
         assert (small in said, "wait until others end" in said) == (is_too_small, not is_too_small), said
 
     test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.parametrize(("used", "is_alone"), [("3", True), ("3500m", False)])
+def test_nobody_is_told_to_wait_for_others_where_only_the_gang_uses_the_quota(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, used: str, is_alone: bool
+) -> None:
+    """What the missing pod asks for is not known."""
+
+    async def play(town: towns.Town) -> None:
+        await asyncio.sleep(5)
+        assert town.home.scheduler and town.home.scheduler.loop
+        status = {"hard": {"cpu": "3500m"}, "used": {"cpu": used}}
+        quotas = town.home.scheduler.loop.known.store["resourcequotas"]
+        quotas["default", "team"] = {"metadata": {"name": "team"}, "status": status}
+        for index in range(3):
+            pod = live.pod(f"train-{index}", "train", 4, claim="four")
+            pod["metadata"]["labels"] = {"gang": "train"}
+            town.create("pods", pod)
+        await asyncio.sleep(120)
+        [(_, _, said, *_)] = truths.records(town).values()
+        assert ("only the gang's own pods use it" in said, "wait until others end" in said) == (
+            is_alone,
+            not is_alone,
+        ), said
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_each_pod_of_a_pod_group_counts_with_the_claims_that_it_does_not_share(is_shared: bool) -> None:
+    known = world.World(client.Client(access.Access("http://unasked.invalid")))
+    entry = {"name": "devices", "resourceClaimTemplateName": "one"}
+    known.store["podgroups"]["ml", "g"] = {"spec": {"resourceClaims": [entry] if is_shared else []}}
+    known.store["templates"]["ml", "one"] = claims.Spec((claims.Request("gpus", "gpu"),))
+    known.store["resourcequotas"]["ml", "team"] = {"metadata": {"name": "team"}, "status": {"hard": {CLAIMS: "1"}}}
+    pod = replace(POD, group="g", claims=(pods.ClaimRef(name="devices", claim="", template="one"),))
+    members = tuple(observed_gangs.Member(rank, "", rank, pod) for rank in range(2))
+    workload = observed_gangs.ObservedGang(observed_gangs.Identity("ml", "g", "PodGroup"), pods.Owner(), None, members)
+    assert bool(used_quotas.too_small(gang_views.GangView(known), workload)) is not is_shared
