@@ -144,6 +144,8 @@ class ObservedGang:
         None for a gang that may start by itself.
     role_is_short : bool
         Whether it waits for pods that a role lacks for its own minimum: no other pod may take their room.
+    unpublished : tuple of str
+        Its `problem` is only that no node publishes a device of these classes, so it waits for them.
     """
 
     identity: Identity
@@ -159,6 +161,7 @@ class ObservedGang:
     of_jobs: frozenset[str] = frozenset()
     share: Share | None = None
     role_is_short: bool = False
+    unpublished: tuple[str, ...] = ()
 
     @property
     def lone(self) -> bool:

@@ -334,6 +334,9 @@ class Decisions:
             case effects.Wait(_, rejection):
                 gang.refused(node_demand.would_end(rejection, self.compiled.topology.tree), now)
                 self._wait(gang, rejection)
+            case effects.Reject() if self._awaits_devices(gang):
+                gang.waits()  # the last node with such devices has left
+                self.registry.look_again(gang)
             case effects.Reject(_, rejection):
                 gang.refused(node_demand.would_end(rejection, self.compiled.topology.tree), now)
                 gang.rejected()
@@ -364,6 +367,12 @@ class Decisions:
                 self.drop_plan(gang)
                 self.known.wake.set()
                 self.executor.say_conflict(gang, detail)
+
+    def _awaits_devices(self, gang: tracked_gangs.TrackedGang) -> bool:
+        """Return whether the pods of a gang that holds nothing ask for a class that has no published device."""
+        return (
+            gang.plan is None and not gang.reserver and self.view.awaits_devices(gang.workload.identity, self.compiled)
+        )
 
     def _ends_anyway(self, gang: tracked_gangs.TrackedGang) -> bool:
         """Return whether others are deleting all pods of a gang, and nothing says that more will come."""

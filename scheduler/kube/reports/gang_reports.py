@@ -174,10 +174,10 @@ class GangReports:
         """The gang contradicts itself; what runs of it runs on."""
         self._say(gang, kubernetes_events.Reason.GANG_INVALID, "Invalid", f"{problem}{messages.older_pods(gang)}")
 
-    def say_unpublished(self, gang: tracked_gangs.TrackedGang, classes: list[str], beside: str) -> None:
-        """No node has devices of some classes yet, as in a cluster that scales from zero."""
+    def say_unpublished(self, gang: tracked_gangs.TrackedGang, beside: str) -> None:
+        """No node has devices of the classes that the gang asks for yet, as in a cluster that scales from zero."""
         why = "no node publishes any yet; if nodes have such devices, does their driver run?"
-        text = f"{gang_statuses.AWAITS_DEVICES}{' or '.join(classes)}: {why}{beside}"
+        text = f"waiting for devices of DeviceClass {' or '.join(gang.workload.unpublished)}: {why}{beside}"
         self._say_news(gang, kubernetes_events.Reason.GANG_WAITING, "WaitsForDevices", text)
 
     def say_conflict(self, gang: tracked_gangs.TrackedGang, detail: str) -> None:

@@ -6,12 +6,11 @@ from scheduler.kube.writer import gang_placement, placement_writer
 HIDDEN = "DevicesNotPublished"
 """The reason of a gang that runs by the plan of an earlier leader, which this one can not read yet."""
 
-AWAITS_DEVICES = "waiting for devices of DeviceClass "
-
 
 def state(gang: tracked_gangs.TrackedGang) -> tracked_gangs.State:
     """Return the state of a gang as people see it: one that can't be read before its devices are published waits."""
-    return tracked_gangs.State.WAITING if gang.invalid and gang.said.startswith(AWAITS_DEVICES) else gang.state
+    waits = gang.state is tracked_gangs.State.REJECTED and gang.workload.unpublished
+    return tracked_gangs.State.WAITING if waits else gang.state
 
 
 def phase(gang: tracked_gangs.TrackedGang) -> gang_placement.Phase:

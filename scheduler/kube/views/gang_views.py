@@ -101,7 +101,7 @@ class GangView:
                     known = attached_volumes.limited(known, self.known)
                     known = shared_claims.kept(known, self.known)
                     known = served_pools.served(known, self.known)
-                yield known
+                yield replace(known, unpublished=tuple(self.unpublished(known, compiled))) if known.problem else known
 
     def able(self, identity: observed_gangs.Identity, compiled: fleet.Compiled) -> observed_gangs.ObservedGang | None:
         """Return a gang without its waiting pods that can't be planned; None if there are none, or it can't be read anyhow."""
@@ -227,6 +227,12 @@ class GangView:
             except ValueError:
                 return False
         return False
+
+    def awaits_devices(self, identity: observed_gangs.Identity, compiled: fleet.Compiled) -> bool:
+        """Return whether a gang, read anew, asks for a class of which no node publishes a device."""
+        stages = list(self.see(identities.base(identity), compiled))
+        own = [stage for stage in stages if stage.identity == identity] or stages  # its stage can't be told apart now
+        return any(stage.unpublished for stage in own)
 
     def unpublished(self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> list[str]:
         """Return the classes without any published device, if the problem of a gang is a request that only these serve."""

@@ -4,6 +4,8 @@ import asyncio
 
 import pytest
 
+from scheduler.kube.explainer import explain_gangs
+from scheduler.kube.reports import gang_statuses
 from tests.kube import live
 from tests.kube.days import clocks, days, steps, towns, truths
 
@@ -239,3 +241,29 @@ async def test_a_gang_waits_for_the_first_devices_of_its_class(listed, tmp_path,
         town.bring_back(N1)
         await asyncio.sleep(30)
         assert status(town, "gang-early")[0] == "Running"
+
+
+@pytest.mark.parametrize("waited", [False, True], ids=["came later", "waited before"])
+@clocks.virtual
+async def test_no_replica_calls_a_gang_rejected_that_waits_for_devices(waited, tmp_path, monkeypatch):
+    towns.quiet_scheduler(monkeypatch)
+    async with days.lived_in(tmp_path, "hgx-h100=1", {}) as town:
+        if waited:
+            town.submit(towns.Gang("first", "bare", 1, 8))
+            await asyncio.sleep(10)
+            town.submit(towns.Gang("early", "bare", 2, 4))
+            await asyncio.sleep(10)
+        town.remove(N0)
+        if not waited:
+            await town.restart()
+            town.submit(towns.Gang("early", "bare", 2, 4))
+        loop, phases, states = town.home.scheduler.loop, set(), set()
+        for _ in range(600):
+            await asyncio.sleep(1)
+            gang = loop.tracked["default/gang-early"]
+            phases.add(truths.records(town).get("gang-early", ("Waiting",))[0])
+            states.add(gang_statuses.state(gang).value)
+        assert status(town, "gang-early")[:2] == ("Waiting", "WaitsForDevices")
+        assert phases == {"Waiting"} and "Rejected" not in states and not events(town, "GangRejected")
+        [seen] = loop.view.see(gang.workload.identity, loop.compiled)
+        assert gang_statuses.state(explain_gangs.recognised(seen, loop)).value == "Waiting", "as a standby sees it"

@@ -95,9 +95,9 @@ class IncompleteGangs:
             if self.core.machine.knows(gang.key):
                 self.core.decide(events.GangCancelled(gang.key), now)
             gang.rejected(invalid=True)
-        if unpublished := view.unpublished(gang.workload, self.core.compiled):
+        if gang.workload.unpublished:
             beside = self.missing.kept_places(gang) + messages.left_out(self.core.compiled)
-            self.core.executor.say_unpublished(gang, unpublished, beside)
+            self.core.executor.say_unpublished(gang, beside)
             if gang.reserver:
                 self.core.answers[gang.key] = reservation_answer.Wait(gang.said)
             return
