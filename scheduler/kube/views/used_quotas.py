@@ -23,6 +23,24 @@ def in_the_way(view: gang_views.GangView, workload: observed_gangs.ObservedGang)
     return full_for_claims(quotas, view.unmade_claims(workload), view.classes())
 
 
+def lacking(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> str:
+    """Return the resource that `in_the_way` names; "" for none."""
+    if workload.missing and workload.members:
+        wanted = [_asked(workload.members[0].pod)]
+    else:
+        wanted = [_claimed(spec, view.classes()) for spec in view.unmade_claims(workload)]
+    quotas = _of_namespace(view, workload)
+    return next((resource for asked in wanted for _, resource, _, _ in _exceeded(quotas, asked)), "")
+
+
+def counts_in(view: gang_views.GangView, workload: observed_gangs.ObservedGang, resource: str) -> bool:
+    """Return whether the pods of a gang, or the claims that were made for them, take some of a quota's resource."""
+    living = [member.pod for member in workload.members if not member.pod.gone]
+    made = (view.known.claim(pod.namespace, ref.claim) for pod in living for ref in pod.claims if ref.template)
+    claimed = (_claimed(claim.spec, view.classes()) for claim in made if claim is not None)
+    return any(taken.get(resource) for taken in (*map(_asked, living), *claimed))
+
+
 def too_small(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> str:
     """Say which quota could not hold a gang even without others, and what helps; "" where that is not certain."""
     living = [member.pod for member in workload.members if not member.pod.gone]
@@ -69,11 +87,17 @@ def full_for_claims(
 
 def _full(quotas: Iterable[JsonObject], asked: Mapping[str, Fraction], what: str) -> str:
     """Say which quota has no room for something."""
+    return next(
+        (_no_room(name, what, resource, now, most) for name, resource, most, now in _exceeded(quotas, asked)), ""
+    )
+
+
+def _exceeded(quotas: Iterable[JsonObject], asked: Mapping[str, Fraction]) -> Iterator[tuple[str, str, str, str]]:
+    """Yield those of the `_limits` that have no room for some amounts."""
     for name, resource, most, now in _limits(quotas):
         more = asked.get(resource)
         if more and quantities.parse(now) + more > quantities.parse(most):
-            return _no_room(name, what, resource, now, most)
-    return ""
+            yield name, resource, most, now
 
 
 def _no_room(name: str, what: str, resource: str, now: str, most: str) -> str:

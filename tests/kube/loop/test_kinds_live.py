@@ -11,7 +11,6 @@ from scheduler.kube.gangs import identities, recognition
 from scheduler.kube.loop import control_loop, patience
 from scheduler.kube.objects import pods
 from scheduler.kube.reports import inference_pools
-from scheduler.kube.views import used_quotas
 from tests.kube import live
 from tests.kube.loop.test_verifier import told
 from tests.patience import until
@@ -304,8 +303,10 @@ async def test_gangs_that_use_up_a_quota_with_waiting_pods_are_told_of_each_othe
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(control_loop, "PATIENCE_S", 0.5)
-    monkeypatch.setattr(used_quotas, "full", lambda quotas, pod: "ResourceQuota team has no room for another pod")
     await home.start()
+    assert home.scheduler and home.scheduler.loop
+    quota = {"metadata": {"name": "team"}, "status": {"hard": {"pods": "2"}, "used": {"pods": "2"}}}
+    home.scheduler.loop.known.store["resourcequotas"]["default", "team"] = quota  # the server has no such kind
     await home.create(live.pod("a-0", "a", 2), live.pod("b-0", "b", 2))
 
     async def message(gang: str) -> str:

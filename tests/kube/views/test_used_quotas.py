@@ -161,3 +161,30 @@ def test_each_pod_of_a_pod_group_counts_with_the_claims_that_it_does_not_share(i
     members = tuple(observed_gangs.Member(rank, "", rank, pod) for rank in range(2))
     workload = observed_gangs.ObservedGang(observed_gangs.Identity("ml", "g", "PodGroup"), pods.Owner(), None, members)
     assert bool(used_quotas.too_small(gang_views.GangView(known), workload)) is not is_shared
+
+
+@pytest.mark.parametrize("has_claims", [False, True])
+@pytest.mark.parametrize("resource", [CLAIMS, "gpu.muster.dev.deviceclass.resource.k8s.io/devices"])
+def test_another_gang_that_waits_is_named_only_if_it_has_a_part_of_the_quota(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, resource: str, has_claims: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await asyncio.sleep(5)
+        assert town.home.scheduler and town.home.scheduler.loop
+        quota = {"metadata": {"name": "team"}, "status": {"hard": {resource: "4"}, "used": {resource: "4"}}}
+        town.home.scheduler.loop.known.store["resourcequotas"]["default", "team"] = quota
+        if not has_claims:
+            monkeypatch.setattr(town.server.controllers, "_make_claims", lambda _: None)
+        other = live.pod("other-0", "other", 2, "gpus-1")
+        other["metadata"]["labels"] = {"gang": "other"}
+        town.create("pods", other)
+        await asyncio.sleep(1)
+        monkeypatch.setattr(town.server.controllers, "_make_claims", lambda _: None)
+        town.submit(towns.Gang("train", "bare", 2, 1))
+        await asyncio.sleep(60)
+        said = truths.records(town)["gang-train"][2]
+        assert f"ResourceQuota team has no room for another claim ({resource}: 4 of 4 used)" in said
+        assert ("also by pods of default/gang-other" in said) == has_claims, said
+        assert ("wait until others end" in said) != has_claims
+
+    test_later_runs.live(tmp_path, monkeypatch, play)

@@ -134,11 +134,13 @@ class IncompleteGangs:
             return ""
         if small := used_quotas.too_small(self.core.view, gang.workload):
             return small
+        lacking = used_quotas.lacking(self.core.view, gang.workload)
         others = sorted(
             key
             for key, other in self.core.registry.gangs.items()
             if other is not gang and other.workload.identity.namespace == space
-            if other.plan is None and not other.workload.complete and other.workload.members
+            if other.plan is None and not other.workload.complete
+            if used_quotas.counts_in(self.core.view, other.workload, lacking)
         )
         if not others:
             return f"{full}; raise it, or wait until others end"
