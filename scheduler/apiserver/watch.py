@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import socket
 import time
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from dataclasses import dataclass
 from typing import Any
 
 import aiohttp
+import msgspec
 import orjson
 
 from scheduler.apiserver import client, errors
@@ -43,9 +45,27 @@ class Listed:
 
 @dataclass(frozen=True, slots=True)
 class Changed:
-    """One object is new or different."""
+    """One object is new or different.
+
+    Attributes
+    ----------
+    line : bytes
+        The event as the server sent it, where `item` has only some fields.
+    """
 
     item: dict[str, Any]
+    line: bytes = b""
+
+    def whole(self) -> dict[str, Any]:
+        """Return the object with all its fields.
+
+        Raises
+        ------
+        ValueError
+            A field that was skipped is no JSON.
+        """
+        whole: dict[str, Any] = orjson.loads(self.line)["object"] if self.line else self.item
+        return whole
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,13 +90,21 @@ class Resumed:
 
 Event = Listed | Changed | Deleted | Interrupted | Resumed
 
+Reader = Callable[[bytes], tuple[str, Event | None]]
+"""Decodes a line of a watch into the version that it has reached, and its event; a bookmark has none."""
+
 
 class Stalled(Exception):
     """Nothing came through an open watch for too long."""
 
 
 async def follow(
-    api: client.Client, path: str, stall_s: float = STALL_S, gather_s: float = 0.0, **params: str
+    api: client.Client,
+    path: str,
+    stall_s: float = STALL_S,
+    gather_s: float = 0.0,
+    skimmed: type | None = None,
+    **params: str,
 ) -> AsyncIterator[Event]:
     """Yield a list, then its changes, for as long as the kind is served; a list of one that is not raises `ApiError` 404.
 
@@ -84,6 +112,8 @@ async def follow(
     ----------
     gather_s : float
         While the watch is `BUSY`, its events gather for so long: taken together they cost less than one by one.
+    skimmed : TypedDict, optional
+        The fields that the `item` of a change has, among them ``metadata.resourceVersion``; None for all.
 
     Notes
     -----
@@ -96,6 +126,8 @@ async def follow(
     may send no bookmark either.
     """
     version, failures, stalls = "", 0, 0
+    lines = functools.partial(_lines, stall_s=stall_s, gather_s=gather_s)
+    read = _read if skimmed is None else _skimming(skimmed)
     restores, expected = api.restores, True  # the last watch ended as expected, by its time limit
     while True:
         asked_s, began = None, time.monotonic()
@@ -108,7 +140,7 @@ async def follow(
             if not version:
                 items, version = await api.list(path, **params)
                 yield Listed(items, version)
-            async with contextlib.aclosing(_changes(api, path, version, stall_s, gather_s, params)) as changes:
+            async with contextlib.aclosing(_changes(api, path, version, lines, read, params)) as changes:
                 async for reached, event in changes:
                     if api.restores != restores:
                         break
@@ -163,7 +195,12 @@ async def _note_restore(api: client.Client, path: str, version: str, params: dic
 
 
 async def _changes(
-    api: client.Client, path: str, version: str, stall_s: float, gather_s: float, params: dict[str, str]
+    api: client.Client,
+    path: str,
+    version: str,
+    lines: Callable[[aiohttp.ClientResponse], AsyncIterator[bytes]],
+    read: Reader,
+    params: dict[str, str],
 ) -> AsyncGenerator[tuple[str, Event | None], None]:
     """Watch once from a version on: the version of each event, and the event (None for a bookmark), `Resumed` first."""
     asked = params | {
@@ -174,8 +211,24 @@ async def _changes(
     }
     async with await api.open("GET", path, params=asked) as response:
         yield version, Resumed()
-        async for line in _lines(response, stall_s, gather_s):
-            yield _read(line)
+        async for line in lines(response):
+            yield read(line)
+
+
+@functools.cache
+def _skimming(fields: type) -> Reader:
+    """Return a `_read` that builds only some fields of an object that has changed."""
+    decode = msgspec.json.Decoder(msgspec.defstruct("Skimmed", (("type", str), ("object", fields)))).decode
+
+    def read(line: bytes) -> tuple[str, Event | None]:
+        try:
+            event: Any = decode(line)
+            version = str(event.object["metadata"]["resourceVersion"])
+        except (ValueError, KeyError, msgspec.DecodeError):
+            return _read(line)
+        return (version, Changed(event.object, line)) if event.type in ("ADDED", "MODIFIED") else _read(line)
+
+    return read
 
 
 def _read(line: bytes) -> tuple[str, Event | None]:

@@ -46,6 +46,8 @@ class Kind:
         Only objects with this label are watched; "" for all.
     can_wait : callable
         Returns whether a change of an object may be taken late, until `Mirror.catch_up`, while many such come.
+    skimmed : TypedDict, optional
+        The fields that name an object, and those that `can_wait` reads. The others are decoded when a change is taken.
     """
 
     name: str
@@ -56,6 +58,7 @@ class Kind:
     missing: Callable[[Any], Any] = lambda _: None
     label: str = ""
     can_wait: Callable[[dict[str, Any]], bool] = lambda _: False
+    skimmed: type | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,7 +191,7 @@ class Mirror:
         only: dict[str, Any] = {"labelSelector": kind.label} if kind.label else {}
         for path in kind.paths:
             try:
-                async for event in watch.follow(self.api, path, gather_s=GATHER_S, **only):
+                async for event in watch.follow(self.api, path, gather_s=GATHER_S, skimmed=kind.skimmed, **only):
                     if kind.spare and isinstance(event, watch.Interrupted) and kind.name not in self.served:
                         self._refused(kind, event.cause)
                         return False
@@ -216,7 +219,7 @@ class Mirror:
                 self._replace(kind, items)
                 self._note_synced(kind)
             case watch.Changed(item):
-                self._take(kind, item, functools.partial(self._put, kind, _key(item), item))
+                self._take(kind, item, functools.partial(self._put, kind, _key(item), event))
             case watch.Deleted(item):
                 self._take(kind, item, functools.partial(self._miss, kind, _key(item)))
             case watch.Interrupted(cause, wait_s):
@@ -247,11 +250,11 @@ class Mirror:
         for key in [key for key in self[kind.name] if key not in present]:
             self._miss(kind, key)
         for key, item in present.items():
-            self._put(kind, key, item)
+            self._put(kind, key, watch.Changed(item))
 
-    def _put(self, kind: Kind, key: Key, item: dict[str, Any]) -> None:
+    def _put(self, kind: Kind, key: Key, change: watch.Changed) -> None:
         try:
-            after = kind.read(item)
+            after = kind.read(change.whole())
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             problem = f"{type(error).__name__}: {error}"
             log.error("object left out", kind=kind.name, object="/".join(key).lstrip("/"), problem=problem)

@@ -3,7 +3,7 @@
 import functools
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, TypedDict
 
 import msgspec
 
@@ -298,6 +298,28 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         rejected=status.get("phase") == "Failed" and bool(status.get("reason")) and not status.get("containerStatuses"),
         **_rules(metadata, spec),
     )
+
+
+class _SkimmedMetadata(TypedDict, total=False):
+    namespace: str
+    name: str
+    resourceVersion: str
+    annotations: dict[str, str]
+
+
+class _SkimmedSpec(TypedDict, total=False):
+    resourceClaims: list[object]
+    schedulingGates: list[object]
+
+
+class Skimmed(TypedDict, total=False):
+    """What is decoded of every change of a pod: its name, and what `can_wait` reads.
+
+    Most changes of a burst are replaced before they are read. Decoded whole, they would also keep the garbage collector busy.
+    """
+
+    metadata: _SkimmedMetadata
+    spec: _SkimmedSpec
 
 
 def can_wait(item: JsonObject) -> bool:

@@ -5,11 +5,12 @@ import random
 from pathlib import Path
 from typing import Any, cast
 
+import aiohttp
 import orjson
 import pytest
 from starlette import requests
 
-from scheduler.apiserver import bursts, client, watch
+from scheduler.apiserver import bursts, client, errors, watch
 from scheduler.kube.cluster import mirror
 from scheduler.kube.objects import pods
 from scheduler.web import server
@@ -64,6 +65,39 @@ async def test_only_the_last_change_of_a_pod_in_a_burst_is_read() -> None:
     await asyncio.sleep(bursts.PERIOD_S + 0.001)
     watched._note(PODS, watch.Changed(item("busy", 200)))
     assert [change.after for change in changes] == [*range(bursts.AT_ONCE), 199, 200]
+
+
+def outcome(read, line):
+    """Return what a mirror learns from a line of a watch of pods."""
+    try:
+        version, event = read(line)
+    except (aiohttp.ClientPayloadError, errors.ApiError) as error:
+        return type(error), str(error)
+    if event is None:
+        return version
+    whole = event.whole() if isinstance(event, watch.Changed) else event.item
+    return version, type(event), mirror._key(event.item), pods.can_wait(event.item), whole
+
+
+@pytest.mark.parametrize("kind", ["ADDED", "MODIFIED", "DELETED", "BOOKMARK", "ERROR"])
+def test_a_skimmed_change_tells_what_a_whole_one_does(kind: str) -> None:
+    chance, skim = random.Random(kind), watch._skimming(pods.Skimmed)
+    notes = [None, {}, {"a": "b"}, {"muster.dev/gang-name": "g"}]
+    lists = [None, [], [{"name": "x"}]]
+    for _ in range(500):
+        metadata = {"namespace": "n", "resourceVersion": chance.choice(["7", 7]), "annotations": chance.choice(notes)}
+        spec = {"resourceClaims": chance.choice(lists), "schedulingGates": chance.choice(lists), "nodeName": "a"}
+        metadata, spec = ({k: v for k, v in part.items() if chance.random() < 0.7} for part in (metadata, spec))
+        pod = {"metadata": {"name": "p", **metadata}, "spec": chance.choice([spec, spec, None]), "code": 410}
+        line = orjson.dumps({"type": kind, "object": pod})
+        line = line[: chance.randrange(len(line))] if chance.random() < 0.1 else line
+        assert outcome(skim, line) == outcome(watch._read, line)
+
+
+def test_a_skimmed_change_holds_no_objects_for_fields_that_are_not_read() -> None:
+    pod = {"metadata": {"name": "p", "resourceVersion": "7", "managedFields": [{}]}, "status": {"phase": "Running"}}
+    _, event = watch._skimming(pods.Skimmed)(orjson.dumps({"type": "MODIFIED", "object": pod}))
+    assert event.item == {"metadata": {"name": "p", "resourceVersion": "7"}}
 
 
 async def test_a_plan_counts_the_pods_of_a_burst(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

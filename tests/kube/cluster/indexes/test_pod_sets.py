@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings, strategies
 
+from scheduler.apiserver import watch
 from scheduler.kube.cluster import shared_claims, world
 from scheduler.kube.cluster.node_choice import pod_affinity
 from scheduler.kube.objects import pod_spreading
@@ -41,7 +42,7 @@ PLACED = strategies.tuples(
 def _put(there: world.World, key: tuple[str, str], labels: dict[str, str], node: str, terms: list[Any]) -> None:
     metadata = {"namespace": key[0], "name": key[1], "uid": "/".join(key), "labels": labels}
     spec = {"nodeName": node, "affinity": {"podAntiAffinity": {test_joint_reasons.REQUIRED: terms}}}
-    there.store._put(PODS, key, {"metadata": metadata, "spec": spec})
+    there.store._put(PODS, key, watch.Changed({"metadata": metadata, "spec": spec}))
 
 
 def _counted(monkeypatch: pytest.MonkeyPatch, owner: Any, name: str) -> list[Any]:

@@ -4,7 +4,7 @@ from typing import Any, cast
 
 import pytest
 
-from scheduler.apiserver import client
+from scheduler.apiserver import client, watch
 from scheduler.kube.cluster import world
 from scheduler.kube.cluster.node_choice import attached_volumes, volume_nodes
 from scheduler.kube.gangs import outlines
@@ -19,7 +19,9 @@ def known(**items: dict[str, Any]) -> world.World:
     for kind in world.KINDS:
         if kind.name in items:
             item = items[kind.name]
-            made.store._put(kind, (item["metadata"].get("namespace", ""), item["metadata"]["name"]), item)
+            made.store._put(
+                kind, (item["metadata"].get("namespace", ""), item["metadata"]["name"]), watch.Changed(item)
+            )
     return made
 
 
@@ -55,7 +57,7 @@ def test_the_zone_label_of_a_volume_is_compared_as_kube_scheduler_does(
     )
     [kind] = (kind for kind in world.KINDS if kind.name == "nodes")
     for name in present:
-        there.store._put(kind, ("", name), {"metadata": {"name": name, "labels": LABELS[name]}})
+        there.store._put(kind, ("", name), watch.Changed({"metadata": {"name": name, "labels": LABELS[name]}}))
     spec = {"containers": [], "volumes": [{"name": "home", "persistentVolumeClaim": {"claimName": "home"}}]}
     rule = volume_nodes.admission(pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": spec}), there)
     for name in present:
@@ -131,7 +133,7 @@ def test_a_volume_that_is_meant_for_a_claim_is_the_only_one_for_it(provisioner: 
         volumes=disk("a", storageClassName="x"),
     )
     [kind] = [kind for kind in world.KINDS if kind.name == "volumes"]
-    there.store._put(kind, ("", "b"), disk("b", claimRef={"namespace": "ml", "name": "home"}))
+    there.store._put(kind, ("", "b"), watch.Changed(disk("b", claimRef={"namespace": "ml", "name": "home"})))
     mounted = [{"name": "home", "persistentVolumeClaim": {"claimName": "home"}}]
     pod = pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": {"containers": [], "volumes": mounted}})
     assert [each.values for each in volume_nodes.admission(pod, there).selector] == [("b",)]
