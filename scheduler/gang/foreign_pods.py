@@ -89,7 +89,7 @@ class ForeignPods:
     ) -> bool:
         """Note what a holder has; return whether room may have appeared."""
         before = self._by_holder.get(holder)
-        pod = ForeignPod(node, replace(wanted, node=0), None, taints, waits)
+        pod = ForeignPod(node, replace(wanted, node=0) if wanted.node else wanted, None, taints, waits)
         if before is not None and replace(before, taken=None, yields=None) == pod:
             return False
         ending = holder in self.ending
@@ -217,7 +217,7 @@ class ForeignPods:
             staying = [self._by_holder[holder] for holder in self._in_turn(node) if holder not in gone]
             bulk.release_all(room, [pod.taken for pod in staying if pod.taken is not None])
             for pod in staying:
-                _take(room, pod)
+                _take(room, replace(pod.wanted, node=room.topology.row[pod.node]))
         return room
 
     def drop(self, snapshot: snapshots.Snapshot, holder: str) -> bool:
@@ -285,11 +285,13 @@ class ForeignPods:
 
     def _take(self, snapshot: snapshots.Snapshot, holder: str) -> None:
         pod = self._by_holder[holder]
-        taken = _take(snapshot, pod)
-        if taken is None:
+        row = snapshot.topology.row.get(pod.node)
+        if row is None:
             return
+        wanted = replace(pod.wanted, node=row)
+        taken = _take(snapshot, wanted)
         self._by_holder[holder] = replace(pod, taken=taken)
-        if replace(taken, node=0) != pod.wanted:
+        if taken != wanted:
             self.short.add(pod.node)
 
 
@@ -298,15 +300,13 @@ def _amounts(grant: snapshots.Grant) -> Counter[str]:
     return Counter({"cpu": grant.cpu_milli, "memory": grant.memory_mib, "pods": grant.pods, **dict(grant.resources)})
 
 
-def _take(snapshot: snapshots.Snapshot, pod: ForeignPod) -> snapshots.Grant | None:
-    """Take what is free of what a holder has; return that, None on a node that the fleet does not have."""
-    row = snapshot.topology.row.get(pod.node)
-    if row is None:
-        return None
+def _take(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshots.Grant:
+    """Take what is free of a grant; return that."""
+    row = wanted.node
     up = bool(snapshot.up[row])
     if not up:
         snapshot.set_up(row, True)
-    possible = _possible(snapshot, replace(pod.wanted, node=row))
+    possible = _possible(snapshot, wanted)
     snapshot.hold(possible)  # gangs that run may have more CPU than the node has left
     if not up:
         snapshot.set_up(row, False)
@@ -325,8 +325,8 @@ def _possible(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshot
         for kind, count in wanted.accelerators
         if kind in snapshot.accelerators_free
     )
-    return replace(
-        wanted,
+    return snapshots.Grant(
+        row,
         mask=sum(1 << gpu for gpu in held),
         milli=milli if gpus else 0,
         order=gpus if wanted.order and gpus else (),
