@@ -313,6 +313,7 @@ class GangUpdates:
         if gang.plan is None and workload.gang is not None:
             self.core.registry.look_at(gang, self.refused.opens_at(workload))
         workload = self._fellows.awaited(gang, unplaced_members.awaited(self.core, gang, workload, now), now)
+        renewed = renewed or _outlives_owner(gang, workload)
         gang.see(workload)
         self.adoptions.adopt_returned(gang, now)
         gang.avoids(*self.refused.avoided(workload, now))
@@ -418,6 +419,11 @@ class GangUpdates:
             self.core.decide(events.GangCancelled(gang.key), now)
             self.core.room_appeared = True
             self._submit(gang, now)
+
+
+def _outlives_owner(gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:
+    """Return whether pods run on without the object that has described their gang, and has owned its record."""
+    return gang.workload.owner.kind not in ("", "Pod") and workload.owner.kind == "Pod" and gang.runs_in(workload)
 
 
 def _turn(members: list[pods.Pod], queued_s: float, objects: outlines.Objects) -> tuple[bool, int, float]:

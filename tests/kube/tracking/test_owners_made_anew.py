@@ -9,7 +9,9 @@ import pytest
 
 from scheduler.apiserver import paths
 from scheduler.kube.gangs import marks
+from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.loop import patience
+from scheduler.model import names
 from tests.kube import live
 from tests.kube.loop.test_kinds_live import SIGS, install
 
@@ -110,6 +112,29 @@ async def test_a_gang_that_outlives_its_group_keeps_a_record(
         return await home.placement(RECORD) is None
 
     await home.until(gone)
+
+
+async def test_a_gang_that_outlives_its_group_of_volcano_has_its_record_again_within_seconds(
+    home: live.Cluster,
+) -> None:
+    """KubeRay deletes the PodGroup of a RayJob that has ended, and may leave its cluster."""
+    version = batch_pod_groups.VERSIONS[marks.VOLCANO_POD_GROUP]
+    await install(home, version, "PodGroup")
+    await home.stop()
+    await home.start()
+    groups = paths.of(version, "podgroups", "default")
+    group = {"apiVersion": version, "kind": "PodGroup", "metadata": {"name": "ray"}, "spec": {"minMember": 2}}
+    await home.api.create(groups, group)
+    for name in ("a", "b"):
+        pod = live.pod(name)
+        pod["metadata"]["annotations"] = {names.VOLCANO_GROUPS[0]: "ray"}
+        await home.create(pod)
+    await home.bound("a", "b")
+    await asyncio.sleep(1)
+    await home.api.delete(f"{groups}/ray")
+    await asyncio.sleep(patience.BEHIND_S)
+    record = await home.placement("group-ray")
+    assert record and (record["status"]["phase"], len(record["spec"]["plan"]["pods"])) == ("Running", 2)
 
 
 async def test_pods_that_run_on_in_a_new_group_keep_their_devices_and_a_record(home: live.Cluster) -> None:
