@@ -61,6 +61,7 @@ WRITTEN = (
     names.PLANNED_SIZE,
     names.PLANNED_NODE,
     names.DOMAIN,
+    names.LATE_POD,
     names.TRACEPARENT,
     names.GANG,
     names.TERM,

@@ -77,6 +77,14 @@ TRACEPARENT = "muster.dev/traceparent"
 DOMAIN = "muster.dev/domain"
 """Annotation of pods that Kueue has admitted: level and name of the domain that was kept for their gang."""
 
+LATE_POD = "muster.dev/late-pod"
+"""Annotation of a gang that Kueue has admitted, and that has one pod above `GANG_SIZE` which may come late or never.
+
+That pod has the value `THIS_POD`, and the others the name of its pod set.
+"""
+
+THIS_POD = "this"
+
 PLANNED_RANK = "muster.dev/planned-rank"
 PLANNED_DEVICES = "muster.dev/planned-devices"
 PLANNED_SIZE = "muster.dev/planned-size"

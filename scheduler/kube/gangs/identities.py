@@ -41,6 +41,12 @@ TOGETHER = ("PyTorchJob", "TFJob", "MPIJob", "JAXJob", "XGBoostJob", "PaddleJob"
 With Kueue they are a gang all the same: the admission check has their templates name it.
 """
 
+LATE = {"MPIJob": "launcher", "RayJob": "submitter"}
+"""The pod set of such an owner whose one pod can't be counted on.
+
+It may be made only when the others are ready. Up to version 0.7, the MPI operator does not pass Kueue's annotations on to it.
+"""
+
 _NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*", re.ASCII)
 _OTHER = re.compile(r"[^a-z0-9]+", re.ASCII)
 _COPIED = re.compile(r"(?P<kind>[a-z]+)-(?P<name>.+?)(-[0-9a-f]{5})?", re.ASCII)
@@ -75,7 +81,7 @@ def of_workload(item: JsonObject) -> observed_gangs.Identity | None:
     """
     metadata = item["metadata"]
     namespace, owner = metadata.get("namespace", ""), owner_of_workload(metadata)
-    gang_name = _gang_name(item)
+    gang_name = _gang_name(item, owner)
     if gang_name:
         return _annotated_as(namespace, gang_name)
     match owner.kind:
@@ -93,6 +99,16 @@ def of_workload(item: JsonObject) -> observed_gangs.Identity | None:
         case kind if kind in TOGETHER and not _grows(metadata):
             return _annotated_as(namespace, f"{kind.lower()}-{owner.name}")
     return None
+
+
+def late_set(shared_name: str) -> str:
+    """Return the late pod set of a gang to which `of_workload` has given its name; "" for none."""
+    return next((podset for kind, podset in LATE.items() if shared_name.startswith(f"{kind.lower()}-")), "")
+
+
+def written_name(pod: pods.Pod) -> str:
+    """Return the name that a pod or template gives its gang; "" for none."""
+    return pod.annotations.get(names.GANG_NAME) or pod.labels.get(names.GANG_NAME) or ""
 
 
 def jobset(namespace: str, name: str) -> observed_gangs.Identity:
@@ -144,7 +160,7 @@ def base(identity: observed_gangs.Identity) -> observed_gangs.Identity:
 
 
 def _annotated(pod: pods.Pod) -> observed_gangs.Identity | None:
-    name = pod.annotations.get(names.GANG_NAME) or pod.labels.get(names.GANG_NAME)
+    name = written_name(pod)
     return _annotated_as(pod.namespace, name) if name else None
 
 
@@ -231,9 +247,12 @@ def _owner_of_copy(metadata: JsonObject) -> pods.Owner:
     return pods.Owner(kind=kind, name=copied["name"]) if copied and kind else pods.Owner()
 
 
-def _gang_name(item: JsonObject) -> str:
-    """Return the gang that all pod templates of a Workload name; "" where they name none, or several."""
-    gang_names = {_named(pod_set.get("template") or {}) for pod_set in (item.get("spec") or {}).get("podSets") or ()}
+def _gang_name(item: JsonObject, owner: pods.Owner) -> str:
+    """Return the gang that all pod templates with claims of a Workload name; "" where they name none, or several."""
+    sets = ((each.get("name"), each.get("template") or {}) for each in (item.get("spec") or {}).get("podSets") or ())
+    templates = [template for name, template in sets if _named(template) or name != LATE.get(owner.kind)]
+    claiming = [template for template in templates if (template.get("spec") or {}).get("resourceClaims")]
+    gang_names = set(map(_named, claiming or templates))
     return gang_names.pop() if len(gang_names) == 1 else ""
 
 

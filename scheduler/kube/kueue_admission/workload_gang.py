@@ -28,9 +28,6 @@ from scheduler.model import annotations, gangs, names, requests
 OWNERS = (marks.JOBSET, marks.JOB, marks.LWS)
 """Kinds whose spec says what their pods will be."""
 
-LATE = (("MPIJob", "launcher"), ("RayJob", "submitter"))
-"""Pod sets, by the kind of their owner, whose pods may be made only when the others are ready."""
-
 POD_SETS = {leader_worker_sets.BESIDE: leader_worker_sets.WORKER}
 """Pod sets of the roles that are called otherwise."""
 
@@ -107,11 +104,11 @@ def _gang(
     if identity is not None and identity.kind == "KueuePodGroup":
         members = list(view.known.gangs.members(identity.key))
         asked = _with_wishes(_without_old_pins(asked, members), members)
-    podsets = [podset for podset in asked.podsets if not _comes_late(podset, asked)]
-    asked = replace(asked, podsets=tuple(podset for podset in podsets if _has_devices(podset, asked, view, compiled)))
-    if not asked.podsets:
+    podsets = tuple(podset for podset in asked.podsets if _has_devices(podset, asked, view, compiled))
+    if not podsets:
         raise NoGang(f"the pods of Workload {asked.key} ask for no devices that Muster plans")
-    if identity is None or _started_singly(asked, raw) or _of_other_gangs(identity, asked, raw, view):
+    asked = replace(asked, podsets=_of_gang(identity, podsets, asked) if identity else ())
+    if not (identity and asked.podsets) or _started_singly(asked, raw) or _of_other_gangs(identity, asked, raw, view):
         raise NoGang(
             f"the pods of {asked.owner.kind or 'Workload'} {asked.owner.name or asked.key} are placed as they come"
         )
@@ -162,10 +159,15 @@ def _of_other_gangs(
     return any(gang is not None and gang.key != identity.key for gang in theirs)
 
 
-def _comes_late(podset: kueue.PodSet, asked: kueue.Workload) -> bool:
-    """Return whether the pods of a set may have to come later than the others."""
-    named = names.GANG_NAME in {**podset.template.annotations, **podset.template.labels}
-    return (asked.owner.kind, podset.name) in LATE and not named
+def _of_gang(
+    identity: observed_gangs.Identity, podsets: tuple[kueue.PodSet, ...], asked: kueue.Workload
+) -> tuple[kueue.PodSet, ...]:
+    """Return the pod sets that will be of a gang: the pods of others would wait for the devices that are kept for them."""
+    written = {podset.name: identities.written_name(podset.template) for podset in podsets}
+    named = identity.kind == "Annotated" and identity.owner in written.values()
+    own = tuple(podset for podset in podsets if written[podset.name] == (identity.owner if named else ""))
+    only_late = not named and all(podset.name == identities.LATE.get(asked.owner.kind) for podset in own)
+    return () if only_late else own
 
 
 def _has_devices(

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from scheduler.apiserver import timestamps
+from scheduler.kube.gangs import identities
 from scheduler.kube.objects import kueue
 from scheduler.kube.reports import true_reasons
 from scheduler.model import names
@@ -48,6 +49,12 @@ class Start:
     domain: str = ""
     shared_name: str = ""
     podsets: frozenset[str] = frozenset()
+
+    @property
+    def late(self) -> str:
+        """Return the one of the `podsets` without which the others start if they have to; "" for none."""
+        late = identities.late_set(self.shared_name)
+        return late if late in self.podsets else ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +107,8 @@ def entry(answer: Answer, workload: kueue.Workload, now: float, retried: bool = 
         "message": message[:MESSAGE_LENGTH],
     }
     if isinstance(answer, Start):
-        size = sum(podset.count for podset in workload.podsets if podset.name in answer.podsets)
+        counted = answer.podsets - {answer.late}
+        size = sum(podset.count for podset in workload.podsets if podset.name in counted)
         status["podSetUpdates"] = [_update(podset, answer, size) for podset in workload.podsets]
     return status
 
@@ -117,6 +125,7 @@ def _update(podset: kueue.PodSet, start: Start, size: int) -> dict[str, Any]:
     notes = _new(names.DECISION, start.decision_id, there) | _new(names.DOMAIN, start.domain, there)
     if podset.name in start.podsets and names.GANG_NAME not in {**there, **podset.template.labels}:
         notes |= {names.GANG_NAME: start.shared_name, names.GANG_SIZE: str(size)} | _new(names.ROLE, podset.name, there)
+        notes |= _new(names.LATE_POD, names.THIS_POD if podset.name == start.late else start.late, there)
     return {"name": podset.name, "labels": _new(names.GANG, start.gang, podset.template.labels), "annotations": notes}
 
 

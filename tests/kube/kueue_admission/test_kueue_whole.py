@@ -272,12 +272,6 @@ async def test_the_pods_of_a_training_job_start_together(home: live.Cluster) -> 
         await home.create(pod)
     await home.bound("small-master-0", "small-worker-0")
     assert shell(home).machine.held["default/gang-pytorchjob-small"].gang.size == 2
-    for name, late, kind in (("mpi", "launcher", "MPIJob"), ("ray", "submitter", "RayJob")):
-        await training_job(home, name, 1, late, kind)
-        await admit(home, name, 1)
-        after, worker = (await state(home, name, "Ready"))["podSetUpdates"]
-        assert names.GANG_NAME not in after["annotations"], "it may be made only when the workers are ready"
-        assert worker["annotations"][names.GANG_SIZE] == "1"
 
 
 async def test_a_training_job_that_an_earlier_release_has_started_is_kept_nothing(home: live.Cluster) -> None:

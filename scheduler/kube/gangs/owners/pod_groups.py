@@ -139,12 +139,19 @@ def annotated(
     for member in members:
         _same_name(member)
     members = _latest_run(namesakes.without_former(members), lambda pod: _written_size(pod, names.GANG_SIZE))
-    size = _size(members, names.GANG_SIZE, where) - sum(map(outlines.has_succeeded, members))
+    size = _size(members, names.GANG_SIZE, where)
+    size += _has_late_pod(members, size) - sum(map(outlines.has_succeeded, members))
     seated = tuple(outlines.IndexedPod(None, member) for member in members)
     living = sum(not member.gone and not member.deleting for member in members)
     least = 0 if living <= size or any(names.MIN_MEMBER in member.annotations for member in members) else max(1, size)
     part = replace(_mixed(where, seated, max(living, size)), full=size)
     return (outlines.GangOutline(identity, eldest(members), where, (part,), min_member=least),)
+
+
+def _has_late_pod(members: Sequence[pods.Pod], size: int) -> bool:
+    """Return whether a gang's late pod has come: it is there, or was when the others were placed."""
+    marked = [pod for pod in members if names.LATE_POD in pod.annotations]
+    return any(pod.annotations[names.LATE_POD] == names.THIS_POD or _planned_size(pod) > size for pod in marked)
 
 
 def lone(

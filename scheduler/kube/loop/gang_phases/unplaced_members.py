@@ -1,4 +1,4 @@
-"""Keeps a gang from starting while kube-scheduler has no room for a member without devices, such as the head of Ray."""
+"""Keeps a gang from starting without a member that it does not count: a pod without devices or room, or a late launcher."""
 
 import re
 import time
@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from scheduler.apiserver import timestamps
 from scheduler.kube.gangs import observed_gangs
-from scheduler.kube.loop import decisions
+from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.model import names
@@ -27,6 +27,10 @@ def awaited(
     if gang.plan is not None or not workload.complete or any(member.pod.place for member in workload.members):
         return workload
     living = [pod for pod in core.known.gangs.members(gang.key) if not pod.gone]
+    late, left_s = _late_pod(living)
+    if left_s > 0:
+        core.registry.look_at(gang, now + left_s)
+        return replace(workload, waiting_for=f"its {late}")
     unplaced = [pod for pod in living if _waits_alone(pod)]
     spare = max(0, len(living) - _least(workload, living)) if unplaced else 0
     if len(unplaced) <= spare or _may_evict(core, workload):
@@ -52,6 +56,13 @@ def is_in_the_way(core: decisions.Decisions, gang: tracked_gangs.TrackedGang) ->
     taken = {pod.node for pod in core.view.companions(gang.workload)} & core.machine.foreign.short
     grants = gang.placement.grants if taken and gang.placement else ()
     return any(core.compiled.topology.nodes[grant.node].name in taken for grant in grants)
+
+
+def _late_pod(living: list[pods.Pod]) -> tuple[str, float]:
+    """Return the late pod set that a gang lacks, and for how long it still waits for that: others would take its room."""
+    said = {pod.annotations.get(names.LATE_POD, "") for pod in living} - {""}
+    newest = pods.newest_created(living) if said and names.THIS_POD not in said else ""
+    return (min(said), timestamps.seconds(newest) + patience.BEHIND_S - time.time()) if newest else ("", 0.0)
 
 
 def _may_evict(core: decisions.Decisions, workload: observed_gangs.ObservedGang) -> bool:
