@@ -104,7 +104,9 @@ MINIMUMS = (
     "armadaproject.io/gangCardinality",
 )
 """Labels and annotations of pods: how many a group of `names.COUNTED_GROUPS` needs."""
-APPLICATIONS = ("yunikorn.apache.org/app-id", "applicationId", "spark-app-selector")
+SPARK_APPLICATION = "spark-app-selector"
+"""Label that a driver of Spark shares with its executors."""
+APPLICATIONS = ("yunikorn.apache.org/app-id", "applicationId", SPARK_APPLICATION)
 """By the first of these that a pod has, YuniKorn knows whose task groups start together."""
 OWN_APPLICATION = "-uniqueautogen"
 """With this at the end of that name, each pod is an application of its own."""
@@ -127,6 +129,10 @@ QUEUES = (KAI_QUEUE, names.VOLCANO_QUEUE)
 """Labels or annotations by which a pod or its owner names the queue of the PodGroup that KAI or Volcano would make for it."""
 YUNIKORN_SHORT_QUEUE = "queue"
 """The older label for `names.YUNIKORN_QUEUE`. It has no prefix, so it counts only on pods that name an application."""
+KOORDINATOR_QUOTA = "quota.scheduling.koordinator.sh/name"
+"""Label by which a pod names its ElasticQuota."""
+KOORDINATOR_PREEMPTIBLE = "quota.scheduling.koordinator.sh/preemptible"
+"""Label of pods; only the value "false" forbids their eviction."""
 KAI_PRIORITY = "priorityClassName"
 """Label by which they name the class of that PodGroup."""
 BATCH_TOPOLOGIES = (

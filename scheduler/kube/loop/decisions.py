@@ -298,6 +298,7 @@ class Decisions:
         holders = device_holders.text(self.known, self.machine, asked) if asked and lacks_gpus else ""
         if asked and refusal.reason in device_holders.LACKING:
             holders += device_holders.claims_text(self.known, self.machine, asked)
+        holders += device_holders.drivers_text(self.known, self.compiled.topology, gang.workload, refusal)
         if asked and not gang.avoided:  # nodes that refused its pods are closed to it too, for a while
             holders += device_holders.too_few(self.machine, asked)
         empty = empty_domains.text(self.known, self.machine, asked, refusal) if asked else ""

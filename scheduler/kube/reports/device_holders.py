@@ -1,4 +1,4 @@
-"""Who has the GPUs that a gang lacks, where no list of gangs shows it: a claim may ask for one GPU, or have no gang."""
+"""Who has the room that a gang lacks, where no list of gangs shows it: a claim may ask for one GPU, or have no gang."""
 
 from dataclasses import replace
 
@@ -6,10 +6,13 @@ import numpy as np
 
 from scheduler.gang import decision_machine
 from scheduler.kube.cluster import world
-from scheduler.kube.objects import claims
+from scheduler.kube.gangs import marks, observed_gangs
+from scheduler.kube.objects import claims, pods
+from scheduler.kube.reports import true_reasons
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import alternatives
 from scheduler.placement.feasibility import node_capacity, refusals
+from scheduler.snapshot import admissions, topologies
 
 FEW = 4
 """So many are named; a gang for which more GPUs suit waits for any of them."""
@@ -85,6 +88,35 @@ def claims_text(known: world.World, machine: decision_machine.Machine, gang: gan
         if len(said) == FEW:
             break
     return "".join(f"; GPUs stay with ResourceClaim {why}" for why in said)
+
+
+def drivers_text(
+    known: world.World, fleet: topologies.Topology, workload: observed_gangs.ObservedGang, refusal: reasons.Rejection
+) -> str:
+    """Say that drivers of Spark which wait for executors have the CPU or memory that executors lack; "" else.
+
+    Such drivers may be of other namespaces, so they are only counted.
+    """
+    if refusal.permanent or refusal.reason not in (reasons.Reason.CPU, reasons.Reason.MEMORY):
+        return ""
+    executes = any(member.pod.labels.get(marks.SPARK_ROLE) == "executor" for member in workload.members)
+    if not executes or true_reasons.says_soon(refusal.detail):
+        return ""
+    if (there := admissions.rows_of(fleet, refusal.nearest)) is None:
+        return ""
+    count = sum(_is_lone_driver(known, pod) for node in fleet.nodes[there] for pod in known.indexed.on_node(node.name))
+    remedy = "delete an application, and give drivers other nodes than executors"
+    drivers = f"{reasons.counted(count, 'driver')} of Spark without a running executor"
+    return f"; {refusal.nearest} has {drivers}, so this wait may never end: {remedy}" if count else ""
+
+
+def _is_lone_driver(known: world.World, pod: pods.Pod) -> bool:
+    """Return whether a pod is a driver of Spark that stays, and no other pod of its application has a place."""
+    if pod.labels.get(marks.SPARK_ROLE) != "driver" or pod.gone or pod.deleting:
+        return False
+    own = known.indexed.with_label(marks.SPARK_APPLICATION, pod.labels.get(marks.SPARK_APPLICATION, ""))
+    others = (each for each in own if each.namespace == pod.namespace and each.uid != pod.uid)
+    return not any(known.node_of(each) and not each.gone for each in others)
 
 
 def _why_late(known: world.World, claim: claims.Claim) -> str:

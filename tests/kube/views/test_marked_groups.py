@@ -246,6 +246,31 @@ def test_executors_join_their_driver_as_it_makes_them(tmp_path: Path, monkeypatc
 
 
 @pytest.mark.parametrize(
+    ("second", "words"), [("driver", "2 drivers of Spark without"), ("executor", ""), ("ending", "")]
+)
+def test_executors_are_told_of_drivers_that_have_their_cpu_and_wait_too(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, second: str, words: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        for index, role in enumerate(("driver", second, "executor")):
+            pod, application = live.pod(f"p-{index}", claim="one"), "a" if index != 1 or role == "executor" else "b"
+            pod["metadata"]["labels"] = {"gang": "g", marks.SPARK_ROLE: role, "spark-app-selector": application}
+            pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = "100"
+            if role != "executor":
+                del pod["spec"]["resourceClaims"], pod["spec"]["schedulingGates"]
+                pod["spec"]["nodeName"] = town.of("nodes")[0]["metadata"]["name"]
+            town.create("pods", pod)
+            if role == "ending":
+                town.patch("pods", f"p-{index}", {"metadata": {"finalizers": [towns.SLOW]}})
+                town.delete("pods", f"p-{index}", 600)
+            await asyncio.sleep(30)
+        [waits] = (event["message"] for event in town.of("events") if event["reason"] == "GangWaiting")
+        assert "InsufficientCPU" in waits and words in waits and ("may never end" in waits) == bool(words)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")
+
+
+@pytest.mark.parametrize(
     ("minimums", "words", "started"),
     [
         ((2, 2), "", 2),

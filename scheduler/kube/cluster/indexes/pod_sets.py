@@ -63,6 +63,10 @@ class PodSets:
         """Return the pods that are bound to a node, by name."""
         return self.of(self._by_node.get(node, NONE))
 
+    def with_label(self, label: str, value: str) -> list[pods.Pod]:
+        """Return the pods of all namespaces that have a label with a value, by name."""
+        return self.of(self._labelled(label).get(value, NONE))
+
     def selected(self, selector: pod_spreading.PodSelector, among: Set[mirror.Key] | None = None) -> Iterator[pods.Pod]:
         """Yield the pods that a selector means, in no order; of all pods, or `among` some."""
         every, namespaces = self.store["pods"], self.store["namespaces"]
