@@ -193,8 +193,8 @@ class Ledger:
         nominal, held = self._quota(gang.tenant).nominal, self.guaranteed.get(gang.tenant, 0)
         missing = need - nominal * WHOLE if permanent else self.beyond_guarantee(gang, need)
         detail = (
-            f"non-preemptible gangs of KAI borrow nothing; they use {held / WHOLE:g} of the tenant's own "
-            f"{reasons.counted(nominal, 'GPU')}, and this one asks for {need / WHOLE:g} more"
+            f"non-preemptible gangs of KAI and Koordinator borrow nothing; they use {held / WHOLE:g} "
+            f"of the tenant's own {reasons.counted(nominal, 'GPU')}, and this one asks for {need / WHOLE:g} more"
         )
         return _rejection(gang, missing, permanent, detail)
 

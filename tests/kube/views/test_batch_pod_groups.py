@@ -772,6 +772,33 @@ def test_the_queue_of_yunikorn_is_the_tenant_or_is_said_to_have_no_effect(
     assert seen.gang and seen.gang.tenant == tenant and unread in said and bool(said) == bool(unread)
 
 
+@pytest.mark.parametrize(
+    ("in_group", "quota", "tenant", "unread"),
+    [
+        (False, "q", "q", False),
+        (False, "other", "ml", True),
+        (False, "koordinator-default-quota", "ml", False),
+        (True, "q", "q", False),
+    ],
+)
+def test_the_quota_of_koordinator_is_the_tenant_or_is_said_to_have_no_effect(
+    in_group: bool, quota: str, tenant: str, unread: bool
+) -> None:
+    cluster = bodies.Cluster(group(KOORDINATOR, {"minMember": 1}))
+    cluster.items[marks.TENANT, "", "q"] = {}
+    labels = {"quota.scheduling.koordinator.sh/name": quota} | ({LABELS[KOORDINATOR]: "g"} if in_group else {})
+    seen = cluster.gang(bodies.pod("a-0", labels=labels))
+    said = "".join(marked_groups.unread(seen, cluster.find))
+    assert (seen.identity.kind == marks.MARKED_GROUP) == in_group
+    assert seen.gang and seen.gang.tenant == tenant and ("koordinator.sh/name has no effect" in said) == unread
+
+
+@pytest.mark.parametrize(("value", "stays"), [("false", True), ("true", False), ("no", False)])
+def test_what_is_non_preemptible_in_the_words_of_koordinator_stays_and_borrows_nothing(value: str, stays: bool) -> None:
+    seen = bodies.Cluster().gang(bodies.pod("a-0", labels={"quota.scheduling.koordinator.sh/preemptible": value}))
+    assert seen.gang and (seen.gang.preemptible, seen.gang.guaranteed) == (not stays, stays)
+
+
 @pytest.mark.parametrize("listed", [True, False])
 @pytest.mark.parametrize(("task", "priority"), [("master", 0), ("mpimaster", 0), ("more-important", 5)])
 def test_a_group_that_shrinks_keeps_its_master(lived: Play, task: str, priority: int, listed: bool) -> None:

@@ -180,6 +180,11 @@ class Group:
         queue = str(self.spec.get("queue") or "")
         return "" if ("queue", queue) in WITHOUT_WISH else queue
 
+    @property
+    def has_queue(self) -> bool:
+        """Return whether its kind has a field for the queue; in Koordinator each pod names its quota itself."""
+        return self.kind != marks.KOORDINATOR_POD_GROUP
+
     def tenant(self, objects: outlines.Objects) -> str:
         """Return the tenant of its label, else its queue if the quotas name such a tenant; "" for neither."""
         has_quota = bool(self.queue) and objects(marks.TENANT, "", self.queue) is not None
@@ -389,7 +394,7 @@ def tenant(members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonOb
     """Return the tenant on which the PodGroups of some pods agree, or the queues of those without one; "" for none."""
     named = set()
     for pod in members:
-        if (group := of(pod, objects)) and group.item:
+        if (group := of(pod, objects)) and group.item and (group.has_queue or group.tenant(objects)):
             named.add(group.tenant(objects))
         else:
             queues = group_marks.queues(group_marks.carriers(pod, objects, owner)).values()
@@ -415,7 +420,7 @@ def protects(pod: pods.Pod, objects: outlines.Objects = lambda *_: None, owner: 
 
 
 def guarantees(pod: pods.Pod, objects: outlines.Objects, owner: JsonObject | None = None) -> bool:
-    """Return whether it is KAI's words that protect a pod."""
+    """Return whether it is the words of KAI or Koordinator that protect a pod."""
     return _is_marked(pod, objects, owner, group_marks.guarantees)
 
 

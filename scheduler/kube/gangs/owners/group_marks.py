@@ -18,7 +18,7 @@ from scheduler.model import names
 
 Entries = Mapping[str, str]
 
-DEFAULT_QUEUES = ("default", "default-queue", "root.default")
+DEFAULT_QUEUES = ("default", "default-queue", "root.default", "koordinator-default-quota")
 """The queues that operators write where users name none."""
 
 LEADERS = ("master", "chief", "launcher", "leader", "driver", "head")
@@ -187,10 +187,12 @@ def value(items: Sequence[JsonObject], key: str) -> str | None:
 def queues(items: Sequence[JsonObject]) -> dict[str, str]:
     """Return the queues that some objects name, by the mark that does. In KAI the owner's wins, in Volcano the pod's.
 
-    YuniKorn reads only the pod, which is the last of the objects.
+    YuniKorn and Koordinator read only the pod, which is the last of the objects.
     """
     named = ((key, value(items if key == marks.KAI_QUEUE else items[::-1], key)) for key in marks.QUEUES)
-    return {key: queue for key, queue in (*named, _of_yunikorn(items[-1])) if queue and queue not in DEFAULT_QUEUES}
+    quota = marks.KOORDINATOR_QUOTA, outlines.labels(items[-1]).get(marks.KOORDINATOR_QUOTA)
+    every = (*named, _of_yunikorn(items[-1]), quota)
+    return {key: queue for key, queue in every if queue and queue not in DEFAULT_QUEUES}
 
 
 def _of_yunikorn(pod: JsonObject) -> tuple[str, str]:
@@ -217,7 +219,9 @@ def protects(item: JsonObject) -> bool:
 
 
 def guarantees(item: JsonObject) -> bool:
-    """Return whether an object forbids the eviction of its pods in the words of KAI, where such pods borrow nothing."""
+    """Return whether an object forbids the eviction of its pods in the words of KAI or Koordinator: those borrow nothing."""
+    if outlines.labels(item).get(marks.KOORDINATOR_PREEMPTIBLE) == "false":
+        return True
     return (value([item], marks.KAI_PREEMPTIBILITY) or "").lower() == marks.KAI_PROTECTED
 
 
