@@ -675,11 +675,12 @@ def _with_lost(last: NodeDevices, current: NodeDevices, in_use: Iterable[str]) -
     A lost device that is `in_use` stays in any case: its pod would else be counted on the GPU that moves up to its place.
     """
     had, has = _names(last), _names(current)
-    if last.driver != current.driver or not has < had:
-        return current
     lost = had - has
-    if not _kinds(current) <= _kinds(last) and lost.isdisjoint(map(_whole_device, in_use)):
+    if last.driver != current.driver or not lost:
         return current
+    used = lost.intersection(map(_whole_device, in_use))
+    if last.stand_ins or not has < had or not (used or _kinds(current) <= _kinds(last)):
+        return _with_stand_ins(last, current, used)
     renewed = {gpu.name: gpu for gpu in current.topology.gpus}
     gpus = tuple(
         replace(renewed.get(gpu.name, gpu), index=gpu.index, device_name=gpu.device_name) for gpu in last.topology.gpus
@@ -687,13 +688,39 @@ def _with_lost(last: NodeDevices, current: NodeDevices, in_use: Iterable[str]) -
     try:
         topology = replace(last.topology, gpus=gpus)
     except ValueError:  # they can't be GPUs of one node
+        return _with_stand_ins(last, current, used)
+    return _marked(last, replace(current, topology=topology), lost)
+
+
+def _with_stand_ins(last: NodeDevices, current: NodeDevices, lost: set[str]) -> NodeDevices:
+    """Return a node as it is published, with some lost GPUs and NICs after its own; these have no links."""
+    if not lost:
         return current
+    own = current.topology
+    gpus, nics, models = list(own.gpus), list(own.nics), {gpu.model.name: gpu.model for gpu in own.gpus}
+    for gpu in sorted((gpu for gpu in last.topology.gpus if gpu.name in lost), key=lambda gpu: gpu.name):
+        like = models.get(gpu.model.name, gpu.model)  # a node has one model of a name, but for the tables of MIG
+        model = replace(like, mig=gpu.model.mig, compute_slices=gpu.model.compute_slices)
+        gpus.append(replace(gpu, index=len(gpus), device_name=gpu.name, model=model, numa=-1))
+    for nic in sorted((nic for nic in last.topology.nics if nic.device_name in lost), key=lambda nic: nic.device_name):
+        nics.append(replace(nic, index=len(nics), kept_name=nic.device_name, numa=-1))
+    try:
+        topology = replace(own, gpus=tuple(gpus), nics=tuple(nics))
+    except ValueError:  # more than a node can have
+        return current
+    marked = _marked(last, replace(current, topology=topology), lost)
+    # Nodes with equal contents share their positions, so these must differ from those of a node with the devices in place.
+    return replace(marked, contents=(marked.contents[-1], *current.contents), stand_ins=True)
+
+
+def _marked(last: NodeDevices, current: NodeDevices, lost: set[str]) -> NodeDevices:
+    """Return a node with what was last published of some lost devices, and a taint on them."""
     gone = [entry for content in last.contents for entry in content.entries() if _whole_device(entry["name"]) in lost]
     published = set(current.identities.values())
     kept = {key: value for key, value in last.identities.items() if key[1] == "nvlinkDomain" or value not in published}
     taints = (*current.taints, *((name, UNPUBLISHED) for name in sorted(lost)))
     contents = (*current.contents, resource_slices.content_of(gone))
-    return NodeDevices(topology, current.driver, contents, {**kept, **current.identities}, taints)
+    return replace(current, contents=contents, identities={**kept, **current.identities}, taints=taints)
 
 
 def _whole_device(device: str) -> str:

@@ -27,6 +27,8 @@ class NodeDevices:
     identities : dict of (device, attribute) to value
     taints : tuple of (device, Taint)
         Those that keep pods off, without that of ownership.
+    stand_ins : bool
+        Whether its last GPUs or NICs only stand for lost ones that claims have.
     """
 
     topology: NodeTopology
@@ -34,6 +36,7 @@ class NodeDevices:
     contents: tuple[resource_slices.Content, ...] = ()
     identities: Mapping[tuple[str, str], str] = field(default_factory=dict)
     taints: tuple[tuple[str, resource_slices.DeviceTaint], ...] = ()
+    stand_ins: bool = False
 
     def devices(self) -> dict[str, claims.Device]:
         """Return every device that can be allocated by each of its names; none where GPUs are an extended resource."""

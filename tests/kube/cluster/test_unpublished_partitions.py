@@ -172,7 +172,19 @@ async def test_a_gpu_for_a_virtual_machine_is_left_to_kube_scheduler_and_given_t
         await home.bound("second")
 
 
-async def test_pods_run_on_when_a_gpu_in_use_is_lost_and_another_one_is_partitioned(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("devices", "free"),
+    [
+        ([whole(1), partition(2, "1g.10gb", 0)], ["gpu-2-mig-1g10gb-19-0"]),
+        ([whole(1), whole(2), whole(3)], ["gpu-2", "gpu-3"]),
+        ([whole(1), whole(3)], ["gpu-3"]),
+        ([whole(1), whole(2), whole(3, uuid="GPU-0")], ["gpu-2"]),
+    ],
+    ids=["another is partitioned", "another comes", "one comes and two go", "it has another name"],
+)
+async def test_pods_run_on_when_a_gpu_in_use_is_lost(
+    tmp_path: Path, devices: list[dict[str, Any]], free: list[str]
+) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         [node] = await nodes(home)
         for item in (await home.api.list(SLICES))[0]:
@@ -192,10 +204,18 @@ async def test_pods_run_on_when_a_gpu_in_use_is_lost_and_another_one_is_partitio
             await home.create(live.pod(name, claim="gpu"))
             await home.bound(name)
         assert await home.claims() == {"a": [f"{node}/gpu-0"], "b": [f"{node}/gpu-1"]}
-        devices = [whole(1), partition(2, "1g.10gb", 0)]
         await home.api.patch(f"{SLICES}/{node}", {"spec": {"devices": devices, "pool": {"generation": 2}}})
-        await home.create(live.pod("c", claim="mig"))
-        await home.bound("c")
+        await asyncio.sleep(5)
+        for name in "cde":
+            await home.create(live.pod(name, claim="mig" if "mig" in free[0] else "gpu"))
         await asyncio.sleep(60)
         staying = [name for name, pod in (await home.pods()).items() if "deletionTimestamp" not in pod["metadata"]]
-        assert sorted(staying) == ["a", "b", "c"]
+        assert sorted(staying) == list("abcde")
+
+        async def given() -> list[str]:
+            return sorted(device.partition("/")[2] for own in (await home.claims()).values() for device in own)
+
+        assert await given() == ["gpu-0", "gpu-1", *free]
+        await home.api.delete(paths.of("v1", "pods", "default", "a"))
+        await asyncio.sleep(60)
+        assert await given() == [device["name"] for device in devices]
