@@ -44,11 +44,14 @@ class KnownPlan:
     pods : dict of UID to Pod
         Those of the plan that exist and are not being deleted.
     claims : dict of UID to Claim
+    ending : frozenset of UID
+        Pods of the plan that are being deleted on their nodes: they still use their devices.
     """
 
     plan: plans.Plan
     pods: dict[str, pods.Pod]
     claims: dict[str, claims.Claim]
+    ending: frozenset[str] = frozenset()
 
     @property
     def finished(self) -> bool:
@@ -69,8 +72,9 @@ class KnownPlan:
     @property
     def left(self) -> list[plans.PlannedPod]:
         """Return the pods that are gone, with their claims that have the planned devices and no user."""
-        used = {claim.uid for pod in self.plan.pods if pod.uid in self.pods for claim in pod.claims}
-        gone = (pod for pod in self.plan.pods if pod.uid not in self.pods)
+        there = self.ending.union(self.pods)
+        used = {claim.uid for pod in self.plan.pods if pod.uid in there for claim in pod.claims}
+        gone = (pod for pod in self.plan.pods if pod.uid not in there)
         candidates = (
             (pod, tuple(claim for claim in pod.claims if claim.uid not in used and self._idle(pod, claim)))
             for pod in gone
@@ -122,12 +126,13 @@ class Cluster:
         """Return a plan beside what there is of it."""
         uids = {pod.uid for pod in plan.pods}
         own = {claim.uid for pod in plan.pods for claim in pod.claims}
-        read = (pods.read(item) for item in self.pods if item["metadata"]["uid"] in uids)
+        read = [pods.read(item) for item in self.pods if item["metadata"]["uid"] in uids]
         have = (claims.read(item) for item in self.claims if item["metadata"]["uid"] in own)
         return KnownPlan(
             plan,
             {pod.uid: pod for pod in read if not pod.deleting and not pod.finished},
             {claim.uid: claim for claim in have},
+            frozenset(pod.uid for pod in read if pod.deleting and pod.node and not pod.finished),
         )
 
     def taken(self, plan: plans.Plan) -> list[str]:

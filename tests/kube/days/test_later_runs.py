@@ -97,3 +97,31 @@ def test_nothing_is_kept_for_an_evicted_pod_that_nobody_makes_anew(
         assert running(town) >= {"urgent", "next"}
 
     live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+def test_a_new_leader_does_not_roll_back_a_job_whose_pods_still_end(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its devices, its quota and its record stay its own while its controller makes the next pods."""
+    monkeypatch.setattr(towns, "END_S", 40.0)
+
+    def status(town: towns.Town, name: str) -> dict[str, Any]:
+        return next(dict(item["status"]) for item in town.of(towns.RECORDS) if item["metadata"]["name"] == name)
+
+    async def play(town: towns.Town) -> None:
+        for name in ("first", "second"):
+            town.submit(Gang(name, "job", 2, 8, tenant="a"))
+            await asyncio.sleep(60)
+        for pod in town.pods("first"):
+            town.delete("pods", pod["metadata"]["name"])
+        await asyncio.sleep(3)
+        await town.restart()
+        await asyncio.sleep(4)
+        assert status(town, "job-first")["reason"] == "Running"
+        assert status(town, "job-second")["reason"] == "TenantQuotaExceeded"
+        await asyncio.sleep(20)
+        assert status(town, "job-first")["reason"] == "DevicesInUse"
+        await asyncio.sleep(60)
+        assert running(town) == {"first"} and status(town, "job-first")["reason"] == "Running"
+
+    live(tmp_path, monkeypatch, play, "hgx-h100=2", quotas=True)
