@@ -524,8 +524,27 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> Ite
         role = Role(called[kind], len(pods_of), part, chosen, kind[1], numbers=tuple(first + each for each in numbers))
         if near := pods_of[0].neighbours:
             role = replace(role, part=replace(part, required=near.level), group=near.name if several[near] > 1 else "")
-        yield role
+        yield role if ranked else _leaders_first(role, pods_of)
         left = left[len(pods_of) :] if has_devices(kind[1]) else left
+
+
+def _leaders_first(role: Role, seats: Sequence[outlines.IndexedPod]) -> Role:
+    """Return a role whose released pods stand in the order of their turns, each with the rank that it has read.
+
+    The last pods of a gang leave first, and a pod that leads may have come after the others.
+    """
+    turns = {seat.pod.uid: seat.turn for seat in seats}
+    if len(set(turns.values())) < 2 or role.part.segment:
+        return role
+    if any(key in seat.pod.annotations for seat in seats for key in (names.SEGMENT_SIZE, *topology_requests.KUEUE)):
+        return role  # their places follow their ranks
+    released = sorted(position for position, pod in role.seats.items() if pod.released)
+    source = dict(zip(released, sorted(released, key=lambda position: turns[role.seats[position].uid]), strict=True))
+    return replace(
+        role,
+        seats={position: role.seats[source.get(position, position)] for position in role.seats},
+        numbers=tuple(role.numbers[source.get(position, position)] for position in range(len(role.numbers))),
+    )
 
 
 def _task(seat: outlines.IndexedPod) -> str:
