@@ -36,13 +36,6 @@ CONTROLLER = "muster.dev/placement"
 ANSWER_S = 30.0
 """A Workload that the planner says nothing about for so long is sent to Retry, so that its quota serves others."""
 
-HOLD_S = 300.0
-"""Devices of a Workload that is Ready are kept so long for its pods; other checks may still be pending meanwhile.
-
-Nothing else ends a reservation but the loss of quota. Without this bound another controller's check that never becomes Ready,
-or a job whose pods never come, would keep devices idle for ever.
-"""
-
 
 PROVISIONING = "kueue.x-k8s.io/provisioning-request"
 """Controller of the checks that make nodes."""
@@ -146,7 +139,7 @@ class _Case:
 class CheckedWorkloads:
     """All cases. Every method takes the time in seconds of the epoch where it needs it, and returns what is to be done."""
 
-    def __init__(self, answer_s: float = ANSWER_S, hold_s: float = HOLD_S) -> None:
+    def __init__(self, answer_s: float = ANSWER_S, hold_s: float = reservation_answer.HOLD_S) -> None:
         self.answer_s, self.hold_s = answer_s, hold_s
         self.checks: dict[str, kueue.AdmissionCheck] = {}
         self.provisioning: set[str] = set()

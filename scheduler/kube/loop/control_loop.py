@@ -361,6 +361,9 @@ class ControlLoop:
     def _search_room(self, now: float) -> None:
         """Say in a waiting gang's status what it lacks by now, and what would let it start."""
         before, compiled = self._told_of, self.core.compiled
+        for key in [key for key in self.executor.kept_until if not self.core.keeps_for_kueue(key)]:
+            del self.executor.kept_until[key]
+            self._holders_changed = True
         if compiled is not before or self._holders_changed:  # nodes and claims change words where no room changes
             self._told_of, self._holders_changed = compiled, False
             self.rooms.forget()

@@ -298,6 +298,9 @@ class Decisions:
         holders = device_holders.text(self.known, self.machine, asked) if asked and lacks_gpus else ""
         if asked and refusal.reason in device_holders.LACKING:
             holders += device_holders.claims_text(self.known, self.machine, asked)
+            if not true_reasons.says_soon(refusal.detail):
+                kept_until = {key: at for key, at in self.executor.kept_until.items() if self.keeps_for_kueue(key)}
+                holders += device_holders.kept_text(self.machine, asked, kept_until)
         holders += device_holders.drivers_text(self.known, self.compiled.topology, gang.workload, refusal)
         if asked and not gang.avoided:  # nodes that refused its pods are closed to it too, for a while
             holders += device_holders.too_few(self.machine, asked)
@@ -307,6 +310,11 @@ class Decisions:
         kept = true_reasons.kept_nodes(self.machine, refusal)
         staying = eviction_advice.text(self.machine, gang.workload, refusal, self.view.object)
         return f"{holders}{empty}{kept}{staying}{closed}{overdue}{self._advice(gang, refusal)}"
+
+    def keeps_for_kueue(self, key: str) -> bool:
+        """Return whether a gang has devices that Kueue's check keeps for its pods."""
+        gang = self.registry.gangs.get(key)
+        return gang is not None and bool(gang.reserver) and gang.plan is None and key in self.machine.held
 
     def _advice(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> str:
         """Say who has narrowed the nodes of a gang where its selectors have not, or that its tenant has no quota."""

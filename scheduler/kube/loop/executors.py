@@ -4,6 +4,8 @@ Nothing here decides. Each method returns at once; the control loop gets the res
 """
 
 import asyncio
+import math
+import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -71,6 +73,8 @@ class Executor(gang_reports.GangReports):
         UIDs of gated pods whose claims are being freed, since their gang has ended without them.
     overdue : callable
         Says which of some pods should have ended, and what helps.
+    kept_until : dict of gang key to float
+        When Kueue's check gives back the devices of gangs whose pods have not come, in seconds since 1970.
     """
 
     evictor: evictors.Evictor
@@ -85,6 +89,7 @@ class Executor(gang_reports.GangReports):
     reword: Callable[[str, str], None] = field(default=lambda _uid, _message: None, kw_only=True)
     overdue: Callable[[Sequence[pods.Pod]], str] = field(default=lambda _: "", init=False)
     abandoned: set[str] = field(default_factory=set, init=False)
+    kept_until: dict[str, float] = field(default_factory=dict, init=False)
     _still_gated: set[str] = field(default_factory=set, init=False)
 
     def __post_init__(self) -> None:
@@ -243,6 +248,8 @@ class Executor(gang_reports.GangReports):
             podsets = frozenset(role.name for role in placement.gang.roles)
             start = replace(start, shared_name=identity.owner, podsets=podsets)
         self.answer(gang.reserver, start)
+        if gang.plan is None:
+            self.kept_until[gang.key] = math.ceil(time.time() + reservation_answer.HOLD_S)
 
     def say_failed(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
         """The plan could not be written."""

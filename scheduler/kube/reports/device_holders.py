@@ -1,9 +1,11 @@
 """Who has the room that a gang lacks, where no list of gangs shows it: a claim may ask for one GPU, or have no gang."""
 
+from collections.abc import Mapping
 from dataclasses import replace
 
 import numpy as np
 
+from scheduler.apiserver import timestamps
 from scheduler.gang import decision_machine
 from scheduler.kube.cluster import world
 from scheduler.kube.gangs import marks, observed_gangs
@@ -88,6 +90,23 @@ def claims_text(known: world.World, machine: decision_machine.Machine, gang: gan
         if len(said) == FEW:
             break
     return "".join(f"; GPUs stay with ResourceClaim {why}" for why in said)
+
+
+def kept_text(machine: decision_machine.Machine, gang: gangs.Gang, kept_until: Mapping[str, float]) -> str:
+    """Name the gangs without pods that have GPUs which suit a gang, those first that give them back first; "" for none."""
+    others = sorted((at_s, key) for key, at_s in kept_until.items() if key != gang.name)
+    if not others:
+        return ""
+    asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
+    suiting, said = np.bitwise_or.reduce([machine.scoring.demand(each).eligible for each in asked]), []
+    for at_s, key in others:
+        own = (grant for grant in machine.held[key].placement.grants if grant.mask & int(suiting[grant.node]))
+        if count := len({(grant.node, gpu) for grant in own for gpu in grant.gpus}):
+            kept = f"{reasons.counted(count, 'GPU')} {'is' if count == 1 else 'are'} kept for gang {key}"
+            said.append(f"; {kept}, which loses them unless its pods start by {timestamps.timestamp(at_s)}")
+        if len(said) == FEW:
+            break
+    return "".join(said)
 
 
 def drivers_text(

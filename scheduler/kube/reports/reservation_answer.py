@@ -13,6 +13,13 @@ from scheduler.model import names
 RETRY_S = (5, 600)
 """Least and greatest delay of a retry in seconds."""
 
+HOLD_S = 300.0
+"""Devices of a Workload that is Ready are kept so long for its pods; other checks may still be pending meanwhile.
+
+Nothing else ends a reservation but the loss of quota. Without this bound another controller's check that never becomes Ready,
+or a job whose pods never come, would keep devices idle for ever.
+"""
+
 MESSAGE_LENGTH = 1024
 
 EVICTED = "Muster has evicted the gang; its GangPlacement says what it waits for"

@@ -1,13 +1,15 @@
 """What is kept for a Workload, what its check says and what its pods get stay the same thing while any of them changes."""
 
 import contextlib
+import time
 
 import pytest
 
-from scheduler.apiserver import client, errors, paths
+from scheduler.apiserver import client, errors, paths, timestamps
 from scheduler.kube.gangs import marks
 from scheduler.kube.loop import patience, reservation_requests
 from scheduler.kube.objects import kueue
+from scheduler.kube.reports import reservation_answer
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.model import names
 from tests.kube import live
@@ -271,3 +273,21 @@ async def test_an_assignment_that_waits_for_the_check_is_followed_when_it_comes(
     await assign(delayedTopologyRequest="Ready", topologyAssignment=domains)
     assert await says(home, "ring", host) == "Ready"
     assert placed(home, "ring") == [host]
+
+
+async def test_a_gang_that_waits_reads_for_whom_devices_are_kept_and_until_when(home: live.Cluster) -> None:
+    began = time.time()
+    owner = await kept(home, 3)
+    await home.create(*(live.pod(f"next-{rank}", "next", 2) for rank in range(2)))
+    words = "24 GPUs are kept for gang default/job-ring, which loses them unless its pods start by "
+    message = (await home.until(status(home, "gang-next", words)))["message"]
+    until_s = timestamps.seconds(message.partition(words)[2][:20])
+    assert began + reservation_answer.HOLD_S <= until_s <= time.time() + reservation_answer.HOLD_S + 1
+    await admitted(home)
+    await come(home, owner, 3)
+    await home.bound("ring-0", "ring-1", "ring-2")
+
+    async def renewed() -> bool:
+        return not await status(home, "gang-next", "are kept for")()
+
+    await home.until(renewed)
