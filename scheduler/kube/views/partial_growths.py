@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from scheduler.gang import decision_machine, replacements
 from scheduler.gang.node_choice import growing_gangs
 from scheduler.kube.gangs import marks, observed_gangs, roles
+from scheduler.kube.gangs.owners import pod_groups
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.kube.views import running_parts
 from scheduler.model import gangs
@@ -113,7 +114,7 @@ def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int)
     stay = [member for member in seen.members if segments[member.rank] in begun]
     running = {member.role for member in stay} | {member.pod.group for member in stay} - {""}
     units: dict[str, list[observed_gangs.Member]] = {}
-    optional = _whole_roles(seen.gang) if seen.identity.kind == marks.MARKED_GROUP else {}
+    optional = _whole_roles(seen.gang) if seen.identity.kind in pod_groups.WITH_MINIMUM else {}
     optional = {name: count for name, count in optional.items() if name not in running}
     for member in seen.members if stay else ():
         if segments[member.rank] not in begun:

@@ -84,10 +84,11 @@ def read(
     edited = any(group.item["metadata"].get("generation") != 1 for group in groups if group.item)
     said = {(linked_groups.name_of(pod), least) for pod in living if (least := group_marks.least(pod)) is not None}
     edited |= len(said) > len(dict(said))
-    if (tasks := needs.tasks) and tasks.short:
-        members = [pod for pod in members if tasks.of(pod) not in tasks.short]
+    if needs.tasks is None and (tasks := task_minimums.of_ray(members, needs.least)):
+        needs = replace(needs, least=max(needs.least, tasks.least), tasks=tasks)
+    members = task_minimums.without_short(members, needs.tasks)
     whole = pod_groups.grown(identity, members, where, needs.least or 1, edited=edited)
-    whole = task_minimums.applied(whole, needs.tasks or task_minimums.of_ray(members, needs.least), needs.beside)
+    whole = task_minimums.applied(whole, needs.tasks, needs.beside)
     if only and only.item:
         owner = outlines.owner_of(only.item, batch_pod_groups.VERSIONS[only.kind], "PodGroup")
         living = [pod for pod in members if not pod.gone]

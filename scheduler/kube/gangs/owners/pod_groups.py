@@ -41,8 +41,7 @@ def native(
     # kube-scheduler counts no pod that has ended, and binds none below the minimum.
     waits = any(not (member.node or member.gone) for member in members)
     # The API server counts no generations of this kind. New pods wait for a raised minimum anyway, by `keeps`.
-    whole = grown(identity, members, where, least, keeps=waits, edited=False)
-    whole = task_minimums.applied(whole, task_minimums.of_ray(members, least))
+    whole = of_any_pods(identity, members, where, least, keeps=waits, edited=False)
     if disruptions.only_whole(spec):
         whole = replace(whole, min_member=max(whole.min_member, disruptions.running(members)))
     return (
@@ -74,8 +73,7 @@ def sigs(
     least = max(1, least - _placed_beside(identity, members, objects))
     owner = outlines.owner_of(item, "scheduling.x-k8s.io/v1alpha1", "PodGroup")
     edited, members = item["metadata"].get("generation") != 1, namesakes.without_former(members, item)
-    whole = grown(identity, members, where, least, edited=edited)
-    return (replace(task_minimums.applied(whole, task_minimums.of_ray(members, least)), owner=owner, item=item),)
+    return (replace(of_any_pods(identity, members, where, least, edited=edited), owner=owner, item=item),)
 
 
 def check_links(group: batch_pod_groups.Group) -> None:
@@ -169,6 +167,21 @@ def lone(
 def as_owner(pod: pods.Pod) -> pods.Owner:
     """Return the pod itself as an owner: the placement of a lone pod goes with it."""
     return pods.Owner("v1", "Pod", pod.name, pod.uid)
+
+
+def of_any_pods(
+    identity: observed_gangs.Identity,
+    members: Sequence[pods.Pod],
+    where: str,
+    least: int,
+    keeps: bool = False,
+    edited: bool = True,
+) -> outlines.GangOutline:
+    """Return the gang of a group that says only a sum, as `grown` does, with the parts that the pods of Ray show."""
+    tasks = task_minimums.of_ray(members, least)
+    least = max(least, tasks.least if tasks else 0)
+    whole = grown(identity, task_minimums.without_short(members, tasks), where, least, keeps, edited)
+    return task_minimums.applied(whole, tasks)
 
 
 def grown(

@@ -3,7 +3,7 @@
 No task starts below its own minimum for the sake of another that has more pods.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -14,6 +14,9 @@ from scheduler.model import names, reasons
 
 OF_ROLES = (names.ROLE, names.RANK, names.SEGMENT_SIZE, names.SPREAD_LEVEL, *topology_requests.KUEUE)
 """Annotations that speak of a role as the user has made it. They would mean something else if tasks parted it."""
+
+RAY_REPLICA, RAY_HOST = "ray.io/worker-group-replica-name", "ray.io/replica-host-index"
+"""Labels that KubeRay writes only on the pods of a replica with several hosts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,7 +159,9 @@ def of_subgroups(
     return Tasks("subgroup", minimums, of, optional=frozenset(optional), short=frozenset(short))
 
 
-def of_policies(group: batch_pod_groups.Group, members: Sequence[pods.Pod], beside: Iterable[pods.Pod]) -> Tasks:
+def of_policies(
+    group: "batch_pod_groups.Group | _RayCluster", members: Sequence[pods.Pod], beside: Iterable[pods.Pod]
+) -> Tasks:
     """Return the subgroups of a PodGroup of Volcano, and the tasks of its other pods.
 
     Needed are those that have started, then those that lack the fewest pods, until ``minSubGroups``, ``minTaskMember``
@@ -215,20 +220,68 @@ def of_policies(group: batch_pod_groups.Group, members: Sequence[pods.Pod], besi
 
 
 def of_ray(members: Sequence[pods.Pod], least: int) -> Tasks | None:
-    """Return one pod for the head and for each worker group of a RayCluster whose group has only a sum that covers these.
+    """Return one replica for the head and for each worker group of a RayCluster whose group has only a sum that covers these.
 
-    The pods do not carry ``minReplicas``. A worker group that has pods from the start most likely needs some.
+    The pods do not carry ``minReplicas``. A worker group that has pods from the start most likely needs some. A replica
+    with several hosts works only whole, whether it is needed or not.
     """
     living = [pod for pod in members if not pod.gone]
     if not all(marks.RAY_GROUP in pod.labels and _may_part(pod) for pod in living):
         return None
-    workers = {_ray_group(pod) for pod in living if pod.labels.get(marks.RAY_NODE) == "worker"}
-    if len(workers) < 2 or any(names.MIN_MEMBER in pod.annotations for pod in living):
+    if any(names.MIN_MEMBER in pod.annotations for pod in living):
         return None
     # A group that an autoscaler has added since the start is not needed.
     started = any(pod.released for pod in living)
     needed = {_ray_group(pod) for pod in living if not started or pod.released or pod.node}
-    return Tasks("worker group", dict.fromkeys(needed, 1), _ray_group) if len(needed) <= least else None
+    hosts = _ray_hosts(living)
+    covered = sum(hosts.get(name, 1) for name in needed) <= least
+    if hosts:
+        replicas = of_policies(_RayCluster(least, hosts, needed if covered else set()), members, ())
+        return replace(replicas, noun="replica", nouns=dict.fromkeys(replicas.nouns, "worker group"))
+    workers = {_ray_group(pod) for pod in living if pod.labels.get(marks.RAY_NODE) == "worker"}
+    return Tasks("worker group", dict.fromkeys(needed, 1), _ray_group) if covered and len(workers) > 1 else None
+
+
+@dataclass(frozen=True, slots=True)
+class _RayCluster:
+    """A RayCluster in the terms of Volcano: a replica with several hosts is a subgroup, and other worker groups are tasks."""
+
+    minimum: int
+    hosts: Mapping[str, int]
+    needed: set[str]
+
+    def least(self) -> int:
+        return self.minimum
+
+    def tasks(self) -> dict[str, int]:
+        return dict.fromkeys(self.needed - self.hosts.keys(), 1)
+
+    def policies(self) -> list[batch_pod_groups.Policy]:
+        return list(map(self._policy, self.hosts))
+
+    def task_of(self, pod: pods.Pod) -> str:
+        return _ray_group(pod)
+
+    def subgroup_of(self, pod: pods.Pod) -> tuple[str, batch_pod_groups.Policy | None]:
+        group, replica = _ray_group(pod), pod.labels.get(RAY_REPLICA)
+        return (replica, self._policy(group)) if replica and group in self.hosts else (group, None)
+
+    def _policy(self, group: str) -> batch_pod_groups.Policy:
+        return batch_pod_groups.Policy(group, self.hosts[group], int(group in self.needed))
+
+
+def _ray_hosts(living: Iterable[pods.Pod]) -> dict[str, int]:
+    """Return ``numOfHosts`` of the worker groups with several, as far as their pods show it: they carry only an index."""
+    indices: dict[str, set[str]] = defaultdict(set)
+    for pod in living:
+        if pod.labels.get(RAY_REPLICA) and RAY_HOST in pod.labels:
+            indices[_ray_group(pod)].add(pod.labels[RAY_HOST])
+    return {group: max(2, len(seen)) for group, seen in indices.items()}
+
+
+def without_short(members: Sequence[pods.Pod], tasks: Tasks | None) -> Sequence[pods.Pod]:
+    """Return the pods of a group that are in its gang."""
+    return [pod for pod in members if tasks.of(pod) not in tasks.short] if tasks and tasks.short else members
 
 
 def _ray_group(pod: pods.Pod) -> str:

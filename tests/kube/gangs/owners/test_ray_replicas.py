@@ -1,0 +1,71 @@
+"""A replica of a Ray worker group with several hosts starts whole, though the PodGroup has only a sum."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from scheduler.apiserver.json_objects import JsonDict
+from scheduler.kube.gangs import marks, observed_gangs
+from scheduler.kube.gangs.owners import task_minimums
+from tests.kube.days import test_later_runs, towns
+from tests.kube.gangs import bodies
+from tests.kube.views.test_batch_pod_groups import SIGS, STORAGE, VOLCANO, group, make, marked, needed, serve, started
+
+
+def ray(kind: str, name: str) -> JsonDict:
+    """Return the marks of a pod: ``a1`` is host 1 of replica a, ``s1`` is of a group with single hosts, ``h`` the head."""
+    labels = {marks.RAY_NODE: "head" if name == "h" else "worker", marks.RAY_GROUP: name[0]}
+    if name[0] not in "hs":
+        labels |= {marks.RAY_GROUP: "big", task_minimums.RAY_REPLICA: name[0], task_minimums.RAY_HOST: name[1]}
+    return {"labels": labels | {marks.SIGS_GROUP: "g"}} if kind == SIGS else marked(kind) | {"labels": labels}
+
+
+def seen(kind: str, least: int, pods: str) -> observed_gangs.ObservedGang:
+    members = (bodies.pod(name, **ray(kind, name)) for name in pods.split())
+    return bodies.Cluster(group(kind, {"minMember": least})).gang(*members)
+
+
+@pytest.mark.parametrize("kind", [SIGS, VOLCANO])
+@pytest.mark.parametrize(
+    ("least", "pods", "wanted", "size"),
+    [
+        (4, "h s0 s1 s2 a0 a1", "aahs", 6),
+        (3, "h a0 a1 b0 b1", "aah", 5),
+        (4, "h a0 a1 b0 b1 c0 c1", "aabbh", 7),
+        (4, "h a0 b0 b1 b2", "bbbh", 4),
+    ],
+)
+def test_a_cluster_needs_whole_replicas(kind: str, least: int, pods: str, wanted: str, size: int) -> None:
+    whole = seen(kind, least, pods)
+    assert (needed(whole), len(whole.members)) == (wanted, size)
+
+
+def test_a_cluster_waits_for_the_pods_of_a_replica() -> None:
+    assert seen(SIGS, 4, "h s0 s1 a0").waiting_for.startswith("1 of 2 pods of replica a")
+
+
+@pytest.mark.parametrize("kind", [SIGS, VOLCANO])
+@pytest.mark.parametrize("least", [1, 3], ids=["scales from zero", "one replica at least"])
+def test_replicas_come_and_go_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, least: int) -> None:
+    async def create(town: towns.Town, *names: str) -> None:
+        for name in names:
+            make(town, name, ray(kind, name))
+        await asyncio.sleep(40)
+
+    async def play(town: towns.Town) -> None:
+        if kind == VOLCANO:  # a town has the other kind
+            await serve(town, kind)
+        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": least}})
+        await create(town, "h", "a0", "a1")
+        await create(town, "b0", "b1")
+        assert started(town) == "aah", "one node is free"
+        await town.restart()
+        await asyncio.sleep(40)
+        assert started(town) == "aah"
+        for name in ("a0", "a1"):  # as KubeRay does when one of them fails
+            town.delete("pods", name)
+        await create(town, "c0", "c1")
+        assert started(town) in ("bbh", "cch")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
