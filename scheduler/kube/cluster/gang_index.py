@@ -103,7 +103,7 @@ class GangIndex:
                 self._mark(self._named.get(change.key, ()))
             case kind if kind == "podgroups.x-k8s.io" or kind in BATCH_GROUPS.values():
                 self._pod_group(change)
-            case "priorityclasses":  # a PodGroup may name it
+            case "priorityclasses" | "topologies.kai.scheduler":  # a PodGroup may name it
                 self._mark_grouped()
             case "hypernodes":
                 self._hyper_node(change)

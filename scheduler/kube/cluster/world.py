@@ -124,6 +124,12 @@ KINDS = (
     mirror.Kind(
         "hypernodes", _each("topology.volcano.sh", "hypernodes", "v1alpha1"), batch_pod_groups.read_tier, spare=True
     ),
+    mirror.Kind(
+        "topologies.kai.scheduler",
+        _each("kai.scheduler", "topologies", "v1alpha1"),
+        batch_pod_groups.read_aliases,
+        spare=True,
+    ),
     mirror.Kind("budgets", _each("policy", "poddisruptionbudgets", "v1"), mirror.raw),
     mirror.Kind("inferencepools", _each("inference.networking.k8s.io", "inferencepools", "v1"), mirror.raw),
     mirror.Kind("workloads.raw", _each("kueue.x-k8s.io", "workloads", *kueue.VERSIONS), mirror.raw),
@@ -277,6 +283,8 @@ class World:
         """Return an object that says of which gang a pod is."""
         if kind == marks.WATCHED:
             return {} if gang_index.GROUPS[name] in self.store.served else None
+        if kind == marks.KAI_TOPOLOGY:
+            return self.store["topologies.kai.scheduler"].get(("", name))
         if kind == marks.TIERS:
             unknown = {called for _, called in self.gangs.tiers if called not in self.gangs.levels}
             return {"tiers": tuple(self.gangs.tiers), "unknown": unknown}

@@ -35,6 +35,8 @@ TIERS = "Tiers"
 
 The names that are no level of the fleet are also in ``unknown``.
 """
+KAI_TOPOLOGY = "KaiTopology"
+"""By the name of a Topology of KAI: its node labels by their aliases."""
 PRIORITY_CLASS = "PriorityClass"
 
 # JobSet; labels of its Jobs and their pods.

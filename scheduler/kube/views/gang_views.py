@@ -584,7 +584,7 @@ class GangView:
             return {"gangs": self.known.gangs.sharing(namespace, name)}
         if kind == marks.NAMED_GROUP:
             return {"pods": self.known.gangs.naming(namespace, name)}
-        if kind in (marks.WATCHED, marks.TIERS):
+        if kind in (marks.WATCHED, marks.TIERS, marks.KAI_TOPOLOGY):
             return self.known.gangs.objects(kind, namespace, name)
         if kind == marks.TENANT:
             return {"metadata": {"name": name}} if name in self.known.with_quota else None

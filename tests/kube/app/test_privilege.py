@@ -35,6 +35,7 @@ FOREIGN = (
     ("PodGroup", "podgroups", "scheduling.volcano.sh", "v1beta1"),
     ("HyperNode", "hypernodes", "topology.volcano.sh", "v1alpha1"),
     ("PodGroup", "podgroups", "scheduling.run.ai", "v2alpha2"),
+    ("Topology", "topologies", "kai.scheduler", "v1alpha1"),
     ("InferencePool", "inferencepools", "inference.networking.k8s.io", "v1"),
 )
 """Kinds of which only the right to watch them matters here."""

@@ -711,7 +711,7 @@ def subgroup(name: str, parent: str = "", level: str = "") -> JsonDict:
     [
         ([("p", "", "rack"), ("a", "p"), ("b", "P"), ("c",)], ["rack", "rack", ""], 2, False),
         ([("p", "", "rack"), ("q", "p"), ("a", "q", "rack"), ("b", "p"), ("c", "q")], ["rack"] * 3, 3, False),
-        ([("p", "", "block"), ("q", "p", "rack"), ("a", "q"), ("b", "q"), ("c", "p")], ["rack", "rack", ""], 2, True),
+        ([("p", "", "block"), ("q", "p", "rack"), ("a", "q"), ("b", "q"), ("c",)], ["rack", "rack", ""], 2, True),
         ([("p", "", "rack"), ("a", "p", "node"), ("b", "p"), ("c",)], ["node", "", ""], 0, True),
         ([("p", "q", "rack"), ("q", "p"), ("a", "p"), ("b", "q"), ("c",)], ["", "", ""], 0, True),
     ],

@@ -64,6 +64,10 @@ rules:
   - apiGroups: [topology.volcano.sh]
     resources: [hypernodes]
     verbs: [list, watch]
+  # The level that a PodGroup of KAI names by an alias.
+  - apiGroups: [kai.scheduler]
+    resources: [topologies]
+    verbs: [list, watch]
   # The priority that a PodGroup of Volcano or KAI names.
   - apiGroups: [scheduling.k8s.io]
     resources: [priorityclasses]

@@ -103,7 +103,7 @@ class Policy:
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """A PodGroup that a pod names; `item` is None while it does not exist, and `objects` finds the tiers of Volcano."""
+    """A PodGroup that a pod names; `item` is None while it does not exist, and `objects` finds what levels are called."""
 
     kind: str
     namespace: str
@@ -124,7 +124,19 @@ class Group:
     @property
     def level(self) -> str:
         """Return the node label of which all its pods have to share a value, "" for none; KAI needs a topology for it."""
-        return self._level(self.spec)
+        return self._level(self.spec) or self._level(self._parent_of_all())
+
+    def _parent_of_all(self) -> JsonObject:
+        """Return the subgroup of KAI whose level is that of the gang: it has all pods, and some require another level."""
+        if self.kind != marks.KAI_POD_GROUP or self._level(self.spec):
+            return {}
+        listed, parent = {each["name"]: each for each in self._subgroups()}, self._tree()
+        while parent is not None and len(parent.children) == 1:
+            [parent] = parent.children
+            if level := self._level(listed[parent.name]):
+                differs = any(self._level(listed[each.name]) not in ("", level) for each in parent.below())
+                return listed[parent.name] if differs else {}
+        return {}
 
     def required(self, members: Iterable[pods.Pod]) -> str:
         """Return the level of its gang. The name of a tier of Volcano gives way to a level that is written for Muster."""
@@ -311,9 +323,10 @@ class Group:
     def _unread_of_parts(self, planned: bool, parted: bool) -> Iterator[str]:
         """Yield the fields that its parts have, but for sizes where it is `planned`, and levels where it is `parted`."""
         near = self._near() if self.kind == marks.KAI_POD_GROUP else {}
+        whole = self._parent_of_all() if planned else {}
         for part in self._parts():
             has_pods = part["name"] in near if self.kind == marks.KAI_POD_GROUP else part.get("matchLabelKeys")
-            read = parted and has_pods and self._level(part)
+            read = part is whole or (parted and has_pods and self._level(part))
             held = (
                 *((NETWORK, CONSTRAINT) if read else ()),
                 *((SIZE, LEAST_OF_POLICY) if planned and has_pods else ()),
@@ -336,7 +349,9 @@ class Group:
         """Return the level that it or a part of it requires. Volcano calls a tier by the node label from which it is made."""
         network, wanted = spec.get(NETWORK) or {}, spec.get(CONSTRAINT) or {}
         if not network:
-            return str(wanted.get(LEVEL) or "") if wanted.get("topology") else ""
+            level = str(wanted.get(LEVEL) or "") if wanted.get("topology") else ""
+            aliases = self.objects(marks.KAI_TOPOLOGY, "", str(wanted["topology"])) if level else None
+            return str((aliases or {}).get(level, level))
         if (network.get("mode") or "hard") != "hard":
             return ""
         if isinstance(highest := network.get("highestTierAllowed"), int):
@@ -442,6 +457,12 @@ def _priority_class(pod: pods.Pod, objects: outlines.Objects) -> JsonObject | No
 def read_class(item: dict[str, Any]) -> JsonDict:
     """Project a PriorityClass to what it gives a gang."""
     return {"value": int(item.get("value") or 0), "preemptionPolicy": item.get("preemptionPolicy")}
+
+
+def read_aliases(item: dict[str, Any]) -> JsonDict:
+    """Project a Topology of KAI to its node labels by their aliases."""
+    levels = (item.get("spec") or {}).get("levels") or ()
+    return {each["alias"]: each["nodeLabel"] for each in levels if each.get("alias") and each.get("nodeLabel")}
 
 
 def read_tier(item: dict[str, Any]) -> Tier:
