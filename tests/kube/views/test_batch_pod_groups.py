@@ -779,6 +779,7 @@ def test_the_queue_of_yunikorn_is_the_tenant_or_is_said_to_have_no_effect(
         (False, "other", "ml", True),
         (False, "koordinator-default-quota", "ml", False),
         (True, "q", "q", False),
+        (True, "other", "ml", True),
     ],
 )
 def test_the_quota_of_koordinator_is_the_tenant_or_is_said_to_have_no_effect(

@@ -271,8 +271,9 @@ def unread(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> 
 
 
 def _unread_wishes(workload: observed_gangs.ObservedGang, pod: pods.Pod, objects: outlines.Objects) -> Iterator[str]:
-    """Yield what has no effect of all that a pod and its owners ask for without a PodGroup."""
-    if workload.gang is None or batch_pod_groups.of(pod, objects):
+    """Yield what has no effect of all that a pod and its owners ask for without a PodGroup of Volcano or KAI."""
+    group = batch_pod_groups.of(pod, objects)
+    if workload.gang is None or (group and group.has_queue):
         return
     items = group_marks.carriers(pod, objects)
     for key, queue in group_marks.queues(items).items():
