@@ -162,6 +162,9 @@ def _rows(node: _Node, wanted: Sequence[needs.Need], deal: _Deal) -> dict[str, t
     """
     rows: dict[str, list[claims.Allocation]] = {name: [] for name in node.specs}
     for need in wanted:
+        # The plan may be older than the node: a number that means all devices elsewhere means only some here.
+        if node.own.topology.name in need.closed:
+            raise needs.RequestError(need.where, "other devices suit on this node than the plan has", passing=True)
         own_rows, pile = rows[need.claim], deal.pile(need)
         for _ in range(need.rows):
             name = deal.take(pile, partial(node.agrees, need, rows=own_rows))

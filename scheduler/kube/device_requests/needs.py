@@ -278,7 +278,10 @@ def _of_filter(
         wanted=wanted,
         closed=closed,
     )
-    counted = _all_of_a_node(need, match, catalog) if request.mode == "All" else (replace(need, sized=bool(milli)),)
+    is_all = request.mode == "All"
+    # Without any capacity, "all" means whole GPUs also on a node that has only one.
+    need = replace(need, sized=bool(milli) or (is_all and not wanted.capacity))
+    counted = _all_of_a_node(need, match, catalog) if is_all else (need,)
     if 0 < milli < devices.WHOLE_GPU_MILLI:
         return tuple(share for each in counted for share in _shares_by_model(each, milli, catalog))
     return tuple(counted)
