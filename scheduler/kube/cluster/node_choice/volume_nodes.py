@@ -5,6 +5,8 @@ allows, or is where a volume of the class is free; of several pods that name it,
 bound before a plan is made: kube-scheduler refuses its pods on every node.
 """
 
+import itertools
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import cast
 
@@ -20,6 +22,9 @@ from scheduler.kube.gangs import outlines
 from scheduler.kube.objects import pod_resources, pods, volumes
 from scheduler.model import levels, node_admission
 
+NAMED = 3
+"""Places of volumes that a message lists."""
+
 
 def admission(pod: pods.Pod, known: world.World) -> node_admission.Admission:
     """Return what a pod says about its nodes, with what its volumes add.
@@ -27,14 +32,17 @@ def admission(pod: pods.Pod, known: world.World) -> node_admission.Admission:
     Raises
     ------
     NotYet
-        A claim of the pod is not there or not bound, or another pod has its volume for itself.
+        A claim of the pod is not there or not bound, or can't get a volume beside the pod's others, or another pod has its
+        volume for itself.
     """
     if not pod.mounts:
         return pod.nodes
     gang = known.gangs.gang_of((pod.namespace, pod.name))
     if gang is not None:
         known.gangs.sensitive.add(gang.key)
-    nodes = volumes.joined(pod.nodes, [_named(pod, _nodes(pod, volume, known)) for volume in pod.volumes])
+    places = {volume.claim: _nodes(pod, volume, known) for volume in pod.volumes}
+    _check_together(pod.namespace, places, known)
+    nodes = volumes.joined(pod.nodes, [_named(pod, terms) for terms in places.values()])
     rules = free_storage, missing_drivers, attached_volumes, local_disks
     more = (requirement for rule in rules for requirement in rule.requirements(pod, known))
     return replace(nodes, selector=tuple(sorted({*nodes.selector, *more})))
@@ -69,6 +77,30 @@ def check_without_scheduler(pod: pods.Pod, known: world.World) -> None:
             f"a volume for PersistentVolumeClaim {key}: class {name} gives one only when kube-scheduler places a pod, and it "
             f"places none with spec.nodeName; make the pod anew with the nodeSelector {levels.HOSTNAME}: {host} instead"
         )
+
+
+def _check_together(namespace: str, places: Mapping[str, volumes.Terms], known: world.World) -> None:
+    """Refuse a pod while one of its claims can get a volume only where a volume that it has can't be used."""
+    claims = known.store["volumeclaims"]
+    bound = [name for name in places if (claim := claims.get((namespace, name))) is not None and claim.volume]
+    for (name, terms), other in itertools.product(places.items(), bound):
+        pairs = list(itertools.product(terms, places[other]))
+        if name not in bound and pairs and all(itertools.starmap(_exclude, pairs)):
+            there, elsewhere = (node_admission.Admission(terms=each[:NAMED]) for each in (places[other], terms))
+            more = " and other places" if len(terms) > NAMED else ""
+            raise outlines.NotYet(
+                f"a volume for PersistentVolumeClaim {namespace}/{name} on the nodes of claim {other} ({there}); "
+                f"so far it can get one only at {elsewhere}{more}"
+            )
+
+
+def _exclude(first: Sequence[node_admission.Requirement], second: Sequence[node_admission.Requirement]) -> bool:
+    """Return whether no node can fulfil two terms, whichever nodes come; a passing requirement says its own reason."""
+    return any(
+        (own.key, own.operator, other.operator) == (other.key, "In", "In") and set(own.values).isdisjoint(other.values)
+        for own, other in itertools.product(first, second)
+        if not own.passing
+    )
 
 
 def _named(pod: pods.Pod, terms: volumes.Terms) -> volumes.Terms:

@@ -137,3 +137,34 @@ def test_a_volume_that_is_meant_for_a_claim_is_the_only_one_for_it(provisioner: 
     mounted = [{"name": "home", "persistentVolumeClaim": {"claimName": "home"}}]
     pod = pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": {"containers": [], "volumes": mounted}})
     assert [each.values for each in volume_nodes.admission(pod, there).selector] == [("b",)]
+
+
+@pytest.mark.parametrize("free", ["a", "b"])
+def test_a_pod_waits_for_a_volume_beside_the_one_that_it_has(free: str) -> None:
+    def volume(name: str, zone: str, phase: str) -> dict[str, Any]:
+        term = {"matchExpressions": [{"key": ZONE, "operator": "In", "values": [zone]}]}
+        spec = {"storageClassName": "local", "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}
+        return {"metadata": {"name": name}, "spec": spec, "status": {"phase": phase}}
+
+    def claim(name: str, **spec: str) -> dict[str, Any]:
+        return {"metadata": {"namespace": "ml", "name": name}, "spec": {"storageClassName": "local", **spec}}
+
+    there = known(
+        volumeclaims=claim("home", volumeName="v"),
+        volumes=volume("v", "a", "Bound"),
+        storageclasses={
+            "metadata": {"name": "local"},
+            "provisioner": "kubernetes.io/no-provisioner",
+            "volumeBindingMode": "WaitForFirstConsumer",
+        },
+    )
+    kinds = {kind.name: kind for kind in world.KINDS}
+    there.store._put(kinds["volumeclaims"], ("ml", "scratch"), watch.Changed(claim("scratch")))
+    there.store._put(kinds["volumes"], ("", "w"), watch.Changed(volume("w", free, "Available")))
+    mounted = [{"name": name, "persistentVolumeClaim": {"claimName": name}} for name in ("scratch", "home")]
+    pod = pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": {"containers": [], "volumes": mounted}})
+    if free == "a":
+        assert str(volume_nodes.admission(pod, there)) == f"{ZONE}=a (the nodes of its volume)"
+        return
+    with pytest.raises(outlines.NotYet, match=f"ml/scratch on the nodes of claim home .{ZONE}=a.; .* only at {ZONE}=b"):
+        volume_nodes.admission(pod, there)
