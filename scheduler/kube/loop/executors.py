@@ -19,6 +19,7 @@ from scheduler.kube.loop import patience
 from scheduler.kube.objects import claims, pods
 from scheduler.kube.reports import gang_reports, job_advice, reservation_answer, share_advice
 from scheduler.kube.tracking import messages, observers, tracked_gangs
+from scheduler.kube.views import used_quotas
 from scheduler.kube.writer import devices_free, evictors, fenced_client, kubernetes_events, plan_writer
 from scheduler.model import names, reasons
 
@@ -411,12 +412,16 @@ class Executor(gang_reports.GangReports):
     def _advise(self, gang: tracked_gangs.TrackedGang) -> None:
         """Name the fields that the gang's Jobs lack to survive an eviction, and its claims to get a share of a GPU.
 
-        Neither can be added later.
+        Neither can be added later. A ResourceQuota that was meant to count the gang's devices, and does not, is warned too.
         """
         for text in share_advice.whole_gpus(self.known, gang.workload):
             self._record(gang, kubernetes_events.Reason.WHOLE_GPU_ASKED, text)
         for job, text in job_advice.needed(self.known, [member.pod for member in gang.workload.members]):
             self.recorder.record(job, kubernetes_events.Reason.EVICTIONS_COUNT, text)
+        for quota, text in used_quotas.passed_by(self.known, gang.workload):
+            space, metadata = gang.workload.identity.namespace, quota["metadata"]
+            subject = kubernetes_events.Subject("v1", "ResourceQuota", space, metadata["name"], metadata["uid"])
+            self.recorder.record(subject, kubernetes_events.Reason.QUOTA_NOT_APPLIED, text)
 
     # Tasks.
 

@@ -8,6 +8,9 @@ from scheduler.apiserver.json_objects import JsonObject
 IMPLICIT = "deviceclass.resource.kubernetes.io/"
 """Extended resources of this prefix mean the class of the name behind it."""
 
+DEVICES = ".deviceclass.resource.k8s.io/devices"
+"""Behind the name of a class, how a ResourceQuota names its devices."""
+
 
 @dataclass(frozen=True, slots=True)
 class DeviceClass:
@@ -50,3 +53,9 @@ def of_resource(classes: Iterable[DeviceClass], resource: str) -> DeviceClass | 
     """
     suited = [c for c in classes if resource in (c.extended, f"{IMPLICIT}{c.name}")]
     return max(sorted(suited, key=lambda c: c.name), key=lambda c: c.created, default=None)
+
+
+def quota_resources(name: str, extended: str) -> tuple[str, ...]:
+    """Return the names under which a ResourceQuota counts the devices that claims ask of a class."""
+    resources = (f"{IMPLICIT}{name}", *filter(None, (extended,)))
+    return (*(f"requests.{resource}" for resource in resources), f"{name}{DEVICES}")

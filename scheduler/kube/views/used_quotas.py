@@ -1,14 +1,18 @@
-"""ResourceQuotas that keep missing pods or claims of a gang from being made: those of pods that wait use them up too."""
+"""ResourceQuotas that keep missing pods or claims of a gang from being made, and those that its claims pass by.
+
+Pods that wait, and their claims, use quotas up too.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from fractions import Fraction
 
 from scheduler.apiserver.json_objects import JsonObject
+from scheduler.kube.cluster import world
 from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.objects import claims, device_classes, pods
 from scheduler.kube.views import gang_views
-from scheduler.model import quantities, reasons
+from scheduler.model import names, quantities, reasons
 from scheduler.model.claims import MAX_RESULTS
 
 COUNTS = ("pods", "count/pods")
@@ -59,6 +63,41 @@ def too_small(view: gang_views.GangView, workload: observed_gangs.ObservedGang) 
             )
     own = _used_up_alone(_of_namespace(view, workload), living) if workload.missing else ""
     return own and f"{own}, and only the gang's own pods use it; raise it, or ask for less"
+
+
+def passed_by(known: world.World, workload: observed_gangs.ObservedGang) -> Iterator[tuple[JsonObject, str]]:
+    """Yield each quota that does not count the devices of a gang although it is meant to, with what to do.
+
+    A quota of an extended resource sees nothing of pods to which the webhook gives claims in its place.
+    """
+    if not known.options.claimed:
+        return
+    space = workload.identity.namespace
+    templates = {ref.template for member in workload.members for ref in member.pod.claims}
+    used = {match["device_class"] for match in map(names.CLAIM_TEMPLATE.fullmatch, templates) if match}
+    quotas = [item for (own, _), item in known.store["resourcequotas"].items() if own == space]
+    limited = {resource for quota in quotas if _is_for_all(quota) for resource in _hard(quota)}
+    for resource, name in known.options.claimed.items():
+        own: device_classes.DeviceClass | None = known.store["classes"].get(("", name))
+        if own is None or name not in used or limited.intersection(device_classes.quota_resources(name, own.extended)):
+            continue
+        for quota in (quota for quota in quotas if f"requests.{resource}" in _hard(quota)):
+            where = "this ResourceQuota too" if _is_for_all(quota) else "a ResourceQuota without scopes"
+            yield (
+                quota,
+                f"requests.{resource} does not limit pods that Muster gives claims in the place of {resource}; limit "
+                f"{name}{device_classes.DEVICES} in {where}",
+            )
+
+
+def _hard(quota: JsonObject) -> JsonObject:
+    return (quota.get("spec") or {}).get("hard") or {}
+
+
+def _is_for_all(quota: JsonObject) -> bool:
+    """Return whether a quota has no scopes; claims count only in such a one."""
+    spec = quota.get("spec") or {}
+    return not (spec.get("scopes") or spec.get("scopeSelector"))
 
 
 def _used_up_alone(quotas: Iterable[JsonObject], living: Sequence[pods.Pod]) -> str:
@@ -112,9 +151,9 @@ def _of_namespace(view: gang_views.GangView, workload: observed_gangs.ObservedGa
 def _limits(quotas: Iterable[JsonObject]) -> Iterator[tuple[str, str, str, str]]:
     """Yield quota, resource, limit and use; quotas for some pods only, by scope, are left out."""
     for quota in sorted(quotas, key=lambda item: str(item["metadata"]["name"])):
-        spec, status = quota.get("spec") or {}, quota.get("status") or {}
-        if spec.get("scopes") or spec.get("scopeSelector"):
+        if not _is_for_all(quota):
             continue
+        status = quota.get("status") or {}
         used = status.get("used") or {}
         for resource, most in sorted((status.get("hard") or {}).items()):
             yield quota["metadata"]["name"], resource, most, used.get(resource, "0")
@@ -163,7 +202,5 @@ def _claimed(spec: claims.Spec, classes: Mapping[str, device_classes.DeviceClass
     named = {"count/resourceclaims.resource.k8s.io": Fraction(1)}
     for name, count in devices.items():
         extended = classes[name].extended if name in classes else ""
-        resources = (f"{device_classes.IMPLICIT}{name}", *filter(None, (extended,)))
-        named |= {f"requests.{resource}": Fraction(count) for resource in resources}
-        named[f"{name}.deviceclass.resource.k8s.io/devices"] = Fraction(count)
+        named |= dict.fromkeys(device_classes.quota_resources(name, extended), Fraction(count))
     return named

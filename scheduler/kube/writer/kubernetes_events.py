@@ -50,6 +50,7 @@ class Reason(enum.Enum):
     WHOLE_GPU_ASKED = ("WholeGPUAsked", "Normal", "Reading")
     EVICTIONS_COUNT = ("EvictionsCount", "Warning", "Following")
     QUOTA_EXCEEDED = ("QuotaExceeded", "Warning", "Following")
+    QUOTA_NOT_APPLIED = ("QuotaNotApplied", "Warning", "Reading")
     DEVICE_CONFLICT = ("DeviceConflict", "Warning", "Verifying")
     DEVICE_NOT_OWNED = ("DeviceNotOwned", "Warning", "Verifying")
 

@@ -7,13 +7,14 @@ from typing import Any
 
 import pytest
 
-from scheduler.apiserver import access, client
+from scheduler.apiserver import access, client, paths
 from scheduler.kube.cluster import world
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import claims, device_classes, pods
 from scheduler.kube.views import gang_views, used_quotas
 from tests.kube import live
-from tests.kube.days import test_later_runs, towns, truths
+from tests.kube.days import clocks, test_later_runs, towns, truths
+from tests.kube.loop import test_verifier
 
 POD = pods.Pod("ml", "w-0", "u", "1", {}, {}, cpu_milli=1500, memory_mib=1024, extended=(("example.com/nic", 2),))
 
@@ -188,3 +189,39 @@ def test_another_gang_that_waits_is_named_only_if_it_has_a_part_of_the_quota(
         assert ("wait until others end" in said) != has_claims
 
     test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+OLD, DEVICES = "requests.nvidia.com/gpu", "gpu.muster.dev.deviceclass.resource.k8s.io/devices"
+
+
+@pytest.mark.parametrize(
+    ("spec", "extended", "claim", "remedy"),
+    [
+        ({"hard": {OLD: "4"}}, "", "muster-4-gpu.muster.dev", "this ResourceQuota too"),
+        ({"hard": {OLD: "4"}}, "", "one", ""),
+        ({"hard": {OLD: "4", DEVICES: "4"}}, "", "muster-4-gpu.muster.dev", ""),
+        ({"hard": {OLD: "4"}}, "nvidia.com/gpu", "muster-4-gpu.muster.dev", ""),
+        (
+            {"hard": {OLD: "4"}, "scopes": ["NotTerminating"]},
+            "nvidia.com/gpu",
+            "muster-4-gpu.muster.dev",
+            "a ResourceQuota without scopes",
+        ),
+    ],
+)
+@clocks.virtual
+async def test_a_quota_of_a_resource_that_became_claims_is_warned(
+    tmp_path: Path, spec: dict[str, Any], extended: str, claim: str, remedy: str
+) -> None:
+    async with live.cluster(tmp_path) as home:
+        own = paths.of(paths.RESOURCE, "deviceclasses", "", live.GPU_CLASS)
+        await home.api.patch(own, {"spec": {"extendedResourceName": extended or None}})
+        await home.start(extended_resources="nvidia.com/gpu=gpu.muster.dev")
+        assert home.scheduler and home.scheduler.loop
+        quota = {"metadata": {"name": "team", "uid": "q"}, "spec": spec}
+        home.scheduler.loop.known.store["resourcequotas"]["default", "team"] = quota  # the server has no such kind
+        await home.create(live.pod("worker", claim=claim))
+        await home.bound("worker")
+        await asyncio.sleep(5)
+        said = [event["note"] for event in await test_verifier.told(home, "QuotaNotApplied", "ResourceQuota")]
+    assert [note.partition("; ")[2] for note in said] == ([f"limit {DEVICES} in {remedy}"] if remedy else [])
