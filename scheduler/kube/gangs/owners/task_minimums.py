@@ -160,12 +160,16 @@ def of_subgroups(
 
 
 def of_policies(
-    group: "batch_pod_groups.Group | _RayCluster", members: Sequence[pods.Pod], beside: Iterable[pods.Pod]
+    group: "batch_pod_groups.Group | _RayCluster",
+    members: Sequence[pods.Pod],
+    beside: Iterable[pods.Pod],
+    sheds: bool = False,
 ) -> Tasks:
     """Return the subgroups of a PodGroup of Volcano, and the tasks of its other pods.
 
     Needed are those that have started, then those that lack the fewest pods, until ``minSubGroups``, ``minTaskMember``
-    and ``minMember`` are reached.
+    and ``minMember`` are reached. A group that `sheds` needs only the first of its whole subgroups for having started: the
+    others may leave for another gang.
 
     Raises
     ------
@@ -193,7 +197,12 @@ def of_policies(
 
     in_turn = sorted(policies, key=order)
     for name in in_turn:
-        if name in started or wanted[policies[name]] > 0 or tasks[task_of[name]] > others[task_of[name]]:
+        spare = sheds and needed and has[name] >= policies[name].size
+        if (
+            (name in started and not spare)
+            or wanted[policies[name]] > 0
+            or tasks[task_of[name]] > others[task_of[name]]
+        ):
             take(name, policies[name].size)
             wanted[policies[name]] -= 1
     for name in tuple(needed):  # a subgroup may have more pods than its size
@@ -236,7 +245,7 @@ def of_ray(members: Sequence[pods.Pod], least: int) -> Tasks | None:
     hosts = _ray_hosts(living)
     covered = sum(hosts.get(name, 1) for name in needed) <= least
     if hosts:
-        replicas = of_policies(_RayCluster(least, hosts, needed if covered else set()), members, ())
+        replicas = of_policies(_RayCluster(least, hosts, needed if covered else set()), members, (), sheds=True)
         return replace(replicas, noun="replica", nouns=dict.fromkeys(replicas.nouns, "worker group"))
     workers = {_ray_group(pod) for pod in living if pod.labels.get(marks.RAY_NODE) == "worker"}
     return Tasks("worker group", dict.fromkeys(needed, 1), _ray_group) if covered and len(workers) > 1 else None

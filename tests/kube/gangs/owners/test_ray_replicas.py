@@ -10,6 +10,7 @@ from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.gangs.owners import task_minimums
 from tests.kube.days import test_later_runs, towns
 from tests.kube.gangs import bodies
+from tests.kube.tracking.groups import job, running
 from tests.kube.views.test_batch_pod_groups import SIGS, STORAGE, VOLCANO, group, make, marked, needed, serve, started
 
 
@@ -69,3 +70,21 @@ def test_replicas_come_and_go_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         assert started(town) in ("bbh", "cch")
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+
+
+@pytest.mark.parametrize("least", [1, 3])
+def test_a_cluster_gives_up_a_replica_above_its_sum(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, least: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        town.create(STORAGE[SIGS], {"metadata": {"name": "g"}, "spec": {"minMember": least}})
+        for names in (("h", "b0", "b1"), ("a0", "a1")):
+            for name in names:
+                make(town, name, ray(SIGS, name))
+            await asyncio.sleep(40)
+        assert started(town) == "aabbh"
+        await job(town, "urgent", priority=100)
+        await asyncio.sleep(60)
+        assert started(town) in ("aah", "bbh") and running(town, "urgent")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=5", preempt="execute")
