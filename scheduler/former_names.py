@@ -433,7 +433,10 @@ NAMES: dict[str, dict[str, str]] = {
         "of_role(told)": "pod_notes",
         "same(one)": "first",
     },
-    "scheduler.kube.kueue_admission.admission_check": {"Desk": "CheckedWorkloads"},
+    "scheduler.kube.kueue_admission.admission_check": {
+        "Desk": "CheckedWorkloads",
+        "HOLD_S": "scheduler.kube.reports.reservation_answer.HOLD_S",
+    },
     "scheduler.kube.kueue_admission.check_controller": {
         "AGAIN_S": "scheduler.former_calls.CHECK_AGAIN_S",
         "KINDS": "scheduler.kube.cluster.world.KUEUE_KINDS",
