@@ -48,6 +48,8 @@ def test_a_new_leader_does_not_say_that_pods_which_end_were_never_released(lived
         for pod in town.pods("w"):
             town.delete("pods", pod["metadata"]["name"])
         await town.restart()
+        assert not said(town, "sigs-podgroup-w")
+        await asyncio.sleep(12)  # as long as the leader before would have waited for new pods
         assert "being deleted" in said(town, "sigs-podgroup-w")
 
     lived(play)
