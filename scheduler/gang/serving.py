@@ -379,12 +379,15 @@ class Service:
     def _take_soon(self, entry: queues.Waiting, gang: gangs.Gang) -> bool:
         """Give a gang the places that pods still have which end now, if less important gangs wait; return whether it got them.
 
-        Those would take each part that gets free before the rest, and be evicted for it then.
+        Those would take each part that gets free before the rest, and be evicted for it then. So would elastic gangs that
+        run: the machine is not told of their pods that wait.
         """
         state = self.state
         if state.config.edition <= 10 or not state.config.preempt:
             return False
-        if not any(other.gang.priority < gang.priority for other in state.queue.waiting.values()):
+        waiting = (other.gang for other in state.queue.waiting.values())
+        elastic = (other.gang for other in state.held if other.gang.min_member) if state.config.edition > 13 else ()
+        if not any(other.priority < gang.priority for other in itertools.chain(waiting, elastic)):
             return False
         answer = separate_roles.place(state.search.on(state.open_soon(gang)), gang, state.held)
         if isinstance(answer, reasons.Rejection):

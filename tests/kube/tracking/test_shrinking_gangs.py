@@ -11,6 +11,7 @@ from scheduler.kube.tracking import history
 from scheduler.model import names
 from scheduler.record import gang_records, replays
 from tests.kube import live
+from tests.kube.days import test_later_runs, towns
 from tests.kube.loop.test_kinds_live import SIGS, install
 from tests.kube.loop.test_verifier import told
 
@@ -109,3 +110,32 @@ async def test_a_pod_that_is_given_up_comes_back_where_there_is_other_room(tmp_p
     assert record is not None
     said = [history.text(effect) for step in record.steps for effect in step.follows]
     assert any("the gang runs on with 3 pods" in text for text in said)
+
+
+def test_a_gang_does_not_grow_into_what_it_has_given_up_when_the_leader_changes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its pods end one after the other, and the new leader does not know for whom."""
+
+    def running(town: towns.Town, gang: str) -> set[str]:
+        bound = (pod["metadata"] for pod in town.pods(gang) if pod["spec"].get("nodeName"))
+        return {pod["name"] for pod in bound if "deletionTimestamp" not in pod}
+
+    async def play(town: towns.Town) -> None:
+        town.submit(towns.Gang("low", "job", 7, 8, least=3))
+        await asyncio.sleep(40)
+        before = running(town, "low")
+        for name in before:
+            town.patch("pods", name, {"metadata": {"finalizers": [towns.SLOW]}})
+        town.submit(towns.Gang("high", "bare", 2, 8, priority=100))
+        await asyncio.sleep(1)
+        staying = running(town, "low")
+        assert (len(before), len(staying)) == (5, 3)
+        await town.restart()
+        for name in sorted(before - staying):
+            await asyncio.sleep(20)
+            town.patch("pods", name, {"metadata": {"finalizers": None}})
+        await asyncio.sleep(20)
+        assert running(town, "low") == staying and len(running(town, "high")) == 2
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=5", preempt="execute")
