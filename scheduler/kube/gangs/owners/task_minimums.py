@@ -196,6 +196,9 @@ def of_policies(
         tasks[task_of[name]] -= count
 
     in_turn = sorted(policies, key=order)
+    if sheds:  # one of which only a part runs is of no use, so it leaves first
+        waiting = {of(pod) for pod in there if not _has_started(pod)}
+        in_turn.sort(key=lambda name: name in waiting)
     for name in in_turn:
         spare = sheds and needed and has[name] >= policies[name].size
         if (

@@ -88,3 +88,25 @@ def test_a_cluster_gives_up_a_replica_above_its_sum(
         assert started(town) in ("aah", "bbh") and running(town, "urgent")
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=5", preempt="execute")
+
+
+@pytest.mark.parametrize("half", ["a", "c"])
+def test_half_a_replica_that_an_earlier_release_has_started_leaves_before_a_whole_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, half: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        town.create(STORAGE[SIGS], {"metadata": {"name": "g"}, "spec": {"minMember": 3}})
+        with monkeypatch.context() as earlier:
+            earlier.setattr(task_minimums, "_ray_hosts", lambda _: {})
+            for names in (("h", "b0", "b1"), (f"{half}0", f"{half}1")):
+                for name in names:
+                    make(town, name, ray(SIGS, name))
+                await asyncio.sleep(40)
+        assert sorted(started(town)) == sorted(f"bbh{half}")
+        await town.restart()
+        await asyncio.sleep(40)
+        await job(town, "urgent", priority=100)
+        await asyncio.sleep(60)
+        assert started(town) == "bbh" and running(town, "urgent")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
