@@ -48,6 +48,10 @@ YUNIKORN_QUEUE = "yunikorn.apache.org/queue"
 KAI_PREEMPTIBILITY, VOLCANO_PREEMPTABLE = "kai.scheduler/preemptibility", "volcano.sh/preemptable"
 BATCH_WISHES = (KAI_QUEUE, VOLCANO_QUEUE, KAI_PREEMPTIBILITY, VOLCANO_PREEMPTABLE)
 """The labels and annotations for KAI and Volcano that Muster follows."""
+KAI_SHARES = ("gpu-fraction", "gpu-memory")
+"""Annotations by which a pod asks KAI for a part of a GPU. Such a pod names no resource and no claim."""
+KAI_SCHEDULERS = ("kai-scheduler", "runai-scheduler")
+"""The schedulers that read them."""
 
 GROUPED = frozenset(
     {GANG_NAME, JOBSET_NAME, SIGS_GROUP, TASK_GROUP, TASK_GROUPS, KAI_GROUP, *VOLCANO_GROUPS, *COUNTED_GROUPS}

@@ -17,7 +17,7 @@ from typing import Any, Protocol
 
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.model import names
-from scheduler.model.annotations import Contradiction, misspelt, read, unread
+from scheduler.model.annotations import Contradiction, misspelt, read, unread, unread_shares
 from scheduler.web import review
 from scheduler.web.extender_api import messages
 from scheduler.web.pod_rules import (
@@ -166,6 +166,8 @@ def decided(known: ClusterLookup, body: bytes | bytearray, trace: Trace = untrac
     verdict = judged(known, asked.namespace, pod, whole, trace)
     if verdict.denied:
         return review.denied(asked.uid, verdict.denied), verdict
+    if shares := unread_shares(pod.metadata.annotations or {}, pod.spec.scheduler_name):
+        verdict = replace(verdict, warnings=(*shares, *verdict.warnings))
     return review.allowed(asked.uid, (*patch, *verdict.patch), verdict.warnings), verdict
 
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from scheduler import job_fields
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.model import names
-from scheduler.model.annotations import Contradiction, misspelt, read, unread
+from scheduler.model.annotations import Contradiction, misspelt, read, unread, unread_shares
 from scheduler.web import admission, review
 from scheduler.web.pod_rules import idle_annotations
 
@@ -63,7 +63,13 @@ def decided(body: bytes | bytearray) -> tuple[bytes, admission.AdmissionVerdict]
     )
     advice = dict.fromkeys(_advice(item)) if new and asked.kind.kind in JOBS else ()
     lost = _lost_marks(item) if asked.kind.kind in UNWATCHED else ()
-    warnings = (*problems, *unread_notes, *lost, *advice)  # to refuse a change may keep a controller from its work
+    shares = dict.fromkeys(
+        text
+        for pod in _templates(item, "", {})
+        for text in unread_shares(pod.annotations, pod.spec.get("schedulerName"))
+    )
+    # To refuse a change may keep a controller from its work.
+    warnings = (*problems, *shares, *unread_notes, *lost, *advice)
     return review.allowed(asked.uid, (), warnings), admission.AdmissionVerdict(warnings=warnings)
 
 

@@ -56,6 +56,7 @@ class Spec(msgspec.Struct, rename="camel"):
     init_containers: list[messages.Container] | None = None
     scheduling_gates: list[Gate] | None = None
     resource_claims: list[messages.PodClaim] | None = None
+    scheduler_name: str | None = None
 
 
 class Pod(msgspec.Struct):

@@ -16,6 +16,7 @@ def unread(known: world.World, workload: observed_gangs.ObservedGang) -> list[st
     """Return a sentence for each annotation of the gang's pods and owners that is not read."""
     members = [member.pod for member in workload.members]
     texts = {text for notes in annotations_of(known, workload) for text in annotations.unread(notes)}
+    texts.update(text for pod in members for text in annotations.unread_shares(pod.annotations, pod.scheduler))
     return sorted(
         texts.union(
             served_pools.unread(members, known), marked_groups.unread(workload, gang_views.GangView(known).object)

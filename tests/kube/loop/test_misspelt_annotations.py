@@ -47,3 +47,19 @@ async def test_the_annotation_that_was_meant_is_named(tmp_path: Path) -> None:
         assert said.pop("alone").startswith("scheduling.k8s.io/group-name makes no gang for Muster")
         for note in said.values():
             assert f"did you mean {names.REQUIRED_LEVEL}?" in note
+
+
+async def test_a_pod_that_asks_for_a_share_in_the_words_of_kai_is_told_that_its_claim_counts(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await home.start()
+        pod = live.pod("half", claim="one")
+        pod["metadata"]["annotations"] = {"gpu-fraction": "0.5"}
+        await home.create(pod)
+        await home.bound("half")
+
+        async def notes() -> list[str]:
+            events, _ = await home.api.list(paths.of("events.k8s.io/v1", "events", "default"))
+            return [event["note"] for event in events if event["reason"] == "AnnotationNotRead"]
+
+        [note] = await home.until(notes)
+        assert note.startswith("annotation gpu-fraction gives no share of a GPU without KAI")
