@@ -168,8 +168,8 @@ def of_policies(
     """Return the subgroups of a PodGroup of Volcano, and the tasks of its other pods.
 
     Needed are those that have started, then those that lack the fewest pods, until ``minSubGroups``, ``minTaskMember``
-    and ``minMember`` are reached. A group that `sheds` needs only the first of its whole subgroups for having started: the
-    others may leave for another gang.
+    and ``minMember`` are reached. A group that `sheds` needs no whole subgroup just for having started: it may leave for
+    another gang.
 
     Raises
     ------
@@ -200,7 +200,7 @@ def of_policies(
         waiting = {of(pod) for pod in there if not _has_started(pod)}
         in_turn.sort(key=lambda name: name in waiting)
     for name in in_turn:
-        spare = sheds and needed and has[name] >= policies[name].size
+        spare = sheds and has[name] >= policies[name].size
         if (
             (name in started and not spare)
             or wanted[policies[name]] > 0

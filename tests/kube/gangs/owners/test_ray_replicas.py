@@ -110,3 +110,20 @@ def test_half_a_replica_that_an_earlier_release_has_started_leaves_before_a_whol
         assert started(town) == "bbh" and running(town, "urgent")
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+
+
+@pytest.mark.parametrize(("pods", "stay"), [("h a0 a1", "h"), ("h s0 a0 a1", "hs")])
+def test_the_last_replica_leaves_before_the_head(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pods: str, stay: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        town.create(STORAGE[SIGS], {"metadata": {"name": "g"}, "spec": {"minMember": 1}})
+        for name in pods.split():
+            make(town, name, ray(SIGS, name))
+        await asyncio.sleep(40)
+        assert started(town) == f"aa{stay}"
+        town.submit(towns.Gang("urgent", "bare", 2, 8, priority=100))
+        await asyncio.sleep(60)
+        assert started(town) == stay and running(town, "urgent")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={len(pods.split())}", preempt="execute")
