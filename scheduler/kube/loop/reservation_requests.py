@@ -4,7 +4,8 @@ import math
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 
-from scheduler.gang import events, replacements
+from scheduler.gang import events, replacements, serving
+from scheduler.gang.node_choice import growing_gangs
 from scheduler.kube.cluster import mirror
 from scheduler.kube.gangs import identities, observed_gangs
 from scheduler.kube.loop import decisions, gang_updates, patience, room_search
@@ -264,7 +265,11 @@ class ReservationRequests:
         answer = replacements.fill(
             machine.open_to(asked), machine.asked(asked), kept, machine.scoring, machine.tiers, chosen
         )
-        return answer if isinstance(answer, reasons.Rejection) else None
+        if not isinstance(answer, reasons.Rejection):
+            return None
+        if machine.foreign.ending and growing_gangs.Growth(machine, asked, tuple(kept)).is_possible_soon():
+            return replace(answer, detail="; ".join(filter(None, (answer.detail, serving.ENDING))))
+        return answer
 
     def _withdraw(self, gang: tracked_gangs.TrackedGang, now: float, keep_record: bool = False) -> None:
         """Keep nothing for a gang without pods any more; one with pods is looked at as any other.

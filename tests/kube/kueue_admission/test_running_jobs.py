@@ -103,6 +103,36 @@ async def test_the_room_of_a_job_that_kueue_has_evicted_is_waited_for(
     assert not any("deletionTimestamp" in pod["metadata"] for pod in (await home.pods()).values())
 
 
+@pytest.mark.parametrize("leaving", [1, 2])
+async def test_a_job_that_grows_waits_for_pods_that_end(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch, leaving: int
+) -> None:
+    """Kueue has preempted another Job for the next Workload of an elastic one; one pod less would be too little."""
+    monkeypatch.setattr(reservation_answer, "RETRY_S", (1.5, 600))
+    await home.start()
+    await runs(home, "minor", 2)
+    await runs(home, "ring", 2)
+    await home.api.patch(paths.of("batch/v1", "jobs", "default", "minor"), {"spec": {"suspend": True}})
+    ending = [paths.of("v1", "pods", "default", f"minor-{index}") for index in range(leaving)]
+    for pod in ending:
+        await home.api.delete(pod, grace_s=live.LONG_S)
+    await test_kueue_whole.evict(home, "minor")
+    await home.api.patch(JOB, {"spec": {"parallelism": 4, "completions": 4}})
+    first = await home.api.get(test_kueue_whole.workload_path("ring"))
+    metadata = {"name": "job-larger", "ownerReferences": first["metadata"]["ownerReferences"]}
+    spec = first["spec"] | {"podSets": [first["spec"]["podSets"][0] | {"count": 4}]}
+    larger = {"apiVersion": first["apiVersion"], "kind": "Workload", "metadata": metadata, "spec": spec}
+    await home.api.create(paths.of(first["apiVersion"], "workloads", "default"), larger)
+    await test_kueue_whole.admit(home, "larger", 4)
+    assert await test_kueue_whole.says(home, "larger", "no room for 2 more") == "Pending"
+    message = (await test_kueue_whole.state(home, "larger", "Pending"))["message"]
+    assert ("being deleted still hold enough" in message) == (leaving == 2)
+    if leaving == 2:
+        for pod in ending:
+            await home.api.delete(pod, grace_s=0)
+        await test_kueue_whole.state(home, "larger", "Ready")
+
+
 async def test_a_run_that_was_suspended_says_nothing_of_later_ones(home: live.Cluster) -> None:
     await home.start()
     await runs(home, "ring", 1)
