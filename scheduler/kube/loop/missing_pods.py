@@ -68,7 +68,10 @@ class MissingPods:
                 full = "" if gang.growth else used_quotas.in_the_way(self.core.view, gang.workload)
                 small = full and used_quotas.too_small(self.core.view, gang.workload)
                 quota = full and f"; {small or f'{full}; raise it, or wait until others end'}"
-                self.core.executor.say_short(gang, text + quota + overdue + self.blocked_names(gang))
+                cause = quota + overdue + self.blocked_names(gang)
+                if not cause and gang.workload.missing and group_minimums.count_new(gang):
+                    cause = group_minimums.remedy(gang)
+                self.core.executor.say_short(gang, text + cause)
         else:
             self.core.registry.look_at(gang, said_at)
         if (keeps or waits) and kept_s and not over:

@@ -236,7 +236,7 @@ class GangReports:
         untold = self._quiet.pop((key, word), None)
         if untold is not None:
             gang, reason, text = untold
-            if gang.said == text:
+            if gang.said == text and not _has_stopped(gang, text):
                 self._record_seldom(gang, reason, word, text)
 
     def say_growth(self, gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None) -> None:
@@ -427,6 +427,12 @@ async def insist(name: str, job: Callable[[], Coroutine[Any, Any, None]], holds:
         await asyncio.sleep(AGAIN_S)
         if not holds():
             return
+
+
+def _has_stopped(gang: tracked_gangs.TrackedGang, text: str) -> bool:
+    """Return whether a gang that was said to run has no pod on a node any more: its status follows only after a while."""
+    living = (member.pod for member in gang.workload.members if not member.pod.gone)
+    return text.startswith("the gang runs") and not any(pod.node for pod in living)
 
 
 def _is_news(gang: tracked_gangs.TrackedGang, text: str) -> bool:

@@ -82,6 +82,46 @@ def test_pods_that_wait_for_a_stale_minimum_are_told_so(tmp_path: Path, monkeypa
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
+def test_a_group_that_is_resumed_below_its_minimum_is_told_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """KubeRay leaves `minMember` as it was. The pods come while the devices of the last ones are still kept."""
+
+    async def play(town: towns.Town) -> None:
+        group = Gang("group", "group", 3, 8)
+        town.submit(group)
+        await asyncio.sleep(5)
+        for pod in town.pods("group"):
+            town.delete("pods", pod["metadata"]["name"])
+        town._make(group)
+        await asyncio.sleep(15)
+        text = truths.records(town)["sigs-podgroup-group"][2]
+        assert "are kept for the next pod" in text and "lower spec.minMember of PodGroup default/group" in text
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+@pytest.mark.parametrize("stops", [False, True])
+def test_a_late_event_says_only_of_a_group_with_pods_that_it_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stops: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        group = Gang("group", "group", 3, 8)
+        town.submit(group)
+        await asyncio.sleep(5)
+        town.delete("pods", town.pods("group")[0]["metadata"]["name"])
+        await asyncio.sleep(30)
+        town.delete("pods", town.pods("group")[0]["metadata"]["name"])
+        await asyncio.sleep(95)
+        assert "runs with 1 of 3" in truths.records(town)["sigs-podgroup-group"][2]
+        assert "runs with" not in said(town, "group", "GangIncomplete")
+        if stops:
+            town.delete("pods", town.pods("group")[0]["metadata"]["name"])
+            town._make(group)
+        await asyncio.sleep(8)
+        assert ("runs with 1 of 3" in said(town, "group", "GangIncomplete")) != stops
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
 @pytest.mark.parametrize(("least", "phase"), [(1, "Failed"), (2, "Succeeded")])
 def test_nothing_is_kept_for_a_pod_that_is_not_needed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, least: int, phase: str
