@@ -212,7 +212,7 @@ def test_what_was_wrong_once_is_well(day: days.Day) -> None:
     assert not days.wrongs(day)
 
 
-@pytest.mark.parametrize("seed", [1, 2, 5, 1001])
+@pytest.mark.parametrize("seed", [1, 2, 5, 749, 1001])
 def test_a_random_day(seed: int) -> None:
     """``python -m tests.kube.days SEED`` finds the fewest steps that show a fault."""
     day = days.of(seed)

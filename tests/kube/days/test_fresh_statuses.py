@@ -8,6 +8,7 @@ from scheduler.kube.explainer import explain_gangs
 from scheduler.kube.reports import gang_statuses
 from tests.kube import live
 from tests.kube.days import clocks, days, steps, towns, truths
+from tests.testbed.embedded import controllers
 
 
 @pytest.mark.parametrize(
@@ -24,6 +25,7 @@ async def test_a_gang_that_lacks_a_part_is_not_said_to_lack_room(loss, words, tm
         await asyncio.sleep(30)
         town.submit(towns.Gang("late", "bare", 2, 8, 1000))
         await asyncio.sleep(30)
+        monkeypatch.setattr(controllers.Controllers, "_make_claims", lambda *_: None)  # as when a quota refuses them
         steps.take(town, loss)
         await asyncio.sleep(30)
         assert words in truths.records(town)["gang-late"][2]

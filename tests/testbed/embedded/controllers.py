@@ -94,9 +94,7 @@ class Controllers:
 
     def _claims(self, change: Change) -> None:
         if change.storage == "pods":
-            pod = self._now(change)
-            if pod is not None and not pod["metadata"].get("deletionTimestamp") and _phase(pod) not in DONE:
-                self._make_claims(pod)
+            self._make_claims(self._now(change))
             last = change.last
             if change.after is None or _phase(last) in DONE:
                 self._release(last)
@@ -104,12 +102,17 @@ class Controllers:
             claim = self._now(change)
             if claim is not None and claim["metadata"].get("deletionTimestamp"):
                 self._end_claim(claim)
+            for owner in change.last["metadata"].get("ownerReferences") or () if claim is None else ():
+                self._make_claims(self.store.get("pods", change.key[0], owner["name"]))
         elif change.storage == "resourceclaimtemplates.resource.k8s.io" and change.before is None:
             for key, pod in list(self.store.of("pods").items()):
                 if key[0] == change.key[0]:
                     self._make_claims(pod)
 
-    def _make_claims(self, pod: JsonDict) -> None:
+    def _make_claims(self, pod: JsonDict | None) -> None:
+        """Make the claims that a pod lacks; one that was deleted is made again, under another name."""
+        if pod is None or pod["metadata"].get("deletionTimestamp") or _phase(pod) in DONE:
+            return
         meta = pod["metadata"]
         made = {
             status["name"]: status.get("resourceClaimName")
@@ -119,7 +122,7 @@ class Controllers:
         for ref in pod["spec"].get("resourceClaims") or []:
             name = ref.get("resourceClaimTemplateName")
             template = name and self.store.get("resourceclaimtemplates.resource.k8s.io", meta["namespace"], name)
-            if template and ref["name"] not in changed:
+            if template and self.store.get(CLAIMS, meta["namespace"], changed.get(ref["name"]) or "") is None:
                 changed[ref["name"]] = self._make_claim(pod, ref["name"], template)
         if changed != made:
             statuses = [{"name": name, "resourceClaimName": claim} for name, claim in changed.items()]
