@@ -69,8 +69,17 @@ class ReservationRequests:
         if change.after is None or change.after.uid != change.before.uid or _has_ended(change.after):
             self._ended.add(change.before.uid)
             self.core.known.wake.set()
+        elif _asks_otherwise(change.before, change.after):
+            self._outdate(change.after.uid)
         elif self._obstacles and (change.after.true, change.after.checks) != (change.before.true, change.before.checks):
             self.core.known.wake.set()
+
+    def _outdate(self, reserver: str) -> None:
+        """Have the next turn say that the refusal of a Workload is an old one."""
+        for key, (uid, _) in self.core.declined.items():
+            if uid == reserver and key in self._unasked:
+                self._unasked[key] = 0.0
+        self.core.known.wake.set()
 
     def take(self, now: float) -> None:
         """Handle the requests for gangs without pods, and their ends."""
@@ -352,6 +361,16 @@ def _awaited_checks(workload: kueue.Workload | None) -> str:
     if workload is None or not workload.reserved or all(check.state != "Ready" for check in workload.checks):
         return ""
     return queued_groups.state(workload)
+
+
+def _asks_otherwise(before: kueue.Workload, after: kueue.Workload) -> bool:
+    """Return whether a Workload that waits for quota was given other pods or another priority.
+
+    Pod sets also change when their admission goes, which is no news.
+    """
+    if after.reserved or [each.flavors for each in before.podsets] != [each.flavors for each in after.podsets]:
+        return False
+    return (before.podsets, before.priority) != (after.podsets, after.priority)
 
 
 def _has_ended(workload: kueue.Workload) -> bool:

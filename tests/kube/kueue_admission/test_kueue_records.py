@@ -188,6 +188,34 @@ async def test_a_refusal_is_not_told_as_news_while_kueue_does_not_ask(
     await no_record(home)
 
 
+@pytest.mark.parametrize("what", ["count", "priority"])
+async def test_a_refusal_is_an_old_one_as_soon_as_the_workload_asks_for_something_else(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch, what: str
+) -> None:
+    """Whoever makes a job smaller would read that it lacks as much as before."""
+    monkeypatch.setattr(reservation_requests, "ASKS_AGAIN_S", 3600.0)
+    await declined(home)
+    [podset] = (await home.api.get(workload_path("ring")))["spec"]["podSets"]
+    spec = {"podSets": [podset | {"count": 2}]} if what == "count" else {"priority": 1000}
+    await home.api.patch(workload_path("ring"), {"spec": spec}, client.MERGE)
+    said = await home.until(status(home, "job-ring", "waits until Kueue asks for room again"))
+    assert "the last answer was" in str(said)
+
+
+async def test_a_refusal_of_a_part_of_a_job_stands_when_the_quota_goes(home: live.Cluster) -> None:
+    """Without its admission the Workload has its full count again, though nobody has changed it."""
+    await home.start()
+    await home.create(live.pod("other"))
+    await home.bound("other")
+    await job(home, "ring", 6)
+    await admit(home, "ring", 4)
+    await state(home, "ring", "Retry")
+    await evict(home, "ring")
+    loop = shell(home)
+    await until(lambda: loop.known.store[kueue.WORKLOADS]["default", "job-ring"].podsets[0].count == 6)
+    assert loop._reservations._unasked["default/job-ring"] > 0
+
+
 async def test_nothing_is_said_to_wait_for_kueue_whose_pods_were_all_deleted(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
