@@ -67,6 +67,9 @@ CONTESTED = resource_slices.DeviceTaint("muster.dev/other-driver", "", "NoSchedu
 PASSED = resource_slices.DeviceTaint("muster.dev/passthrough", "", "NoSchedule")
 """On GPUs that a claim has for a virtual machine: their driver withdraws them only when it has prepared that claim."""
 
+FLAWED = "its devices are not published whole"
+"""Start of why a node is closed whose slices can't be read: it counts with the devices that it had before."""
+
 WITHDRAWN = "its devices are not published any more"
 """Why a node is closed whose slices are all gone: its kubelet deletes those of a driver that is down."""
 
@@ -506,7 +509,7 @@ class Fleet:
         except (AttributeError, KeyError, TypeError, ValueError) as error:
             if last is None:
                 raise
-            self._gaps[node.name] = f"its devices are not published whole: {error}"
+            self._gaps[node.name] = f"{FLAWED}: {error}"
             return on_node(last, node, self._labels, opened)
         best = max(pools, key=lambda pool: len(pool.topology.gpus), default=plugged(node))
         if last is not None and not best.driver and not best.topology.gpus:
@@ -536,7 +539,13 @@ class Fleet:
             held = {key: uuid for key, uuid in held.items() if machine.uuid_of(key[1]) != uuid}
         if held:
             self.renamed[name] = held
-        moved = set(held.values())
+        # A partition that is gone from a GPU which keeps its name holds only its own slices.
+        partitioned = {(gpu.name, gpu.uuid) for gpu in machine.topology.gpus if gpu.mig_enabled}
+        moved = {
+            uuid
+            for (_, device), uuid in held.items()
+            if device == _whole_device(device) or (_whole_device(device), uuid) not in partitioned
+        }
         return [device for device in machine.devices() if machine.uuid_of(device) in moved]
 
     def _passed_through(self, machine: NodeDevices) -> list[str]:

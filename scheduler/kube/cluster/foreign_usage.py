@@ -18,7 +18,8 @@ from scheduler.kube.cluster import fleet
 from scheduler.kube.objects import claims, node_devices, pods
 from scheduler.model import node_admission, nodes
 from scheduler.model.claims import MILLI, AllocatedHolding, Allocation, Partition, partitions_of
-from scheduler.model.devices import WHOLE_GPU_MILLI
+from scheduler.model.devices import WHOLE_GPU_MILLI, Gpu
+from scheduler.model.machine_models import gpu_models
 from scheduler.model.resource_slices import extended_resources, nvidia_reader
 from scheduler.snapshot import snapshots
 
@@ -28,6 +29,9 @@ Taints = tuple[node_admission.Taint, ...]
 
 PARTITION = "-mig-"
 """In the name of a partition, after that of its GPU."""
+
+SLICES = 8
+"""No GPU has more memory slices."""
 
 DETACHING = "detaching"
 """Kind of the holders that are volumes which no pod of their node uses any more."""
@@ -397,21 +401,30 @@ def _further_shares(
 def unpublished(
     machine: node_devices.NodeDevices | None, rows: Iterable[Allocation]
 ) -> Iterator[tuple[str, snapshots.Grant]]:
-    """Yield by its name all that a GPU has to give, of which a partition is allocated that is published no more.
+    """Yield by the name of a GPU what may overlap its partitions that are allocated and published no more.
 
-    Only the published device told which part of the GPU it is, so any other may overlap it.
+    That is all of the GPU where the name of such a partition does not tell its memory slices.
     """
     if machine is None:
         return
     cut = {row.device for row in rows if row.driver == machine.driver and PARTITION in row.device}
-    parents = {name.partition(PARTITION)[0] for name in cut - machine.devices().keys()} if cut else set()
-    for gpu in (gpu for gpu in machine.topology.gpus if gpu.name in parents):
-        slices = functools.reduce(operator.or_, (part.slices for part in partitions_of(gpu)), 0)
+    lost = cut - machine.devices().keys() if cut else set()
+    for gpu in machine.topology.gpus if lost else ():
+        if not (own := [name for name in lost if name.partition(PARTITION)[0] == gpu.name]):
+            continue
         use = snapshots.Grant(0, mask=1 << gpu.index, pods=0)
-        yield (
-            gpu.name,
-            replace(use, partitions=((gpu.index, slices),)) if slices else replace(use, milli=WHOLE_GPU_MILLI),
-        )
+        offered = functools.reduce(operator.or_, (part.slices for part in partitions_of(gpu)), 0)
+        if not offered:
+            yield gpu.name, replace(use, milli=WHOLE_GPU_MILLI)
+        elif slices := offered & functools.reduce(operator.or_, (_slices_named(gpu, name) or offered for name in own)):
+            yield gpu.name, replace(use, partitions=((gpu.index, slices),))
+
+
+def _slices_named(gpu: Gpu, name: str) -> int:
+    """Return the slices of a partition by its name; 0 for a profile that neither the GPU nor its product is known to have."""
+    profiles = (*gpu.model.mig, *gpu_models.named(gpu.model.name).mig)
+    possible = (Partition(gpu, profile, start) for profile in profiles for start in range(SLICES))
+    return next((part.slices for part in possible if name in part.names), 0)
 
 
 def grant(machine: nodes.NodeTopology, held: AllocatedHolding) -> snapshots.Grant:

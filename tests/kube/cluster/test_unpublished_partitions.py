@@ -219,3 +219,42 @@ async def test_pods_run_on_when_a_gpu_in_use_is_lost(
         await home.api.delete(paths.of("v1", "pods", "default", "a"))
         await asyncio.sleep(60)
         assert await given() == [device["name"] for device in devices]
+
+
+@pytest.mark.parametrize("profile", ["1g.10gb", "2g.20gb"], ids=["others of its profile stay", "none stays"])
+@pytest.mark.parametrize("leader", ["the same", "a new one"])
+async def test_partitions_beside_one_that_is_published_no_more_are_given_out(
+    tmp_path: Path, profile: str, leader: str
+) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        [node] = await nodes(home)
+        for item in (await home.api.list(SLICES))[0]:
+            await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
+        theirs = live.device_class(DRIVER)
+        theirs["spec"]["selectors"] = [{"cel": {"expression": f"device.driver == '{DRIVER}'"}}]
+        await home.api.create(paths.of(paths.RESOURCE, "deviceclasses"), theirs)
+        faulty, others = partition(0, profile, 2), [partition(0, "1g.10gb", start) for start in (0, 4)]
+        for name, wanted in (("old", profile), ("new", "1g.10gb")):
+            text = f"device.attributes['{DRIVER}'].profile == '{wanted}'"
+            await home.create(live.template(name, 1, DRIVER, selectors=[{"cel": {"expression": text}}]))
+        pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
+        spec = {"driver": DRIVER, "nodeName": node, "pool": pool, "devices": [faulty]}
+        item = {"apiVersion": paths.RESOURCE, "kind": "ResourceSlice", "metadata": {"name": node}, "spec": spec}
+        await home.api.create(SLICES, item)
+        await home.start()
+        await home.create(live.pod("old", claim="old"))
+        await home.bound("old")
+        overlapping = partition(0, "1g.10gb", 3) if profile == "2g.20gb" else partition(0, "2g.20gb", 2)
+        change = {"devices": [*others, overlapping], "pool": {"generation": 2}}
+        if leader == "a new one":
+            await home.stop()
+        await home.api.patch(f"{SLICES}/{node}", {"spec": change})
+        if leader == "a new one":
+            await home.start()
+        await asyncio.sleep(5)
+        await home.create(*(live.pod(name, claim="new") for name in "abc"))
+        await asyncio.sleep(30)
+        given = sorted(device.partition("/")[2] for own in (await home.claims()).values() for device in own)
+        assert given == sorted(device["name"] for device in (faulty, *others))
+        await home.api.delete(paths.of("v1", "pods", "default", "old"), grace_s=0)
+        await home.bound(*("abc" if profile == "2g.20gb" else "ab"))
