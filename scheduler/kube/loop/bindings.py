@@ -38,7 +38,7 @@ class Bindings:
             return
         if gang.released_at is None:
             if not gang.said or gang.follows_bound:
-                self._say_bound(gang)
+                self._say_bound(gang, now)
             return
         released = {pod.uid: pod.node for pod in gang.plan.pods}
         waiting = [member.pod for member in gang.workload.members if member.pod.uid in released and not member.pod.node]
@@ -47,7 +47,7 @@ class Bindings:
         gang.strands([pod.uid for pod in pinned if self.core.compiled.closes(released[pod.uid], pod.nodes)], now)
         if not waiting:
             gang.bound()
-            self._say_bound(gang)
+            self._say_bound(gang, now)
         elif self._is_displaced(gang, waiting[0], now):
             self._plan_again(gang, waiting, now)
         elif lost := self._unattachable(gang, waiting, now):
@@ -59,7 +59,7 @@ class Bindings:
         else:
             self._wait(gang, waiting, now)
 
-    def _say_bound(self, gang: tracked_gangs.TrackedGang) -> None:
+    def _say_bound(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Say that all pods with devices are bound, unless a node or its driver is gone, and which others are refused."""
         if gang.key in self.core.registry.short:  # it was just said what the rest waits for
             return
@@ -67,6 +67,7 @@ class Bindings:
         refused = [pod for pod in members if messages.is_refused(pod) and not (pod.claims or pod.gone or pod.deleting)]
         bound = [member.pod for member in gang.workload.members if member.pod.node and not member.pod.gone]
         starting = (pod for pod in bound if pod.unprepared)
+        self.core.registry.look_at(gang, gang.prepares(now, patience.SANDBOX_S))
         nodes = {pod.node: self.core.known.live.node(pod.node) for pod in bound}
         if absent := sorted(name for name, node in nodes.items() if node is not None and node.absent):
             self.core.executor.say_short(gang, messages.absent(absent, self.core.known.store.missing_s))
@@ -77,6 +78,8 @@ class Bindings:
         elif stalled := [pod for pod in bound if pod.stalled]:
             say = self.core.executor.say_short if len(stalled) < len(bound) else self.core.executor.say_not_started
             say(gang, _stalled(stalled))
+        elif slow := [pod for pod in bound if pod.preparing and _is_slow(gang, pod, now)]:
+            self.core.executor.say_short(gang, messages.without_sandbox(slow, patience.SANDBOX_S))
         elif refused:
             self.core.executor.say_not_bound_yet(gang, messages.runs_without(refused))
         else:
@@ -244,6 +247,11 @@ class Bindings:
         members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
         lacks = pod_quorums.lacking(waiting, members, self.core.view.object)
         return f"{messages.unbound_count(waiting)}: they wait for {lacks}" if lacks else ""
+
+
+def _is_slow(gang: tracked_gangs.TrackedGang, pod: pods.Pod, now: float) -> bool:
+    """Return whether a bound pod should have its sandbox by now."""
+    return gang.preparing_since.get(pod.uid, now) + patience.SANDBOX_S <= now
 
 
 def _stalled(stalled: list[pods.Pod]) -> str:

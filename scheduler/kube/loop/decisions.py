@@ -350,7 +350,7 @@ class Decisions:
                 gang.refused(node_demand.would_end(rejection, self.compiled.topology.tree), now)
                 gang.rejected()
                 self.places.leave(gang.key)
-                left_out = "" if rejection.reason is reasons.Reason.QUOTA else messages.left_out(self.compiled)
+                left_out = "" if rejection.reason is reasons.Reason.QUOTA else messages.unread(self.compiled)
                 rejection = shared_claims.restated(rejection, [each.pod for each in gang.workload.members], self.known)
                 advice = self._advice(gang, rejection)
                 self.executor.say_rejected(gang, rejection, left_out + advice)

@@ -14,6 +14,10 @@ OWNER_S = 660.0
 """Devices are kept so long for a pod that its owner recreates: the longest pause of the Job controller is 10 minutes."""
 
 
+SANDBOX_S = 120.0
+"""A kubelet has mounted the volumes of a bound pod and had its devices prepared after this, if all goes well."""
+
+
 REMAKE_S = 20.0
 """An owner that does not pause has made the next pods of an evicted gang so long after the last one is gone."""
 

@@ -2,7 +2,7 @@
 
 import functools
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, TypedDict
 
 import msgspec
@@ -13,7 +13,9 @@ from scheduler.model import gangs, names, node_admission
 
 FINISHED = ("Succeeded", "Failed")
 
-PROGRESS = ("phase", "started", "ready", "prepared")
+SANDBOX = "PodReadyToStartContainers"
+
+PROGRESS = ("phase", "started", "ready", "prepared", "preparing")
 """Fields of a `Pod` that change while its containers start."""
 
 UNPULLED = (
@@ -126,6 +128,8 @@ class Pod:
         The reason of its condition ``DisruptionTarget``, whoever wrote it; "" without one.
     prepared : bool
         Whether its kubelet has made its sandbox, which it does after the drivers have prepared the devices.
+    preparing : bool
+        Whether its kubelet says that it has not made that sandbox; read of pods with claims only.
     loose_rules : tuple of Balance
         What its `shared_rules` are if it gets no pin; () where a pin changes nothing.
     stalled : str
@@ -183,6 +187,7 @@ class Pod:
     spreads_of_others: tuple[tuple[gangs.Balance, pod_spreading.AffinityTerm], ...] = ()
     disrupted: str = ""
     prepared: bool = False
+    preparing: bool = field(default=False, kw_only=True)
     loose_rules: tuple[gangs.Balance, ...] = ()
     stalled: str = ""
     retained: bool = False
@@ -291,7 +296,8 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         ended=_ended(status) if status.get("phase") == "Succeeded" else "",
         evicted=_evicted(status),
         disrupted=_true(status, names.DISRUPTED).get("reason") or "",
-        prepared=bool(spec.get("resourceClaims") and _true(status, "PodReadyToStartContainers")),
+        prepared=bool(spec.get("resourceClaims") and _true(status, SANDBOX)),
+        preparing=bool(spec.get("resourceClaims")) and _is_false(status, SANDBOX),
         stalled=_stalled(status) if spec.get("resourceClaims") and "deletionTimestamp" not in metadata else "",
         ready=not spec.get("resourceClaims") or _is_ready(status),
         unbound="" if spec.get("nodeName") else _unbound(status),
@@ -332,9 +338,9 @@ def can_wait(item: JsonObject) -> bool:
 
 def _rules(metadata: JsonObject, spec: JsonObject) -> Mapping[str, Any]:
     """Return the fields of a `Pod` that say where it may run."""
-    rules = {field: spec[field] for field in RULES if field in spec}
+    rules = {key: spec[key] for key in RULES if key in spec}
     compared = ("namespace", "labels") if "affinity" in spec or "topologySpreadConstraints" in spec else ()
-    own = {field: metadata[field] for field in compared if field in metadata}
+    own = {key: metadata[key] for key in compared if key in metadata}
     return _read_rules(msgspec.json.encode((own, rules)), _planned(metadata, spec))
 
 
@@ -419,6 +425,11 @@ def _true(status: JsonObject, kind: str) -> JsonObject:
     """Return a condition that holds; empty for one that does not."""
     conditions = status.get("conditions") or ()
     return next((each for each in conditions if each["type"] == kind and each["status"] == "True"), {})
+
+
+def _is_false(status: JsonObject, kind: str) -> bool:
+    """Return whether a condition is there and does not hold."""
+    return any(each["type"] == kind and each["status"] == "False" for each in status.get("conditions") or ())
 
 
 def controller(metadata: JsonObject) -> Owner:

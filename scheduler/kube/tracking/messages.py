@@ -240,6 +240,12 @@ def left_out(compiled: fleet.Compiled) -> str:
     return f"; nodes that are left out: {listed}" if listed else ""
 
 
+def unread(compiled: fleet.Compiled) -> str:
+    """Say which nodes may have other devices than Muster counts, and why; "" for none."""
+    flawed = [(node, reason) for node, reason in compiled.closed.items() if reason.startswith(fleet.FLAWED)]
+    return (f"; nodes with GPUs that take nothing new: {_counted(flawed)}" if flawed else "") + left_out(compiled)
+
+
 def _counted(why: list[tuple[str, str]]) -> str:
     """Count nodes, or GPUs by their nodes, for each reason, and name the first nodes."""
     said = []
@@ -396,6 +402,16 @@ def driverless(waiting: list[pods.Pod], patience_s: float) -> str:
     if all(pod.replaceable for pod in waiting):
         remedy = f"or such pods are replaced after {patience_s:.0f} s"
     return f"{NO_DRIVER} {nodes}, where {stuck}: start the driver there, {remedy}"
+
+
+def without_sandbox(waiting: list[pods.Pod], after_s: float) -> str:
+    """Say which bound pods their kubelets have not begun to start, for a cause that only their Events tell."""
+    nodes, which = _some(sorted({pod.node for pod in waiting})), _some([pod.name for pod in waiting])
+    count = reasons.counted(len(waiting), "pod is bound and has", "pods are bound and have")
+    causes = (
+        "the kubelet's Events say why, such as FailedPrepareDynamicResources where a driver is down, or FailedMount"
+    )
+    return f"{count} not started after {after_s:.0f} s, {which} on {nodes}: {causes}; the gang keeps its devices"
 
 
 def vanished(kept_s: float) -> str:

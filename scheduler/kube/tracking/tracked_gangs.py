@@ -121,6 +121,8 @@ class TrackedGang:
         Since when bound pods of it wait for the driver of their node; infinite while none does.
     stranded_since : dict of UID to float
         Since when the nodes are closed to which released pods of it are pinned.
+    preparing_since : dict of UID to float
+        Since when bound pods of it are known to lack their sandboxes.
     nodeless : frozenset of str
         UIDs of the pods that it has lost with their nodes, and that may come back with these.
     reason, offer
@@ -168,6 +170,7 @@ class TrackedGang:
     driverless_since: float = math.inf
     nodeless: frozenset[str] = field(default=frozenset(), kw_only=True)
     stranded_since: dict[str, float] = field(default_factory=dict)
+    preparing_since: dict[str, float] = field(default_factory=dict, kw_only=True)
     last_pod: pods.Pod | None = field(default=None, kw_only=True)
 
     @property
@@ -312,6 +315,13 @@ class TrackedGang:
     def strands(self, uids: list[str], now: float) -> None:
         """Take note of which released pods are pinned to closed nodes."""
         self.stranded_since = {uid: self.stranded_since.get(uid, now) for uid in uids}
+
+    def prepares(self, now: float, patience_s: float) -> float:
+        """Take note of which bound pods lack their sandboxes; return when the next one has done so for too long."""
+        lacking = (each.pod.uid for each in self.workload.members if each.pod.unprepared)
+        self.preparing_since = {uid: self.preparing_since.get(uid, now) for uid in lacking}
+        due = (since + patience_s for since in self.preparing_since.values())
+        return min((at for at in due if at > now), default=math.inf)
 
     def vanishes(self, now: float) -> float:
         """No pod is left; return since when."""

@@ -357,3 +357,30 @@ def test_a_pod_that_only_an_ending_one_ties_is_told_to_wait(tmp_path: Path, monk
         assert "delete those" not in said
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_a_pod_that_gets_no_sandbox_is_named_until_it_has_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The slices of a driver that is down may stay, so nothing else shows that the pod can't start."""
+    kubelet = towns.Town._kubelet
+
+    def hold(town: towns.Town, pod: dict[str, Any]) -> None:
+        if pod["metadata"]["name"] != "train-1":
+            kubelet(town, pod)
+
+    async def play(town: towns.Town) -> None:
+        async def reported(status: str, seconds: float) -> str:
+            conditions = [{"type": "PodReadyToStartContainers", "status": status}]
+            town.patch("pods", "train-1", {"status": {"conditions": conditions}}, "status")
+            await asyncio.sleep(seconds)
+            return truths.records(town)["job-train"][2]
+
+        town.submit(Gang("train", "job", 2, 8))
+        await asyncio.sleep(15)
+        node = truths.seen(town)["train-1"].node
+        assert not await reported("False", 80)
+        assert f"not started after 120 s, train-1 on {node}" in await reported("False", 500)
+        assert truths.seen(town)["train-1"].node == node
+        assert not await reported("True", 5)
+
+    monkeypatch.setattr(towns.Town, "_kubelet", hold)
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")

@@ -101,7 +101,7 @@ class IncompleteGangs:
             if gang.reserver:
                 self.core.answers[gang.key] = reservation_answer.Wait(gang.said)
             return
-        left_out = messages.left_out(self.core.compiled) if needs.UNSUITED in problem else ""  # these may have some
+        left_out = messages.unread(self.core.compiled) if needs.UNSUITED in problem else ""  # these may have some
         self.core.executor.say_problem(gang, problem + left_out)
         if gang.reserver:
             self.core.answers[gang.key] = reservation_answer.Reject(problem)
