@@ -99,6 +99,8 @@ SIGS_GROUP = names.SIGS_GROUP
 # Other batch schedulers.
 LINKED_GROUPS = "gang.scheduling.koordinator.sh/groups"
 """Annotation of pods, and of PodGroups of scheduling.x-k8s.io: a JSON list of the groups that start together."""
+MATCH_POLICY, ONCE_SATISFIED = "gang.scheduling.koordinator.sh/match-policy", "once-satisfied"
+"""Annotation of Koordinator's PodGroups, and the value with which only the first pods have to start together."""
 MINIMUMS = (
     "pod-group.scheduling.sigs.k8s.io/min-available",
     "pod-group.scheduling.x-k8s.io/min-available",

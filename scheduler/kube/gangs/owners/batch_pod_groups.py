@@ -217,6 +217,15 @@ class Group:
         of_policies = sum(policy.size * policy.least for policy in self.policies())
         return max(1, of_policies, sum(self.tasks().values()) if self.spec.get("subGroups") else self._written())
 
+    def was_satisfied(self, members: Iterable[pods.Pod]) -> bool:
+        """Return whether it needs its minimum only once, and a pod has succeeded since it was made."""
+        if self.kind != marks.KOORDINATOR_POD_GROUP or self.item is None:
+            return False
+        made = self.item["metadata"].get("creationTimestamp", "")
+        once = outlines.annotations(self.item).get(marks.MATCH_POLICY) == marks.ONCE_SATISFIED
+        # A pod without devices may have run before the group had its minimum.
+        return once and any(pod.released and outlines.has_succeeded(pod) and pod.started >= made for pod in members)
+
     def policies(self) -> list[Policy]:
         """Return the policies of Volcano that say more than which pods share a domain.
 

@@ -87,7 +87,10 @@ def read(
     if needs.tasks is None and (tasks := task_minimums.of_ray(members, needs.least)):
         needs = replace(needs, least=max(needs.least, tasks.least), tasks=tasks)
     members = task_minimums.without_short(members, needs.tasks)
-    whole = pod_groups.grown(identity, members, where, needs.least or 1, edited=edited)
+    if only and only.was_satisfied(members):
+        whole = pod_groups.rest(identity, members, where, needs.least, done=needs.least)
+    else:
+        whole = pod_groups.grown(identity, members, where, needs.least or 1, edited=edited)
     whole = task_minimums.applied(whole, needs.tasks, needs.beside)
     if only and only.item:
         owner = outlines.owner_of(only.item, batch_pod_groups.VERSIONS[only.kind], "PodGroup")
@@ -137,6 +140,9 @@ def lacking(identity: observed_gangs.Identity, members: Sequence[pods.Pod], obje
     except ValueError:
         return 0
     members = namesakes.without_former(members)
+    groups = _pod_groups(members, objects) if linked_groups.JOINT not in identity.owner else []
+    if any(group.was_satisfied(members) for group in groups):
+        return 0
     in_all = needs.least and pod_groups.below(needs.least, members)
     return max(in_all, task_minimums.lacking(needs.tasks, members, needs.beside))
 

@@ -218,6 +218,13 @@ def grown(
         done = least
     else:
         done = sum(map(outlines.has_succeeded, members))
+    return rest(identity, members, where, least, done)
+
+
+def rest(
+    identity: observed_gangs.Identity, members: Sequence[pods.Pod], where: str, least: int, done: int
+) -> outlines.GangOutline:
+    """Return the gang of a group that has `done` so many pods of its minimum."""
     seated = tuple(outlines.IndexedPod(_any_index(pod), pod, turn=group_marks.turn(pod)) for pod in members)
     part = _mixed(where, seated, max(disruptions.places(members, least), least - done))
     needed = max(1, least - done, min(least, disruptions.running(members)))
