@@ -14,7 +14,8 @@ import aiohttp
 from scheduler.apiserver import errors
 from scheduler.gang import effects
 from scheduler.kube.cluster import mirror, ownership, shared_claims
-from scheduler.kube.gangs import marks, observed_gangs, plans
+from scheduler.kube.gangs import marks, observed_gangs, outlines, plans
+from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.loop import patience
 from scheduler.kube.objects import claims, pods
 from scheduler.kube.reports import gang_reports, job_advice, reservation_answer, share_advice
@@ -293,6 +294,16 @@ class Executor(gang_reports.GangReports):
             return self.known.pod((pod.namespace, pod.name)) is pod
 
         self._until_written(f"unplan {pod.key}", lambda: self.writer.pods.unplan(pod), holds)
+
+    def say_without_level(self, group: batch_pod_groups.Group, pod: pods.Pod) -> None:
+        """The pods of a PodGroup are no gang that Muster tracks, so the group and one pod get the Event."""
+        text = (
+            f"the required level of {group.where} holds only for pods with devices that Muster plans, "
+            f"so not for pod {pod.name} and its like; keep these together by a required pod affinity"
+        )
+        own = outlines.owner_of(group.item or {}, batch_pod_groups.VERSIONS[group.kind], "PodGroup")
+        for subject in (kubernetes_events.Subject.owner(group.namespace, own), kubernetes_events.Subject.pod(pod)):
+            self.recorder.record(subject, kubernetes_events.Reason.ANNOTATION_NOT_READ, text)
 
     def say_unranked(self, pod: pods.Pod, identity: observed_gangs.Identity, problem: str = "") -> None:
         """The pod is in no plan, whatever room there is. Its gang is not affected, so only the pod gets an Event.

@@ -53,6 +53,8 @@ class GangUpdates:
     ----------
     _unranked : dict of gang key to dict of UID to float
         When it is to be said that a pod has no rank; infinite once it is said.
+    _without_level : set of gang key
+        Groups without devices that were told that their level does not hold.
     """
 
     core: decisions.Decisions
@@ -65,6 +67,7 @@ class GangUpdates:
     patience: patience.Patience
     _late: set[str] = field(default_factory=set)
     _unranked: dict[str, dict[str, float]] = field(default_factory=dict)
+    _without_level: set[str] = field(default_factory=set)
     _missing: missing_pods.MissingPods = field(init=False)
     _ends: gang_ends.GangEnds = field(init=False)
     _running: running_gangs.RunningGangs = field(init=False)
@@ -183,7 +186,18 @@ class GangUpdates:
         seen = list(self.core.view.see(identity, self.core.compiled))
         self._stages(identity, seen, now)
         self._say_unranked(identity, seen, now)
+        if not seen and identity.kind != "Pod":
+            self._say_without_level(identity)
         gated_members.release(self.core, identity, now)
+
+    def _say_without_level(self, identity: observed_gangs.Identity) -> None:
+        """Say once that kube-scheduler places a group without regard to its level."""
+        affected = self.core.view.without_level(identity)
+        if affected is None:
+            self._without_level.discard(identity.key)
+        elif identity.key not in self._without_level:
+            self._without_level.add(identity.key)
+            self.core.executor.say_without_level(*affected)
 
     def _say_unranked(
         self, identity: observed_gangs.Identity, seen: list[observed_gangs.ObservedGang], now: float

@@ -145,6 +145,19 @@ class GangView:
             problem = f"{identity.where}: metadata.annotations[{wish}]: has no effect, since {why}; {remedy}"
             yield _refused(identity, members, problem)
 
+    def without_level(self, identity: observed_gangs.Identity) -> tuple[batch_pod_groups.Group, pods.Pod] | None:
+        """Return a PodGroup whose required level nobody keeps, and its first pod: kube-scheduler places all of them."""
+        members = self.known.gangs.members(identity.key)
+        living = [pod for pod in members if not pod.gone and pod.scheduler not in ownership.OTHER_SCHEDULERS]
+        group = batch_pod_groups.of(living[0], self.object) if living else None
+        if group is None or group.item is None or any(map(self._concerns, members)):
+            return None
+        try:
+            has_level = group.level or group.neighbours(living)
+        except ValueError:
+            return None
+        return (group, living[0]) if has_level and not self.misses_pods(identity, members) else None
+
     def misses_pods(self, identity: observed_gangs.Identity, members: list[pods.Pod]) -> bool:
         """Return whether pods are still to come, which may ask for devices: those of a driver or a head are there first."""
         seen = recognition.recognize(identity, members, self.object, lambda pod: requests.PodRequest(pod.cpu_milli))

@@ -1,6 +1,7 @@
 """PodGroups of Volcano and KAI, linked groups of Koordinator and worker groups of Ray start with a minimum for each part."""
 
 import asyncio
+import copy
 import json
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -8,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from scheduler.apiserver import timestamps
 from scheduler.apiserver.json_objects import JsonDict
 from scheduler.gang import queue_config
 from scheduler.kube.gangs import marks, observed_gangs
@@ -873,3 +875,82 @@ def test_a_master_takes_no_rank_that_is_written_on_another_pod() -> None:
     cluster.requests["m"] = requests.PodRequest(gpus=64)
     seen = cluster.gang(ranked, bodies.pod("m", **marked(VOLCANO, "master")))
     assert seen.complete and [member.pod.name for member in seen.members] == ["e", "m"]
+
+
+@pytest.mark.parametrize(
+    ("policy", "ended", "older", "starts"),
+    [
+        ("once-satisfied", "a", False, "d"),
+        ("once-satisfied", "abc", False, "d"),
+        ("once-satisfied", "a", True, ""),
+        ("waiting-and-running", "a", False, ""),
+        ("", "abc", False, ""),
+    ],
+)
+def test_a_pod_group_that_was_satisfied_once_starts_its_last_pods_one_by_one(
+    lived: Play, policy: str, ended: str, older: bool, starts: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        member = {"labels": {LABELS[KOORDINATOR]: "g"}}
+        notes = {"gang.scheduling.koordinator.sh/match-policy": policy} if policy else {}
+        item = {"metadata": {"name": "g", "annotations": notes}, "spec": {"minMember": 3}}
+        await serve(town, KOORDINATOR)
+        town.create(STORAGE[KOORDINATOR], copy.deepcopy(item))
+        for name in "abc":
+            make(town, name, member)
+        await asyncio.sleep(10)
+        assert started(town) == "abc"
+        state = {"terminated": {"exitCode": 0, "finishedAt": timestamps.timestamp()}}
+        for name in "abc":
+            done = {"phase": "Succeeded", "containerStatuses": [{"name": "main", "state": state}]}
+            town.patch("pods", name, {"status": done}, "status") if name in ended else town.delete("pods", name, 0)
+        await asyncio.sleep(10)
+        if older:
+            town.delete(STORAGE[KOORDINATOR], "g")
+            town.create(STORAGE[KOORDINATOR], item)
+        make(town, "d", member)
+        await asyncio.sleep(20)
+        assert started(town) == starts
+        await asyncio.sleep(60)
+        assert not starts or "the gang runs with" not in said(town)
+        await town.restart()
+        make(town, "e", member)
+        await asyncio.sleep(20)
+        assert not starts or started(town) == "de"
+
+    lived(play, 3)
+
+
+IN_A_RACK = {"topologyConstraint": {"topology": "t", "requiredTopologyLevel": "rack"}}
+
+
+@pytest.mark.parametrize(
+    ("kind", "spec", "scheduler", "is_told"),
+    [
+        (KAI, IN_A_RACK, "default-scheduler", True),
+        (KAI, {"subGroups": [{"name": "a", "minMember": 2, **IN_A_RACK}]}, "default-scheduler", True),
+        (VOLCANO, {"networkTopology": {"mode": "hard", "highestTierName": "rack"}}, "default-scheduler", True),
+        (KAI, IN_A_RACK, "kai-scheduler", False),
+        (KAI, {}, "default-scheduler", False),
+    ],
+)
+def test_pods_without_devices_are_told_once_that_their_level_does_not_hold(
+    lived: Play, kind: str, spec: JsonDict, scheduler: str, is_told: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        def told() -> list[str]:
+            events = (event for event in town.of("events") if "holds only for pods with devices" in event["message"])
+            return sorted(event["involvedObject"]["name"] for event in events)
+
+        await serve(town, kind)
+        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2, **spec}})
+        for name in "abc":
+            assert told() == (["a", "g"] if is_told and name == "c" else [])
+            pod = live.pod(name, gated=False)
+            pod["metadata"] |= marked(kind, "a")
+            pod["spec"] |= {"resourceClaims": [], "schedulerName": scheduler}
+            town.create("pods", pod)
+            await asyncio.sleep(20)
+        assert told() == (["a", "g"] if is_told else [])
+
+    lived(play, 1)
