@@ -49,7 +49,7 @@ async def wait(
     timeout_s : float, optional
         `WAIT_S`, and longer for pods with a longer grace period and for victims.
     late : callable, optional
-        Gets the pods that are still waited for after `WAIT_S`, every `LATE_POLL_S`.
+        Gets the pods that are still waited for, every `LATE_POLL_S`: they may have been overdue before the plan was made.
 
     Raises
     ------
@@ -58,21 +58,23 @@ async def wait(
     """
     loop = asyncio.get_running_loop()
     end = loop.time() + (WAIT_S if timeout_s is None else timeout_s)
+    tell_at = loop.time()
     while holding := holders(known, new):  # all are looked at again once each of these has changed
         while holding := [
             holder for holder in holding if known.on_pool.get(holder.node, {}).get(holder.key) is holder.claim
         ]:
-            if loop.time() < end:
-                await asyncio.sleep(POLL_S)
-                continue
-            users = _users(known, holding)
-            if timeout_s is not None or not any(pod.ends and awaited_s(known, pod) > 0 for pod in users):
+            over = loop.time() >= end
+            if over and (
+                timeout_s is not None
+                or not any(pod.ends and awaited_s(known, pod) > 0 for pod in _users(known, holding))
+            ):
                 named = sorted({name for holder in holding for name in _holders_of(known, holder)})
                 what = "it has waited too long for its devices, which" if timeout_s is None else "its devices"
                 raise TimeoutError(f"{what} are given back when these have ended: {', '.join(named[:3])}")
-            if late is not None:
-                await late(users)
-            await asyncio.sleep(LATE_POLL_S)
+            if late is not None and (over or loop.time() >= tell_at):
+                tell_at = loop.time() + LATE_POLL_S
+                await late(_users(known, holding))
+            await asyncio.sleep(LATE_POLL_S if over else POLL_S)
 
 
 def holders(known: world.World, new: plans.Plan) -> list[Holder]:
