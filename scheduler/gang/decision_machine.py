@@ -442,7 +442,7 @@ class Machine(machine_state.MachineState):
         for other in [other for other in self.short if other != name]:
             both = self.held[name], self.held[other]
             stays, leaves = sorted(both, key=lambda holding: (-holding.gang.priority, holding.number))
-            if not (leaves.gang.movable and leaves.may_leave):
+            if not (leaves.gang.movable and leaves.may_leave) or self._waits_in_place(leaves.gang):
                 continue
             asks = self.short[stays.gang.name]
             room = self.open_to(asks.gang, leaves.placement.grants)
@@ -469,13 +469,13 @@ class Machine(machine_state.MachineState):
         self.settle(gone)  # a device that was tainted meanwhile must not go to the replacement
         answer = self._fill_beside(before, event, kept) or self._fill(gang, kept, replacements.choices(before, kept))
         stands = isinstance(answer, reasons.Rejection) and len(kept) < gang.minimum
-        if stands and not self._fits_elsewhere(gang, kept) and self._make_room(event, kept, now):
+        if stands and not self._moves(gang, kept) and self._make_room(event, kept, now):
             answer = self._fill(gang, kept, replacements.choices(before, kept))
         if isinstance(answer, placements.Placement):
             self._exchange(holding, answer, kept, now)
             return True
         lacks = len(kept) < gang.minimum and (holding.crippled or len(kept) < len(before.grants))
-        if lacks and (self.config.edition == 1 or self._fits_elsewhere(gang, kept)):
+        if lacks and (self.config.edition == 1 or self._moves(gang, kept)):
             self.forget_holding(gang.name)
             self.give_back(tuple(kept.values()))
             self.settle(gone)
@@ -489,6 +489,13 @@ class Machine(machine_state.MachineState):
             return True
         self._out.append(effects.Wait(gang, answer, self._because))
         return False
+
+    def _moves(self, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant]) -> bool:
+        """Return whether a gang that lacks pods is to start anew in another place. One without pods loses nothing by that."""
+        return not (kept and self._waits_in_place(gang)) and self._fits_elsewhere(gang, kept)
+
+    def _waits_in_place(self, gang: gangs.Gang) -> bool:
+        return self.config.edition > 13 and gang.waits_in_place
 
     def _fill_beside(
         self, before: placements.Placement, event: events.GangChanged, kept: Mapping[int, snapshots.Grant]

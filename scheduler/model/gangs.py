@@ -260,6 +260,8 @@ class Gang:
         Its pods are made anew when they are deleted, so that it can be put elsewhere while it runs.
     apart : Apart or None
         Other gangs beside which it may not be.
+    waits_in_place : bool
+        It is not evicted because it has lost pods: its controller decides whether it starts anew.
     preempts : bool
         Others may leave or move to make room for it.
     balances : tuple of Balance
@@ -315,6 +317,7 @@ class Gang:
     serves: bool = field(default=False, compare=False)
     resident: bool = field(default=False, compare=False)
     guaranteed: bool = False
+    waits_in_place: bool = False
 
     def __post_init__(self) -> None:
         for problem in _problems(self):

@@ -41,6 +41,7 @@ ADDED: dict[type, tuple[str, ...]] = {
         "resident",
         "label_rules",
         "guaranteed",
+        "waits_in_place",
     ),
     gangs.Balance: ("counted", "wanted"),
     gangs.TopologyConstraint: ("together",),

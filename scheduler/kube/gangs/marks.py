@@ -128,6 +128,10 @@ VOLCANO_TASK = "volcano.sh/task-spec"
 VOLCANO_PREEMPTABLE = names.VOLCANO_PREEMPTABLE
 KAI_PREEMPTIBILITY, KAI_PROTECTED = names.KAI_PREEMPTIBILITY, "non-preemptible"
 """Annotation or label of pods, their owners and PodGroups, and the value that forbids their eviction."""
+KAI_DELAY = "preemptionDelay", "kai.scheduler/preemption-delay"
+"""Field of a PodGroup, and annotation: for how long nobody is evicted for a gang, so that a new node can come first."""
+KAI_STALENESS = "stalenessGracePeriod", "kai.scheduler/staleness-grace-period"
+"""The same for how long a gang that has lost pods stays; a negative time means for good."""
 KAI_QUEUE = names.KAI_QUEUE
 QUEUES = (KAI_QUEUE, names.VOLCANO_QUEUE)
 """Labels or annotations by which a pod or its owner names the queue of the PodGroup that KAI or Volcano would make for it."""

@@ -57,6 +57,7 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         min_member=_minimum(outline, everyone, gang_roles, latest is not None),
         preemptible=all(each.preemptible is not False for each in everyone) and not protected,
         guaranteed=protected and _is_guaranteed(outline.item, members, objects),
+        waits_in_place=batch_pod_groups.waits_in_place(members, objects),
         apart=outline.apart,
         preempts=_may_preempt(outline.item, members, objects),
         balances=_balances(members),
@@ -102,6 +103,7 @@ def with_standing(
         and not _is_protected(owner, with_devices, objects),
         guaranteed=_is_guaranteed(owner, with_devices, objects),
         preempts=_may_preempt(owner, with_devices, objects),
+        waits_in_place=batch_pod_groups.waits_in_place(with_devices, objects),
         resident=_is_resident(living),
     )
 

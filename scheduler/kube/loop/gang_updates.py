@@ -323,6 +323,8 @@ class GangUpdates:
         if not self.core.executor.abandoned.isdisjoint(member.pod.uid for member in workload.members):
             return  # it is looked at again when these pods have given their devices back
         gang = self.track(workload)
+        if workload.gang is not None and not workload.gang.preempts and (delay_s := self.refused.delay_s(workload)):
+            self.core.registry.look_at(gang, now + delay_s + patience.BEHIND_S)
         self.core.places.meet(workload, now)
         if gang.plan is None and workload.gang is not None:
             self.core.registry.look_at(gang, self.refused.opens_at(workload))

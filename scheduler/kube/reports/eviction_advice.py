@@ -1,5 +1,8 @@
 """Why a gang waits beside less important ones although Muster evicts for others."""
 
+import time
+
+from scheduler.apiserver import timestamps
 from scheduler.gang import decision_machine
 from scheduler.kube.gangs import observed_gangs, outlines
 from scheduler.kube.gangs.owners import batch_pod_groups
@@ -24,11 +27,13 @@ def text(
         return ""
     own = not all(member.pod.preempts for member in workload.members)
     never = own or not batch_pod_groups.preempts((member.pod for member in workload.members), objects)
+    evicts_from = batch_pod_groups.evicts_from((member.pod for member in workload.members), objects)
+    delayed = evicts_from > time.time()
     leaving = [each for each in machine.held if each.gang.as_victim < gang.priority or each.ending]
     staying = [
         each
         for each in leaving
-        if (never or not each.gang.preemptible) and not each.ending and each.gang.name != gang.name
+        if (never or delayed or not each.gang.preemptible) and not each.ending and each.gang.name != gang.name
     ]
     if not staying:
         return ""
@@ -38,6 +43,8 @@ def text(
         return ""
     who = "it" if own else "the priority class of its PodGroup"
     why = f"{who} has preemptionPolicy: Never" if never else "they are not preemptible"
+    if delayed and not never and any(each.gang.preemptible for each in staying if each.gang.name in names):
+        why = f"its preemption delay lasts until {timestamps.timestamp(evicts_from)}"
     return f"; less important gangs stay ({why}): {reasons.some(names, NAMED)}"
 
 

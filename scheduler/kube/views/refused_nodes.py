@@ -13,8 +13,10 @@ from dataclasses import dataclass, field, replace
 from scheduler.apiserver import backoffs, timestamps
 from scheduler.kube.cluster import world
 from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
+from scheduler.kube.views import gang_views
 from scheduler.model import gangs, requests
 
 FORGET_S = 1800.0
@@ -144,12 +146,17 @@ class RefusedNodes:
         like = (self.known.pod(min(self.known.stalled[uid])) for uid in sorted(owners & self.known.stalled.keys()))
         return next(own, None) or next(like, None)
 
+    def delay_s(self, workload: observed_gangs.ObservedGang) -> float:
+        """Return what is left of a gang's preemption delay; 0 for nothing."""
+        members = (member.pod for member in workload.members)
+        return max(0.0, batch_pod_groups.evicts_from(members, gang_views.GangView(self.known).object) - time.time())
+
     def apply(self, workload: observed_gangs.ObservedGang, now: float) -> observed_gangs.ObservedGang:
         """Return a gang as it is to be planned: without nodes that are closed to it; maybe no gang may be evicted for it."""
         key = _key(workload)
         if workload.gang is None:
             return workload
-        if self._held_back.get(key, now) > now or self._stalled_like(workload):
+        if self._held_back.get(key, now) > now or self._stalled_like(workload) or self.delay_s(workload):
             workload = replace(workload, gang=replace(workload.gang, preempts=False))
         if workload.gang is None or (key not in self._closed_nodes and key not in self._apart):
             return workload

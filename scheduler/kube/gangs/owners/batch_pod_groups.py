@@ -3,12 +3,14 @@
 Where the cluster does not serve such a kind, or Muster may not watch it, the mark makes no gang.
 """
 
+import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from scheduler import bad_input
+from scheduler.apiserver import timestamps
 from scheduler.apiserver.json_objects import JsonDict, JsonObject
 from scheduler.kube.gangs import marks, outlines, topology_requests
 from scheduler.kube.gangs.owners import group_marks
@@ -49,6 +51,13 @@ MINIMUMS = ("minMember", LEAST_SUBGROUPS)
 
 SYSTEM_CLASSES = "system-"
 """Clusters keep these classes from users by a ResourceQuota, which sees only pods."""
+
+UNITS_S = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
+AMOUNT = re.compile(rf"([0-9]{{1,10}}(?:\.[0-9]*)?|\.[0-9]+)({'|'.join(UNITS_S)})")
+"""A part of a duration of Go, such as ``1h30m``."""
+
+LONGEST_S = 2**63 / 1e9
+"""Go refuses longer durations."""
 
 Tier = tuple[int, str]
 """Number and name of the tier of a HyperNode of Volcano."""
@@ -316,7 +325,11 @@ class Group:
         for key, value in sorted(self.spec.items()):
             if not value or key in (*MINIMUMS, *BOOKKEEPING) or (key, value) in (*WITHOUT_WISH, PROTECTION):
                 continue
-            if key == CONSTRAINT:
+            if key in (marks.KAI_DELAY[0], marks.KAI_STALENESS[0]):
+                period_s = _seconds(value)
+                holds = period_s is not None and (period_s < 0) == (key == marks.KAI_STALENESS[0])
+                yield from () if holds else (f"spec.{key}",)
+            elif key == CONSTRAINT:
                 read = ("topology", LEVEL) if planned and self.level else ("topology",)
                 yield from (f"spec.{key}.{each}" for each in sorted(value) if value[each] and each not in read)
             elif key == NETWORK:
@@ -341,7 +354,9 @@ class Group:
                 *((SIZE, LEAST_OF_POLICY) if planned and has_pods else ()),
             )
             # The API server writes the size 1 where users write none.
-            yield from (key for key in part if part[key] and key not in held and (key, part[key]) != (SIZE, 1))
+            left = (key for key in part if part[key] and key not in held and (key, part[key]) != (SIZE, 1))
+            which = f" (of {_policy_name(part)}, which has no matchLabelKeys)" if planned else ""
+            yield from (key + which if key in (SIZE, LEAST_OF_POLICY) else key for key in left)
             if read and (part.get(CONSTRAINT) or {}).get(PREFERRED):
                 yield f"{CONSTRAINT}.{PREFERRED}"
 
@@ -436,6 +451,45 @@ def priority(members: Sequence[pods.Pod], objects: outlines.Objects) -> int | No
 def preempts(members: Iterable[pods.Pod], objects: outlines.Objects) -> bool:
     """Return whether the classes of the PodGroups of some pods let others be evicted for them."""
     return all((_priority_class(pod, objects) or {}).get("preemptionPolicy") != "Never" for pod in members)
+
+
+def evicts_from(members: Iterable[pods.Pod], objects: outlines.Objects) -> float:
+    """Return the time of the wall clock at which the preemption delay of some pods ends; 0 where they have none.
+
+    It counts from the oldest pod. So it outlasts a restart of the scheduler, and begins again after an eviction.
+    """
+    living = (pod for pod in members if pod.created and not (pod.gone or pod.deleting))
+    first = min(living, key=lambda pod: pod.created, default=None)
+    if first is None or (delay_s := _period_s(first, objects, marks.KAI_DELAY)) <= 0:
+        return 0.0
+    return timestamps.seconds(first.created) + delay_s
+
+
+def waits_in_place(members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
+    """Return whether the gang of some pods may not be evicted because it has lost pods."""
+    return bool(members) and _period_s(members[0], objects, marks.KAI_STALENESS) < 0
+
+
+def _period_s(pod: pods.Pod, objects: outlines.Objects, mark: tuple[str, str]) -> float:
+    """Return the first valid time of a pod's PodGroup, its owner and itself; 0 for none."""
+    field, key = mark
+    group = of(pod, objects)
+    items = [(group and group.item) or {}, *group_marks.carriers(pod, objects, None)]
+    texts = [group and group.spec.get(field), *(outlines.annotations(item).get(key) for item in items)]
+    return next((each for each in map(_seconds, filter(None, texts)) if each is not None), 0.0)
+
+
+def _seconds(text: object) -> float | None:
+    """Return a duration of Go in seconds; None for anything else, which KAI ignores."""
+    if not isinstance(text, str):
+        return None
+    amounts = text[1:] if text.startswith(("-", "+")) else text
+    if not amounts or AMOUNT.sub("", amounts):
+        return 0.0 if amounts == "0" else None
+    total_s = sum(float(number) * UNITS_S[unit] for number, unit in AMOUNT.findall(amounts))
+    if total_s > LONGEST_S:
+        return None
+    return -total_s if text.startswith("-") else total_s
 
 
 def protects(pod: pods.Pod, objects: outlines.Objects = lambda *_: None, owner: JsonObject | None = None) -> bool:

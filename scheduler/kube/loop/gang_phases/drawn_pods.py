@@ -43,7 +43,9 @@ def untie(core: decisions.Decisions, gang: tracked_gangs.TrackedGang, now: float
     So the followers of an exclusive Job tie its next leader. The machine takes that rule for one that would stay.
     """
     machine, asked = core.machine, gang.workload.gang
-    if asked is None or not gang.settled or not (gang.key in machine.short or gang.key in machine.queue.waiting):
+    if asked is None or asked.waits_in_place or not gang.settled:
+        return
+    if not (gang.key in machine.short or gang.key in machine.queue.waiting):
         return
     tying = _tying(core, gang, asked)
     if not tying:
