@@ -84,14 +84,12 @@ def read(
     edited = any(group.item["metadata"].get("generation") != 1 for group in groups if group.item)
     said = {(linked_groups.name_of(pod), least) for pod in living if (least := group_marks.least(pod)) is not None}
     edited |= len(said) > len(dict(said))
-    if needs.tasks is None and (tasks := task_minimums.of_ray(members, needs.least)):
-        needs = replace(needs, least=max(needs.least, tasks.least), tasks=tasks)
-    members = task_minimums.without_short(members, needs.tasks)
+    members, least, tasks = task_minimums.settled(members, needs.least, needs.tasks)
     if only and only.was_satisfied(members):
-        whole = pod_groups.rest(identity, members, where, needs.least, done=needs.least)
+        whole = pod_groups.rest(identity, members, where, least, done=least)
     else:
-        whole = pod_groups.grown(identity, members, where, needs.least or 1, edited=edited)
-    whole = task_minimums.applied(whole, needs.tasks, needs.beside)
+        whole = pod_groups.grown(identity, members, where, least or 1, edited=edited)
+    whole = task_minimums.applied(whole, tasks, needs.beside)
     if only and only.item:
         owner = outlines.owner_of(only.item, batch_pod_groups.VERSIONS[only.kind], "PodGroup")
         living = [pod for pod in members if not pod.gone]

@@ -178,10 +178,8 @@ def of_any_pods(
     edited: bool = True,
 ) -> outlines.GangOutline:
     """Return the gang of a group that says only a sum, as `grown` does, with the parts that the pods of Ray show."""
-    tasks = task_minimums.of_ray(members, least)
-    least = max(least, tasks.least if tasks else 0)
-    whole = grown(identity, task_minimums.without_short(members, tasks), where, least, keeps, edited)
-    return task_minimums.applied(whole, tasks)
+    members, least, tasks = task_minimums.settled(members, least)
+    return task_minimums.applied(grown(identity, members, where, least, keeps, edited), tasks)
 
 
 def grown(

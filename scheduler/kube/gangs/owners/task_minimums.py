@@ -296,6 +296,15 @@ def without_short(members: Sequence[pods.Pod], tasks: Tasks | None) -> Sequence[
     return [pod for pod in members if tasks.of(pod) not in tasks.short] if tasks and tasks.short else members
 
 
+def settled(
+    members: Sequence[pods.Pod], least: int, tasks: Tasks | None = None
+) -> tuple[Sequence[pods.Pod], int, Tasks | None]:
+    """Return the pods, the minimum and the tasks of a group's gang; a group that names no tasks has those of Ray."""
+    if tasks is None and (tasks := of_ray(members, least)):
+        least = max(least, tasks.least)
+    return without_short(members, tasks), least, tasks
+
+
 def _ray_group(pod: pods.Pod) -> str:
     return pod.labels.get(marks.RAY_GROUP, "")
 
