@@ -3,7 +3,7 @@
 And pauses that a `Backoff` holds today, and functions that others have replaced since.
 """
 
-from collections.abc import Container, Iterator
+from collections.abc import Callable, Container, Iterator
 from types import SimpleNamespace
 from typing import Any
 
@@ -13,6 +13,7 @@ from scheduler.gang.forecasts import run_times
 from scheduler.kube.cluster import foreign_usage
 from scheduler.kube.device_requests import claim_drivers, device_assignment, device_catalog
 from scheduler.kube.kueue_admission import check_controller
+from scheduler.kube.views import used_quotas
 from scheduler.kube.writer import event_recorder, evictors, fenced_client
 from scheduler.model import reasons
 from scheduler.placement import bandwidths, searches
@@ -118,3 +119,14 @@ def overdue(usage: foreign_usage.ForeignUsage, uids: Container[str]) -> Iterator
     """Do what `ForeignUsage.not_ending` does, for all that some pods hold."""
     users = {holder: usage.users_of(holder) for holder in usage.reported.keys() - usage.stuck}
     return usage.not_ending([holder for holder, own in users.items() if own and all(uid in uids for uid in own)])
+
+
+def _of_shortage(find: Callable[..., used_quotas.Shortage], part: str) -> Callable[..., str]:
+    """Return a function that takes the same as another, and returns one part of its shortage."""
+    return lambda *given, **named: getattr(find(*given, **named), part)
+
+
+quota_in_the_way = _of_shortage(used_quotas.shortage, "text")
+quota_lacking = _of_shortage(used_quotas.shortage, "resource")
+quota_full = _of_shortage(used_quotas.for_pod, "text")
+quota_full_for_claims = _of_shortage(used_quotas.for_claims, "text")

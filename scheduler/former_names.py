@@ -558,6 +558,9 @@ NAMES: dict[str, dict[str, str]] = {
         "GangView.unwritten(one)": "plan",
         "Unplannable": "scheduler.kube.views.plan_builder.Unplannable",
     },
+    "scheduler.kube.views.used_quotas": {
+        name: f"scheduler.former_calls.quota_{name}" for name in ("full", "full_for_claims", "in_the_way", "lacking")
+    },
     "scheduler.kube.writer.allocation_status": {"Item": JSON_DICT, "body(one)": "claim"},
     "scheduler.kube.writer.claim_writer": {
         "Item": JSON_DICT,

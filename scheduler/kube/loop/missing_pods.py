@@ -65,7 +65,7 @@ class MissingPods:
                 self.say_end(gang, overdue)
             else:
                 text = messages.short(gang, lost, kept_s, self._nodeless(gang), self.former_pods(gang))
-                full = "" if gang.growth else used_quotas.in_the_way(self.core.view, gang.workload)
+                full = "" if gang.growth else used_quotas.shortage(self.core.view, gang.workload).text
                 small = full and used_quotas.too_small(self.core.view, gang.workload)
                 quota = full and f"; {small or f'{full}; raise it, or wait until others end'}"
                 cause = quota + overdue + self.blocked_names(gang)

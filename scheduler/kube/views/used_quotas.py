@@ -5,6 +5,7 @@ Pods that wait, and their claims, use quotas up too.
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from fractions import Fraction
 
 from scheduler.apiserver.json_objects import JsonObject
@@ -19,22 +20,20 @@ COUNTS = ("pods", "count/pods")
 MEMORY = ("memory", "requests.memory")
 
 
-def in_the_way(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> str:
-    """Say which quota keeps the missing pods or claims of a gang from being made; "" for none."""
-    quotas = _of_namespace(view, workload)
-    if workload.missing and workload.members:
-        return full(quotas, workload.members[0].pod)
-    return full_for_claims(quotas, view.unmade_claims(workload), view.classes())
+@dataclass(frozen=True, slots=True)
+class Shortage:
+    """The resource of which a quota has too little left, and the words for that; both are "" where all have room."""
+
+    resource: str = ""
+    text: str = ""
 
 
-def lacking(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> str:
-    """Return the resource that `in_the_way` names; "" for none."""
+def shortage(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> Shortage:
+    """Return what keeps the missing pods or claims of a gang from being made."""
+    quotas = _of_namespace(view.known, workload)
     if workload.missing and workload.members:
-        wanted = [_asked(workload.members[0].pod)]
-    else:
-        wanted = [_claimed(spec, view.classes()) for spec in view.unmade_claims(workload)]
-    quotas = _of_namespace(view, workload)
-    return next((resource for asked in wanted for _, resource, _, _ in _exceeded(quotas, asked)), "")
+        return for_pod(quotas, workload.members[0].pod)
+    return for_claims(quotas, view.unmade_claims(workload), view.classes())
 
 
 def counts_in(view: gang_views.GangView, workload: observed_gangs.ObservedGang, resource: str) -> bool:
@@ -51,7 +50,7 @@ def too_small(view: gang_views.GangView, workload: observed_gangs.ObservedGang) 
     if not living:
         return ""
     taken = [_taken_at_least(view, pod) for pod in living]
-    for name, resource, most, _ in _limits(_of_namespace(view, workload)):
+    for name, resource, most, _ in _limits(_of_namespace(view.known, workload)):
         each = [amounts.get(resource, Fraction(0)) for amounts in taken]
         # Missing pods may be of another template, which asks for less.
         alike = resource in COUNTS or workload.identity.kind == marks.JOB
@@ -61,7 +60,7 @@ def too_small(view: gang_views.GangView, workload: observed_gangs.ObservedGang) 
                 f"ResourceQuota {name} is too small for the gang's {size}, even without others ({resource}: {most}); "
                 "raise it, or ask for less"
             )
-    own = _used_up_alone(_of_namespace(view, workload), living) if workload.missing else ""
+    own = _used_up_alone(_of_namespace(view.known, workload), living) if workload.missing else ""
     return own and f"{own}, and only the gang's own pods use it; raise it, or ask for less"
 
 
@@ -72,10 +71,9 @@ def passed_by(known: world.World, workload: observed_gangs.ObservedGang) -> Iter
     """
     if not known.options.claimed:
         return
-    space = workload.identity.namespace
     templates = {ref.template for member in workload.members for ref in member.pod.claims}
     used = {match["device_class"] for match in map(names.CLAIM_TEMPLATE.fullmatch, templates) if match}
-    quotas = [item for (own, _), item in known.store["resourcequotas"].items() if own == space]
+    quotas = _of_namespace(known, workload)
     limited = {resource for quota in quotas if _is_for_all(quota) for resource in _hard(quota)}
     for resource, name in known.options.claimed.items():
         own: device_classes.DeviceClass | None = known.store["classes"].get(("", name))
@@ -111,41 +109,35 @@ def _used_up_alone(quotas: Iterable[JsonObject], living: Sequence[pods.Pod]) -> 
     return ""
 
 
-def full(quotas: Iterable[JsonObject], pod: pods.Pod) -> str:
-    """Say which quota of a namespace has no room for another pod like one that exists; "" where all have."""
-    return _full(quotas, _asked(pod), "pod")
+def for_pod(quotas: Iterable[JsonObject], pod: pods.Pod) -> Shortage:
+    """Return what the quotas of a namespace lack for another pod like one that exists."""
+    return _first_shortage(quotas, [_asked(pod)], "pod")
 
 
-def full_for_claims(
+def for_claims(
     quotas: Iterable[JsonObject], specs: Iterable[claims.Spec], classes: Mapping[str, device_classes.DeviceClass]
-) -> str:
-    """Say which quota has no room for one of some claims that are still to be made; "" where all have."""
-    listed = list(quotas)
-    return next(filter(None, (_full(listed, _claimed(spec, classes), "claim") for spec in specs)), "")
+) -> Shortage:
+    """Return what they lack for one of some claims that are still to be made."""
+    return _first_shortage(quotas, (_claimed(spec, classes) for spec in specs), "claim")
 
 
-def _full(quotas: Iterable[JsonObject], asked: Mapping[str, Fraction], what: str) -> str:
-    """Say which quota has no room for something."""
-    return next(
-        (_no_room(name, what, resource, now, most) for name, resource, most, now in _exceeded(quotas, asked)), ""
-    )
-
-
-def _exceeded(quotas: Iterable[JsonObject], asked: Mapping[str, Fraction]) -> Iterator[tuple[str, str, str, str]]:
-    """Yield those of the `_limits` that have no room for some amounts."""
-    for name, resource, most, now in _limits(quotas):
-        more = asked.get(resource)
-        if more and quantities.parse(now) + more > quantities.parse(most):
-            yield name, resource, most, now
+def _first_shortage(quotas: Iterable[JsonObject], wanted: Iterable[Mapping[str, Fraction]], what: str) -> Shortage:
+    limits = list(_limits(quotas))
+    for asked in wanted:
+        for name, resource, most, now in limits:
+            more = asked.get(resource)
+            if more and quantities.parse(now) + more > quantities.parse(most):
+                return Shortage(resource, _no_room(name, what, resource, now, most))
+    return Shortage()
 
 
 def _no_room(name: str, what: str, resource: str, now: str, most: str) -> str:
     return f"ResourceQuota {name} has no room for another {what} ({resource}: {now} of {most} used)"
 
 
-def _of_namespace(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> list[JsonObject]:
+def _of_namespace(known: world.World, workload: observed_gangs.ObservedGang) -> list[JsonObject]:
     space = workload.identity.namespace
-    return [item for (own, _), item in view.known.store["resourcequotas"].items() if own == space]
+    return [item for (own, _), item in known.store["resourcequotas"].items() if own == space]
 
 
 def _limits(quotas: Iterable[JsonObject]) -> Iterator[tuple[str, str, str, str]]:

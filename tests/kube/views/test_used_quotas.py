@@ -37,11 +37,11 @@ def test_a_quota_without_room_for_another_pod_is_named(resource: str, used: str,
         status = {"hard": {resource: hard}, "used": {resource: used}}
         return {"metadata": {"name": "team"}, "spec": spec, "status": status}
 
-    said = used_quotas.full([quota()], POD)
+    said = used_quotas.for_pod([quota()], POD).text
     assert said == (
         f"ResourceQuota team has no room for another pod ({resource}: {used} of {hard} used)" if is_full else ""
     )
-    assert used_quotas.full([quota(scopes=["BestEffort"])], POD) == ""
+    assert used_quotas.for_pod([quota(scopes=["BestEffort"])], POD).text == ""
 
 
 def test_a_quota_without_room_for_another_claim_is_named() -> None:
@@ -52,7 +52,7 @@ def test_a_quota_without_room_for_another_claim_is_named() -> None:
 
     def said(resource: str, hard: str) -> str:
         status = {"hard": {resource: hard}, "used": {resource: "4"}}
-        return used_quotas.full_for_claims([{"metadata": {"name": "team"}, "status": status}], [spec], classes)
+        return used_quotas.for_claims([{"metadata": {"name": "team"}, "status": status}], [spec], classes).text
 
     for resource in ("gpu.deviceclass.resource.k8s.io/devices", "requests.nvidia.com/gpu"):
         assert said(resource, "8") == ""

@@ -129,23 +129,23 @@ class IncompleteGangs:
 
     def _lacks_quota(self, gang: tracked_gangs.TrackedGang) -> str:
         """Say which quota keeps missing pods or claims from being made, and which other gangs wait with a part of it."""
-        space, full = gang.workload.identity.namespace, used_quotas.in_the_way(self.core.view, gang.workload)
-        if not full:
+        space, shortage = gang.workload.identity.namespace, used_quotas.shortage(self.core.view, gang.workload)
+        if not shortage.text:
             return ""
         if small := used_quotas.too_small(self.core.view, gang.workload):
             return small
-        lacking = used_quotas.lacking(self.core.view, gang.workload)
         others = sorted(
             key
             for key, other in self.core.registry.gangs.items()
             if other is not gang and other.workload.identity.namespace == space
             if other.plan is None and not other.workload.complete
-            if used_quotas.counts_in(self.core.view, other.workload, lacking)
+            if used_quotas.counts_in(self.core.view, other.workload, shortage.resource)
         )
         if not others:
-            return f"{full}; raise it, or wait until others end"
+            return f"{shortage.text}; raise it, or wait until others end"
         names = ", ".join(others[:NAMED])
-        return f"{full}, also by pods of {names}, which can't start either: raise it, or delete one of these gangs for a while"
+        remedy = "raise it, or delete one of these gangs for a while"
+        return f"{shortage.text}, also by pods of {names}, which can't start either: {remedy}"
 
     def _leave_volume(self, gang: tracked_gangs.TrackedGang, other: str, now: float) -> None:
         """Evict a gang whose volume a more important one needs."""
