@@ -378,6 +378,9 @@ NAMES: dict[str, dict[str, str]] = {
         "Catalog.shape(one)": "machine",
     },
     "scheduler.kube.device_requests.needs": {"of_spec(found)": "classes", "of_exact(found)": "classes"},
+    "scheduler.kube.device_requests.passthrough_requests": {
+        "selectors_of": "scheduler.kube.objects.device_classes.selectors_of"
+    },
     "scheduler.kube.device_requests.pod_requests": {"of(found)": "classes", "of_claims(found)": "classes"},
     "scheduler.kube.explainer.explain_fleet": {
         "Use": "GpuUse",

@@ -151,10 +151,11 @@ def barred(pod: pods.Pod, known: world.World) -> str:
 def _lacks_toleration(request: claims.Request, known: world.World) -> bool:
     """Return whether a request is for GPUs for virtual machines, and only the ownership taint keeps it from all of them."""
     device_class: device_classes.DeviceClass | None = known.store["classes"].get(("", request.device_class))
-    if device_class is None or not passthrough_requests.are_meant((*device_class.selectors, *request.selectors)):
+    classes = {device_class.name: device_class} if device_class else {}
+    if not classes or not passthrough_requests.are_meant(device_classes.selectors_of(request, classes)):
         return False
     tolerant = replace(request, tolerations=(*request.tolerations, {"key": names.OWNED, "operator": "Exists"}))
-    kinds, classes = map(claim_drivers.kind_of, (request, tolerant)), {device_class.name: device_class}
+    kinds = map(claim_drivers.kind_of, (request, tolerant))
     plain, tolerating = (claim_drivers.supply(kind, classes, known.live.catalog()).groups for kind in kinds)
     return bool(tolerating) and not plain
 

@@ -19,10 +19,9 @@ Classes = Mapping[str, device_classes.DeviceClass]
 
 def planned(request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> bool | None:
     """Return whether a request is for devices that Muster plans; None while its class is not known, or not understood."""
-    device_class = classes.get(request.device_class)
-    if device_class is None:
+    if request.device_class not in classes:
         return None
-    selectors = (*device_class.selectors, *request.selectors)
+    selectors = device_classes.selectors_of(request, classes)
     named = any(driver in text for driver in catalog.drivers for text in selectors)
     is_passthrough = named and passthrough_requests.are_meant(selectors)
     if named and not is_passthrough:
@@ -170,8 +169,7 @@ def _closed(nodes: set[str], name: str, tainted: bool = False) -> Iterator[node_
 
 def supply(kind: DeviceKind, classes: Classes, catalog: device_catalog.Catalog) -> Supply:
     """Return the devices of other drivers that suit a class, a request's own selectors and its tolerations."""
-    device_class = classes.get(kind.device_class)
-    selectors = (*(device_class.selectors if device_class else ()), *kind.selectors)
+    selectors = device_classes.selectors_of(kind, classes)
     if (selectors, kind) not in catalog.supplies:
         catalog.supplies[selectors, kind] = _supply(kind, selectors, catalog)
     return cast(Supply, catalog.supplies[selectors, kind])

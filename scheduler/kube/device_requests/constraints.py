@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Any
 
 from scheduler.kube.device_requests import cel_device, device_catalog, needs
-from scheduler.kube.objects import claims, node_devices, resource_slices
+from scheduler.kube.objects import claims, device_classes, node_devices, resource_slices
 from scheduler.model import reasons, requests
 
 Values = list[Any]
@@ -91,7 +91,7 @@ def with_attributes(
             if attribute in request.derived:
                 problem = f"derivedAttributes {attribute}: can't be planned by Muster; use a published attribute"
                 raise needs.RequestError(where, problem)
-            has_it = _published((*own.selectors, *request.selectors), attribute, catalog) if own else set()
+            has_it = _published(device_classes.selectors_of(request, classes), attribute, catalog) if own else set()
             if only and has_it == {False}:
                 problem = f"none of the devices that suit has {attribute}, which a constraint needs"
                 raise needs.RequestError(where, problem, passing=True)

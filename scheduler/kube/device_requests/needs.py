@@ -180,7 +180,7 @@ def exact_choices(
         problem = f"there is no DeviceClass {request.device_class}; create it, or name another in deviceClassName"
         raise RequestError(where, problem, passing=True)
     milli, rest = _shares(where, request)
-    wanted = device_catalog.DeviceFilter((*own.selectors, *request.selectors), rest)
+    wanted = device_catalog.DeviceFilter(device_classes.selectors_of(request, classes), rest)
     try:
         match = catalog.match(wanted)
     except device_catalog.SelectorError as error:

@@ -53,12 +53,6 @@ def are_meant(selectors: tuple[str, ...]) -> bool:
     return _answer(selectors, VFIO) > max(_answer(selectors, kind) for kind in FIELDS if kind != VFIO)
 
 
-def selectors_of(request: claims.Request, classes: Classes) -> tuple[str, ...]:
-    """Return the selectors of a request after those of its class."""
-    device_class = classes.get(request.device_class)
-    return (*(device_class.selectors if device_class else ()), *request.selectors)
-
-
 def check_apart(planned: Specs, left: Specs, classes: Classes, catalog: device_catalog.Catalog) -> None:
     """Check that kube-scheduler can't pass a GPU through which Muster gives to the same pod.
 
@@ -83,7 +77,7 @@ def _asked(specs: Specs, classes: Classes) -> Iterator[tuple[str, tuple[str, ...
     for name, spec in specs.items():
         for request in spec.requests:
             ways = (way for way in request.alternatives or (request,) if not way.admin and way.device_class in classes)
-            yield from ((needs.place(name, way.name), selectors_of(way, classes)) for way in ways)
+            yield from ((needs.place(name, way.name), device_classes.selectors_of(way, classes)) for way in ways)
 
 
 def _addresses(selectors: tuple[str, ...], catalog: device_catalog.Catalog) -> set[str]:

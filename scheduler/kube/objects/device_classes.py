@@ -1,7 +1,8 @@
 """DeviceClasses: what they select, copy to claims, and stand in for."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from typing import Protocol
 
 from scheduler.apiserver.json_objects import JsonObject
 
@@ -32,6 +33,24 @@ class DeviceClass:
     config: tuple[JsonObject, ...] = ()
     extended: str = ""
     created: str = field(default="", compare=False)
+
+
+class Selecting(Protocol):
+    """What names a class and has selectors of its own, as a request does."""
+
+    @property
+    def device_class(self) -> str:
+        """Return the name of the class."""
+
+    @property
+    def selectors(self) -> tuple[str, ...]:
+        """Return the CEL expressions."""
+
+
+def selectors_of(request: Selecting, classes: Mapping[str, DeviceClass]) -> tuple[str, ...]:
+    """Return the selectors of a request after those of its class, if that is known."""
+    device_class = classes.get(request.device_class)
+    return (*(device_class.selectors if device_class else ()), *request.selectors)
 
 
 def read(item: JsonObject) -> DeviceClass:
