@@ -339,6 +339,7 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "scheduler.kube.cluster.foreign_usage": {
         "Occupants": "ForeignUsage",
+        "PARTITION": "scheduler.model.devices.PARTITION_MARK",
         "by_pool(found)": "rows",
         "devices(found)": "rows",
         "ForeignUsage.overdue": "scheduler.former_calls.overdue",

@@ -19,6 +19,7 @@ import structlog
 
 from dra_driver.claims import checkpoints, prepared_claims
 from scheduler.model import nodes
+from scheduler.model.devices import whole_name
 
 log = structlog.get_logger()
 
@@ -125,9 +126,7 @@ def held(store: checkpoints.Store) -> Names:
         claims = store.read().claims.values()
     except (checkpoints.CheckpointError, OSError):
         return {}
-    return {
-        _key(device): device.name.partition("-mig-")[0] for entry in claims for device in entry.devices if _key(device)
-    }
+    return {_key(device): whole_name(device.name) for entry in claims for device in entry.devices if _key(device)}
 
 
 def _key(device: prepared_claims.Device) -> str:

@@ -14,6 +14,14 @@ WHOLE_GPU_MILLI = 1000
 BESIDE = ","
 """Joins the profiles of partitions that are on one GPU together; no profile has it in its name."""
 
+PARTITION_MARK = "-mig-"
+"""In the name of a partition, after that of its GPU."""
+
+
+def whole_name(device: str) -> str:
+    """Return the name of the GPU of a partition, and of any other device its own."""
+    return device.partition(PARTITION_MARK)[0]
+
 
 @dataclass(frozen=True, slots=True)
 class Engines:
@@ -217,7 +225,7 @@ class Gpu:
         'gpu-3-mig-1g10gb-me-20-6'
         """
         slug = profile.name.replace(".", "").replace("+", "-")
-        return f"{self.name}-mig-{slug}-{profile.profile_id}-{start}"
+        return f"{self.name}{PARTITION_MARK}{slug}-{profile.profile_id}-{start}"
 
 
 @dataclass(frozen=True, slots=True)

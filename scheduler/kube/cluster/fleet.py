@@ -17,6 +17,7 @@ from scheduler.kube.device_requests import cel, cel_device, device_catalog
 from scheduler.kube.objects import device_classes, nodes, resource_slices, taint_rules, volumes
 from scheduler.kube.objects.node_devices import NodeDevices, on_node, plugged
 from scheduler.model import claims, fabrics, levels, names, node_admission, requests
+from scheduler.model.devices import whole_name
 from scheduler.model.nodes import NodeTopology
 from scheduler.model.resource_slices import extended_resources, node_slices, nvidia_reader
 from scheduler.placement import engine, scoring_policies, scorings
@@ -544,7 +545,7 @@ class Fleet:
         moved = {
             uuid
             for (_, device), uuid in held.items()
-            if device == _whole_device(device) or (_whole_device(device), uuid) not in partitioned
+            if device == whole_name(device) or (whole_name(device), uuid) not in partitioned
         }
         return [device for device in machine.devices() if machine.uuid_of(device) in moved]
 
@@ -687,7 +688,7 @@ def _with_lost(last: NodeDevices, current: NodeDevices, in_use: Iterable[str]) -
     lost = had - has
     if last.driver != current.driver or not lost:
         return current
-    used = lost.intersection(map(_whole_device, in_use))
+    used = lost.intersection(map(whole_name, in_use))
     if last.stand_ins or not has < had or not (used or _kinds(current) <= _kinds(last)):
         return _with_stand_ins(last, current, used)
     renewed = {gpu.name: gpu for gpu in current.topology.gpus}
@@ -724,17 +725,12 @@ def _with_stand_ins(last: NodeDevices, current: NodeDevices, lost: set[str]) -> 
 
 def _marked(last: NodeDevices, current: NodeDevices, lost: set[str]) -> NodeDevices:
     """Return a node with what was last published of some lost devices, and a taint on them."""
-    gone = [entry for content in last.contents for entry in content.entries() if _whole_device(entry["name"]) in lost]
+    gone = [entry for content in last.contents for entry in content.entries() if whole_name(entry["name"]) in lost]
     published = set(current.identities.values())
     kept = {key: value for key, value in last.identities.items() if key[1] == "nvlinkDomain" or value not in published}
     taints = (*current.taints, *((name, UNPUBLISHED) for name in sorted(lost)))
     contents = (*current.contents, resource_slices.content_of(gone))
     return replace(current, contents=contents, identities={**kept, **current.identities}, taints=taints)
-
-
-def _whole_device(device: str) -> str:
-    """Return the name of the GPU of a partition, and of any other device its own."""
-    return device.partition("-mig-")[0]
 
 
 def _kinds(machine: NodeDevices) -> set[tuple[object, ...]]:

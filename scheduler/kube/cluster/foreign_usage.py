@@ -18,7 +18,7 @@ from scheduler.kube.cluster import fleet
 from scheduler.kube.objects import claims, node_devices, pods
 from scheduler.model import node_admission, nodes
 from scheduler.model.claims import MILLI, AllocatedHolding, Allocation, Partition, partitions_of
-from scheduler.model.devices import WHOLE_GPU_MILLI, Gpu
+from scheduler.model.devices import PARTITION_MARK, WHOLE_GPU_MILLI, Gpu, whole_name
 from scheduler.model.machine_models import gpu_models
 from scheduler.model.resource_slices import extended_resources, nvidia_reader
 from scheduler.snapshot import snapshots
@@ -26,9 +26,6 @@ from scheduler.snapshot import snapshots
 log = structlog.get_logger()
 
 Taints = tuple[node_admission.Taint, ...]
-
-PARTITION = "-mig-"
-"""In the name of a partition, after that of its GPU."""
 
 SLICES = 8
 """No GPU has more memory slices."""
@@ -407,10 +404,10 @@ def unpublished(
     """
     if machine is None:
         return
-    cut = {row.device for row in rows if row.driver == machine.driver and PARTITION in row.device}
+    cut = {row.device for row in rows if row.driver == machine.driver and PARTITION_MARK in row.device}
     lost = cut - machine.devices().keys() if cut else set()
     for gpu in machine.topology.gpus if lost else ():
-        if not (own := [name for name in lost if name.partition(PARTITION)[0] == gpu.name]):
+        if not (own := [name for name in lost if whole_name(name) == gpu.name]):
             continue
         use = snapshots.Grant(0, mask=1 << gpu.index, pods=0)
         offered = functools.reduce(operator.or_, (part.slices for part in partitions_of(gpu)), 0)

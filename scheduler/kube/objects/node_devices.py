@@ -97,7 +97,7 @@ def _resources(machine: NodeDevices, own: nodes.Node) -> tuple[tuple[str, int], 
 def _identified(machine: NodeDevices) -> Iterator[devices.Gpu]:
     """Yield the GPUs of a shape with the identities of one node."""
     known = machine.identities
-    parents = {name.partition("-mig-")[0]: value for (name, key), value in known.items() if key == "parentUUID"}
+    parents = {devices.whole_name(name): value for (name, key), value in known.items() if key == "parentUUID"}
     for gpu in machine.topology.gpus:
         uuid = known.get((gpu.name, "uuid"), parents.get(gpu.name, ""))
         yield replace(gpu, uuid=uuid, fabric_id=known.get((gpu.name, "nvlinkDomain"), ""))

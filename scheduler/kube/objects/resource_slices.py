@@ -14,6 +14,7 @@ import orjson
 
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.objects import node_selection
+from scheduler.model.devices import PARTITION_MARK
 from scheduler.model.resource_slices import fields, muster_reader, nvidia_reader
 
 IDENTITIES = ("uuid", "parentUUID", "nvlinkDomain")
@@ -234,7 +235,7 @@ def check_groups(parts: Sequence[ResourceSlice]) -> None:
     common: dict[str, set[str]] = {}
     for part in parts if any(b'"compatibilityGroups":["' in part.content.data for part in parts) else ():
         for entry in part.content.entries():
-            is_partition = "-mig-" in entry["name"]
+            is_partition = PARTITION_MARK in entry["name"]
             for use in entry.get("consumesCounters") or () if is_partition else ():
                 groups = set(use.get("compatibilityGroups") or ("",))  # no group is a group of its own
                 common[use["counterSet"]] = common.get(use["counterSet"], groups) & groups
