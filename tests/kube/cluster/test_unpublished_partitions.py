@@ -32,29 +32,40 @@ def whole(gpu: int, **texts: str) -> dict[str, Any]:
     return {"name": f"gpu-{gpu}", "attributes": attributes, "capacity": {"memory": {"value": "80Gi"}}}
 
 
+async def bare_node(home: live.Cluster) -> str:
+    """Return the only node, which publishes no devices from now on."""
+    [node] = await nodes(home)
+    for item in (await home.api.list(SLICES))[0]:
+        await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
+    return node
+
+
+async def add_class(home: live.Cluster, name: str = DRIVER, condition: str = "") -> None:
+    """Create a class for the devices of NVIDIA's driver; `condition` continues its selector."""
+    theirs = live.device_class(name)
+    theirs["spec"]["selectors"] = [{"cel": {"expression": f"device.driver == '{DRIVER}'{condition}"}}]
+    await home.api.create(paths.of(paths.RESOURCE, "deviceclasses"), theirs)
+
+
+async def publish(home: live.Cluster, node: str, devices: list[dict[str, Any]]) -> None:
+    pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
+    spec = {"driver": DRIVER, "nodeName": node, "pool": pool, "devices": devices}
+    item = {"apiVersion": paths.RESOURCE, "kind": "ResourceSlice", "metadata": {"name": node}, "spec": spec}
+    await home.api.create(SLICES, item)
+
+
 @pytest.mark.parametrize("late", [False, True], ids=["published before the leader came", "after"])
 @pytest.mark.parametrize("profile", ["1g.10gb", ""], ids=["other partitions", "whole GPUs"])
 async def test_a_new_leader_keeps_off_the_gpu_of_a_partition_that_is_published_no_more(
     tmp_path: Path, profile: str, late: bool
 ) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        [node] = await nodes(home)
-        for item in (await home.api.list(SLICES))[0]:
-            await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
-
-        async def publish(*devices: dict[str, Any]) -> None:
-            pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
-            spec = {"driver": DRIVER, "nodeName": node, "pool": pool, "devices": list(devices)}
-            item = {"apiVersion": paths.RESOURCE, "kind": "ResourceSlice", "metadata": {"name": node}, "spec": spec}
-            await home.api.create(SLICES, item)
-
-        theirs = live.device_class(DRIVER)
-        theirs["spec"]["selectors"] = [{"cel": {"expression": f"device.driver == '{DRIVER}'"}}]
-        await home.api.create(paths.of(paths.RESOURCE, "deviceclasses"), theirs)
+        node = await bare_node(home)
+        await add_class(home)
         for name, wanted in (("old", "2g.20gb"), ("new", profile)):
             text = f"device.attributes['{DRIVER}'].profile == '{wanted}'"
             await home.create(live.template(name, 1, DRIVER, selectors=[{"cel": {"expression": text}}]))
-        await publish(partition(0, "2g.20gb", 0))
+        await publish(home, node, [partition(0, "2g.20gb", 0)])
         await home.start()
         await home.create(live.pod("old", claim="old"))
         await home.bound("old")
@@ -65,7 +76,7 @@ async def test_a_new_leader_keeps_off_the_gpu_of_a_partition_that_is_published_n
         if late:
             await home.start()
             await home.until(lambda: notes(home, "new-0"))
-        await publish(*devices)
+        await publish(home, node, devices)
         if not late:
             await home.start()
         await home.bound("new-0")
@@ -83,18 +94,11 @@ async def test_a_gpu_in_use_is_not_given_out_under_a_new_name(
 ) -> None:
     """A driver that numbers the GPUs which it finds has other names for them when it starts again."""
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        [node] = await nodes(home)
-        for item in (await home.api.list(SLICES))[0]:
-            await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
-        theirs = live.device_class(DRIVER)
-        theirs["spec"]["selectors"] = [{"cel": {"expression": f"device.driver == '{DRIVER}'"}}]
-        await home.api.create(paths.of(paths.RESOURCE, "deviceclasses"), theirs)
+        node = await bare_node(home)
+        await add_class(home)
         second = [{"cel": {"expression": f"device.attributes['{DRIVER}'].uuid == 'GPU-1'"}}]
         await home.create(live.template("old", 1, DRIVER, selectors=second), live.template("new", 1, DRIVER))
-        pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
-        spec = {"driver": DRIVER, "nodeName": node, "pool": pool, "devices": [whole(gpu) for gpu in range(3)]}
-        item = {"apiVersion": paths.RESOURCE, "kind": "ResourceSlice", "metadata": {"name": node}, "spec": spec}
-        await home.api.create(SLICES, item)
+        await publish(home, node, [whole(gpu) for gpu in range(3)])
         await home.start()
         await home.create(live.pod("old", claim="old"))
         await home.bound("old")
@@ -135,22 +139,14 @@ async def test_what_a_user_writes_on_a_claim_closes_no_gpu(tmp_path: Path) -> No
 
 async def test_a_gpu_for_a_virtual_machine_is_left_to_kube_scheduler_and_given_to_no_container(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        [node] = await nodes(home)
-        for item in (await home.api.list(SLICES))[0]:
-            await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
+        node = await bare_node(home)
         for kind in ("gpu", "vfio"):
-            theirs = live.device_class(f"{kind}.example.com")
-            text = f"device.driver == '{DRIVER}' && device.attributes['{DRIVER}'].type == '{kind}'"
-            theirs["spec"]["selectors"] = [{"cel": {"expression": text}}]
-            await home.api.create(paths.of(paths.RESOURCE, "deviceclasses"), theirs)
+            await add_class(home, f"{kind}.example.com", f" && device.attributes['{DRIVER}'].type == '{kind}'")
             await home.create(live.template(kind, 1, f"{kind}.example.com"))
         buses = [{"resource.kubernetes.io/pciBusID": f"0000:{bus}:00.0"} for bus in ("1a", "2a")]
         devices = [whole(gpu, **bus) for gpu, bus in enumerate(buses)]
         devices.append(whole(0, type="vfio", uuid="other", **buses[1]) | {"name": "gpu-vfio-0"})
-        pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
-        spec = {"driver": DRIVER, "nodeName": node, "pool": pool, "devices": devices}
-        item = {"apiVersion": paths.RESOURCE, "kind": "ResourceSlice", "metadata": {"name": node}, "spec": spec}
-        await home.api.create(SLICES, item)
+        await publish(home, node, devices)
         await home.start()
         await home.create(live.pod("machine", claim="vfio"))
 
@@ -186,19 +182,12 @@ async def test_pods_run_on_when_a_gpu_in_use_is_lost(
     tmp_path: Path, devices: list[dict[str, Any]], free: list[str]
 ) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        [node] = await nodes(home)
-        for item in (await home.api.list(SLICES))[0]:
-            await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
-        theirs = live.device_class(DRIVER)
-        theirs["spec"]["selectors"] = [{"cel": {"expression": f"device.driver == '{DRIVER}'"}}]
-        await home.api.create(paths.of(paths.RESOURCE, "deviceclasses"), theirs)
+        node = await bare_node(home)
+        await add_class(home)
         for kind in ("gpu", "mig"):
             text = f"device.attributes['{DRIVER}'].type == '{kind}'"
             await home.create(live.template(kind, 1, DRIVER, selectors=[{"cel": {"expression": text}}]))
-        pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
-        spec = {"driver": DRIVER, "nodeName": node, "pool": pool, "devices": [whole(gpu) for gpu in range(3)]}
-        item = {"apiVersion": paths.RESOURCE, "kind": "ResourceSlice", "metadata": {"name": node}, "spec": spec}
-        await home.api.create(SLICES, item)
+        await publish(home, node, [whole(gpu) for gpu in range(3)])
         await home.start()
         for name in "ab":
             await home.create(live.pod(name, claim="gpu"))
@@ -227,20 +216,13 @@ async def test_partitions_beside_one_that_is_published_no_more_are_given_out(
     tmp_path: Path, profile: str, leader: str
 ) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        [node] = await nodes(home)
-        for item in (await home.api.list(SLICES))[0]:
-            await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
-        theirs = live.device_class(DRIVER)
-        theirs["spec"]["selectors"] = [{"cel": {"expression": f"device.driver == '{DRIVER}'"}}]
-        await home.api.create(paths.of(paths.RESOURCE, "deviceclasses"), theirs)
+        node = await bare_node(home)
+        await add_class(home)
         faulty, others = partition(0, profile, 2), [partition(0, "1g.10gb", start) for start in (0, 4)]
         for name, wanted in (("old", profile), ("new", "1g.10gb")):
             text = f"device.attributes['{DRIVER}'].profile == '{wanted}'"
             await home.create(live.template(name, 1, DRIVER, selectors=[{"cel": {"expression": text}}]))
-        pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
-        spec = {"driver": DRIVER, "nodeName": node, "pool": pool, "devices": [faulty]}
-        item = {"apiVersion": paths.RESOURCE, "kind": "ResourceSlice", "metadata": {"name": node}, "spec": spec}
-        await home.api.create(SLICES, item)
+        await publish(home, node, [faulty])
         await home.start()
         await home.create(live.pod("old", claim="old"))
         await home.bound("old")
