@@ -19,7 +19,7 @@ def spelled(taint: Taint) -> str:
 
 AVOIDED = "muster.dev/avoided"
 """Label that nodes of the fleet have where taints ask pods to go elsewhere if they can (``PreferNoSchedule``): the taints, with
-commas. Older decision logs have ``true`` there.
+commas. Taints of effect ``NoExecute`` that some pod tolerates are among them. Older decision logs have ``true`` there.
 """
 
 
@@ -39,7 +39,8 @@ def avoided_by(value: str, tolerations: Collection["Toleration"]) -> bool:
     for text in value.split(","):
         name, _, effect = text.rpartition(":")
         key, _, its_value = name.partition("=")
-        if not any(toleration.tolerates((key, its_value, effect)) for toleration in tolerations):
+        covering = [toleration for toleration in tolerations if toleration.tolerates((key, its_value, effect))]
+        if any(toleration.timed for toleration in covering) if effect == "NoExecute" else not covering:
             return True
     return False
 
@@ -117,13 +118,15 @@ class Requirement:
 class Toleration:
     """Taints that a pod puts up with; "" in `key` (with ``Exists``) or `effect` means any.
 
-    Under ``Gt`` and ``Lt`` the value of the taint is a whole number above or below the one here.
+    Under ``Gt`` and ``Lt`` the value of the taint is a whole number above or below the one here. A `timed` one has
+    ``tolerationSeconds``: the pod is evicted after them.
     """
 
     key: str = ""
     operator: str = "Equal"
     value: str = ""
     effect: str = ""
+    timed: bool = False
 
     def tolerates(self, taint: Taint) -> bool:
         """Return whether it covers a taint."""

@@ -26,6 +26,7 @@ ADDED: dict[type, tuple[str, ...]] = {
     ),
     node_admission.Admission: ("closed", "preferred"),
     node_admission.Requirement: ("passing", "kept_by", "volume"),
+    node_admission.Toleration: ("timed",),
     nodes.NodeTopology: ("resources",),
     gangs.Gang: (
         "apart",

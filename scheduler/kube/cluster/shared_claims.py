@@ -179,7 +179,7 @@ def _both(nodes: node_admission.Admission, others: node_admission.Admission) -> 
     return replace(
         shared,
         selector=tuple(sorted({*shared.selector, *others.selector})),
-        tolerations=tuple(toleration for toleration in nodes.tolerations if toleration in others.tolerations),
+        tolerations=node_admission.tolerated_by_each([nodes.tolerations, others.tolerations]),
         closed=tuple(sorted({*nodes.closed, *others.closed})),
     )
 

@@ -126,7 +126,7 @@ class Supply:
 
 def kind_of(request: claims.Request) -> DeviceKind:
     """Return the kind of a request that has no alternatives."""
-    return DeviceKind(request.device_class, request.selectors, node_selection.tolerations(request.tolerations))
+    return DeviceKind(request.device_class, request.selectors, node_selection.device_tolerations(request.tolerations))
 
 
 def limits(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> Limits:

@@ -112,7 +112,7 @@ def device_tolerations(specs: Specs) -> tuple[node_admission.Toleration, ...]:
         for request in spec.requests
         for alternative in request.alternatives or (request,)
     ]
-    several = [node_selection.tolerations(request.tolerations) for request in asked if not request.admin]
+    several = [node_selection.device_tolerations(request.tolerations) for request in asked if not request.admin]
     return tuple(each for each in node_admission.tolerated_by_each(several) if each.key != names.OWNED)
 
 

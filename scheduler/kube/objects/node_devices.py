@@ -72,7 +72,9 @@ def on_node(
     machine: NodeDevices, own: nodes.Node, labels: Collection[str], taints: Iterable[nodes.Taint] = ()
 ) -> NodeDevices:
     """Return the machine of a shape as one node, with its own name, identities and room, and those of its labels and taints."""
-    asking = node_admission.avoided(taint.plain for taint in own.avoided)
+    opened = tuple(taints)
+    evicting = (taint for taint in opened if taint.effect == "NoExecute")
+    asking = node_admission.avoided(taint.plain for taint in (*own.avoided, *evicting))
     avoided = [(node_admission.AVOIDED, asking)] if asking else []
     topology = replace(
         machine.topology,
@@ -83,7 +85,7 @@ def on_node(
         max_pods=own.max_pods,
         resources=_resources(machine, own),
         labels=tuple(sorted((*avoided, *((key, value) for key, value in own.labels if key in labels)))),
-        taints=tuple(taint.plain for taint in taints),
+        taints=tuple(taint.plain for taint in opened),
     )
     return replace(machine, topology=topology)
 

@@ -69,7 +69,23 @@ def label_requirements(selector: JsonObject) -> Iterator[node_admission.Requirem
 
 def tolerations(items: Any) -> tuple[node_admission.Toleration, ...]:
     """Return the tolerations that let a pod start on a node, or have it like one no less."""
-    return tuple(sorted({_toleration(item) for item in items if _counts(item)}))
+    kept: list[node_admission.Toleration] = []
+    for item in filter(_counts, items):
+        toleration = _toleration(item)
+        # The first toleration that matches a taint says how long the pod stays.
+        if not (_is_timed(item) and any(earlier.includes(toleration) for earlier in kept)):
+            kept.append(replace(toleration, timed=_is_timed(item)))
+    return tuple(sorted(set(kept)))
+
+
+def device_tolerations(items: Any) -> tuple[node_admission.Toleration, ...]:
+    """Return the tolerations with which a request may get a tainted device and keep it.
+
+    Kubernetes evicts for a device's taint of effect NoExecute unless a toleration names that effect. It counts
+    ``tolerationSeconds`` from when the taint was added, so each successor of an evicted pod would be evicted at once.
+    """
+    lasting = (_toleration(item) for item in items if not _is_timed(item))
+    return tuple(sorted({replace(each, effect=each.effect or "NoSchedule") for each in lasting}))
 
 
 def both(admission: node_admission.Admission, other: node_admission.Admission) -> node_admission.Admission:
@@ -83,7 +99,12 @@ def both(admission: node_admission.Admission, other: node_admission.Admission) -
 
 def _counts(item: JsonObject) -> bool:
     lifecycle, effect = (item.get("key") or "").startswith(LIFECYCLE), item.get("effect")
-    return effect in (None, "", ASKING, *BARRING) and not (lifecycle and effect == "NoExecute")
+    at_once = _is_timed(item) and item["tolerationSeconds"] <= 0
+    return effect in (None, "", ASKING, *BARRING) and not (lifecycle and effect == "NoExecute") and not at_once
+
+
+def _is_timed(item: JsonObject) -> bool:
+    return item.get("effect") == "NoExecute" and isinstance(item.get("tolerationSeconds"), int)
 
 
 def _toleration(item: JsonObject) -> node_admission.Toleration:

@@ -668,4 +668,4 @@ def test_nodes_whose_devices_lack_the_attribute_of_a_constraint_are_closed() -> 
 def test_requests_tolerate_a_taint_however_each_says_so() -> None:
     wide, narrow = {"key": "xid", "operator": "Exists"}, {"key": "xid", "operator": "Equal", "value": "79"}
     wanted = asks(spec(exactly("a", GPU, tolerations=[wide]), exactly("b", GPU, tolerations=[narrow])))
-    assert wanted.device_tolerations == (node_admission.Toleration("xid", value="79"),)
+    assert wanted.device_tolerations == (node_admission.Toleration("xid", value="79", effect="NoSchedule"),)
