@@ -1,12 +1,16 @@
 """Devices of a node: GPU models with their MIG tables, GPUs, NICs and other accelerators."""
 
+import math
 from dataclasses import dataclass
 
-MEDIA_BIT = 1 << 8
+MEMORY_BITS = 8
+"""Bits that a mask has for the memory slices of a GPU; see `GpuModel.slices_per_bit`."""
+
+MEDIA_BIT = 1 << MEMORY_BITS
 """Bit beside the eight memory slices of a GPU: its one media engine, which ``+me`` and full-size partitions hold."""
 
 ENGINES_SHIFT = 4
-"""Cards of four memory slices have room for four more bits: the media engines of each slice."""
+"""Cards whose memory takes four bits have room for four more: the media engines of each slice."""
 
 WHOLE_GPU_MILLI = 1000
 """A whole GPU in milli-shares; shared GPUs are requested in this unit."""
@@ -140,20 +144,39 @@ class GpuModel:
         return bool(self.compute_capability) and int(self.compute_capability.partition(".")[0]) < generation
 
     @property
+    def slices_per_bit(self) -> int:
+        """Return how many memory slices one bit of a mask stands for.
+
+        It is 1 on GPUs of up to eight slices. An RTX PRO 6000 Blackwell has twelve, and its partitions start at every third.
+        """
+        end = self._memory_end()
+        if end <= MEMORY_BITS:
+            return 1
+        return max(math.gcd(*(start for profile in self.mig for start in profile.starts)), math.ceil(end / MEMORY_BITS))
+
+    def _memory_end(self) -> int:
+        return max((max(profile.starts, default=0) + profile.memory_slices for profile in self.mig), default=0)
+
+    def memory_bits(self, profile: MigProfile, start: int) -> range:
+        """Return the bits of a mask that stand for the memory slices of a partition."""
+        step = self.slices_per_bit
+        return range(start // step, math.ceil((start + profile.memory_slices) / step))
+
+    @property
     def has_engine_per_slice(self) -> bool:
         """Return whether partitions hold media engines of their own slices, and some hold those of all slices, or none.
 
-        So it is on cards of four slices with graphics, where ``+me.all`` leaves room for ``-me`` alone.
+        So it is on cards of four compute slices with graphics, where ``+me.all`` leaves room for ``-me`` alone.
         """
-        small = all(start + profile.memory_slices <= ENGINES_SHIFT for profile in self.mig for start in profile.starts)
-        return small and any("+me.all" in profile.name or "-me" in profile.name for profile in self.mig)
+        varied = any("+me.all" in profile.name or "-me" in profile.name for profile in self.mig)
+        return varied and self._memory_end() <= ENGINES_SHIFT * self.slices_per_bit
 
     def slices(self, profile: MigProfile, start: int) -> int:
-        """Return the memory slices that a partition occupies, with `MEDIA_BIT` where it holds the media engine.
+        """Return the `memory_bits` of a partition as a mask, with `MEDIA_BIT` where it holds the media engine.
 
         Where each slice has engines of its own, bits from `ENGINES_SHIFT` on are those.
         """
-        own, whole = profile.mask(start), profile.compute == self.compute_slices
+        own, whole = sum(1 << bit for bit in self.memory_bits(profile, start)), profile.compute == self.compute_slices
         media = MEDIA_BIT if "+me" in profile.name or whole else 0
         if not self.has_engine_per_slice:
             return own | media

@@ -26,21 +26,26 @@ OTHERS = {
 }
 
 
-def profiles(*suffixes: str) -> tuple[devices.MigProfile, ...]:
-    """The profiles of an RTX PRO 6000 Blackwell without a suffix, and with some."""
+def profiles(*suffixes: str, width: int = 3) -> tuple[devices.MigProfile, ...]:
+    """The profiles of an RTX PRO 6000 Blackwell without a suffix, and with some.
+
+    ``nvidia-smi mig -lgipp`` lists the placements ``{0,3,6,9}:3``, ``{0,6}:6`` and ``{0}:12`` for it.
+    """
+    starts = tuple(range(0, 4 * width, width))
     table = FULL | {name: row for name, row in OTHERS.items() if name.endswith(suffixes)}
     return tuple(
-        devices.MigProfile(name, number, int(name[0]), int(name[0]), (0, 1, 2, 3)[:: int(name[0])], count, 24_000)
+        devices.MigProfile(name, number, int(name[0]), width * int(name[0]), starts[:: int(name[0])], count, 24_000)
         for name, (number, count) in table.items()
     )
 
 
 @pytest.mark.parametrize("suffixes", [("+me", "+gfx"), ("+me.all",), ("-me",), ("+me", "+gfx", "+me.all", "-me")])
+@pytest.mark.parametrize("width", [1, 3])
 def test_partitions_are_published_as_the_hardware_cuts_them(
-    suffixes: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    suffixes: tuple[str, ...], width: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     whole = host.machine("l40s-8")
-    model = replace(whole.gpus[0].model, compute_slices=4, mig=profiles(*suffixes))
+    model = replace(whole.gpus[0].model, compute_slices=4, mig=profiles(*suffixes, width=width))
     gpu = replace(whole.gpus[0], model=model, mig_enabled=True)
     node = replace(whole, gpus=(gpu,), nics=(), nvlinks=())
     monkeypatch.setenv("MUSTER_NVML_STATE", str(machine.render(node, tmp_path)))

@@ -27,7 +27,7 @@ log = structlog.get_logger()
 
 Taints = tuple[node_admission.Taint, ...]
 
-SLICES = 8
+SLICES = 12
 """No GPU has more memory slices."""
 
 DETACHING = "detaching"
@@ -327,7 +327,7 @@ def _closing_slices(machine: node_devices.NodeDevices, live: fleet.Fleet) -> Ite
 
 
 def _memory_slices(part: Partition) -> range:
-    return range(part.start, part.start + part.profile.memory_slices)
+    return part.gpu.model.memory_bits(part.profile, part.start)
 
 
 def is_plugged(pod: pods.Pod, live: fleet.Fleet) -> bool:

@@ -64,7 +64,7 @@ int nvmlDeviceGetGpuInstancePossiblePlacements_v2(void *h, u32 id, Place *out, u
 enum { OWN_MEDIA, AND_OPTICAL_FLOW, ALL_MEDIA, NO_MEDIA };
 static u32 media(const Profile_t *p, u32 start) {
   u32 own = ((1u << p->width) - 1) << start;
-  return p->media == NO_MEDIA ? 0 : p->media == ALL_MEDIA ? 0x1FF : p->media == AND_OPTICAL_FLOW ? own | 0x100 : own;
+  return p->media == NO_MEDIA ? 0 : p->media == ALL_MEDIA ? 0x1FFFF : p->media == AND_OPTICAL_FLOW ? own | 0x10000 : own;
 }
 static u32 used_by(Gpu_t *g, u32 what) { /* 0 memory slices as a mask, 1 compute slices, 2 media engines as a mask */
   u32 mask = 0, slices = 0, engines = 0;

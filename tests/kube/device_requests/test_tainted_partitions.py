@@ -5,6 +5,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from dra_driver.health import places
 from scheduler.model import claims
 from scheduler.model.machine_models import catalog
@@ -13,6 +15,7 @@ from scheduler.model.resource_slices import node_slices
 from tests.kube import live
 from tests.kube.cluster.test_pods_beside_others import SLICES, nodes, notes
 from tests.kube.days import clocks
+from tests.model import test_media_counters
 
 BROKEN = {"key": "example.com/broken", "effect": "NoSchedule"}
 PROFILES = ("1g.10gb", "2g.20gb", "3g.40gb")
@@ -73,3 +76,32 @@ async def test_a_partition_of_another_profile_gets_the_slices_of_a_tainted_one(t
         await home.create(live.pod("again", claim="4g.40gb"))
         await home.bound("again")
         assert (await home.claims()).keys() == {"a", "again"}
+
+
+@pytest.mark.usefixtures("virtual_time")
+@pytest.mark.parametrize("broken", [None, 0, 9])
+async def test_a_gpu_of_twelve_memory_slices_is_filled_without_overlap(tmp_path: Path, broken: int | None) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        [node] = await nodes(home)
+        for item in (await home.api.list(SLICES))[0]:
+            await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
+        whole = catalog.build("l40s-8", node)
+        table = test_media_counters.profiles("+me", "+gfx", "+me.all", "-me")
+        model = replace(whole.gpus[0].model, name="RTX-PRO-6000", compute_slices=4, mig=table)
+        machine = replace(whole, gpus=(replace(whole.gpus[0], model=model, mig_enabled=True),), nics=(), nvlinks=())
+        faults = {} if broken is None else {f"{machine.gpus[0].uuid} {broken}+3": [BROKEN]}
+        for item in node_slices.encode(machine, taints=places.named(machine, faults)):
+            await home.api.create(SLICES, item)
+        for profile in ("1g.24gb", "2g.48gb"):
+            selectors = [{"cel": {"expression": f"device.attributes['gpu.muster.dev'].profile == '{profile}'"}}]
+            await home.create(live.template(profile, 1, "mig.muster.dev", selectors=selectors))
+        await home.start()
+        for turn, profile in enumerate(["2g.48gb", "1g.24gb", *["1g.24gb"] * (broken is None)]):
+            await home.create(live.pod(f"p{turn}", claim=profile))
+            await home.bound(f"p{turn}")
+        await home.create(live.pod("more", claim="1g.24gb"))
+        assert "GangWaiting" in " ".join(await home.until(lambda: notes(home, "more")))
+        given = {name.partition("/")[2] for names in (await home.claims()).values() for name in names}
+        parts = (part for part in claims.partitions_of(machine.gpus[0]) if part.name in given)
+        used = [part.start + at for part in parts for at in range(part.profile.memory_slices)]
+        assert sorted(used) == [at for at in range(12) if at - at % 3 != broken]
