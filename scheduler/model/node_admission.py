@@ -45,6 +45,9 @@ def avoided_by(value: str, tolerations: Collection["Toleration"]) -> bool:
     return False
 
 
+SPREAD_OVER = "it has to be spread over "
+"""Begins the `Requirement.passing` of nodes that a topology spread closes."""
+
 NAME = "metadata.name"
 """Field of a node that a term may ask for."""
 

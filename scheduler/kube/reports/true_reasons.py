@@ -117,6 +117,7 @@ def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> r
         refusal = _by_any_alternative(machine, entry, refusal)
     refusal = _without_idle_rules(machine, entry, refusal)
     refusal = _by_rule(machine, entry, refusal) if refusal.reason in SHORTAGES else refusal
+    refusal = _by_spread(machine, entry, refusal) if refusal.reason is Reason.CLOSED else refusal
     refusal = _by_closed_nodes(machine, entry.gang, refusal) if refusal.reason in SHORTAGES else refusal
     return _with_other_shortages(machine, entry, refusal) if refusal.reason in SHORTAGES else refusal
 
@@ -323,6 +324,24 @@ def _by_rule(machine: decision_machine.Machine, entry: queues.Waiting, refusal: 
         return engine.fits(machine.open_to(entry.gang), asked, machine.scoring, machine.tiers)
 
     return _kept_off(machine, entry.gang, machine.asked_whole(entry), refusal, fits)
+
+
+def _by_spread(
+    machine: decision_machine.Machine, entry: queues.Waiting, refusal: reasons.Rejection
+) -> reasons.Rejection:
+    """Return a topology spread in the place of closed nodes, if the gang would start without it."""
+
+    def unspread(nodes: node_admission.Admission) -> node_admission.Admission:
+        kept = (each for each in nodes.selector if not each.passing.startswith(node_admission.SPREAD_OVER))
+        return replace(nodes, selector=tuple(kept))
+
+    others = tuple(rule for rule in entry.gang.balances if not rule.skew)
+    free = replace(gangs.with_nodes(entry.gang, unspread), balances=others)
+    if free == entry.gang:
+        return refusal
+    asked = machine.asked_whole(replace(entry, gang=free))
+    fits = engine.fits(machine.open_to(entry.gang), asked, machine.scoring, machine.tiers)
+    return replace(refusal, reason=Reason.SPREAD) if fits else refusal
 
 
 def _by_closed_nodes(

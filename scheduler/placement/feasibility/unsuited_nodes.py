@@ -89,7 +89,7 @@ def _in_words(rule: gangs.Balance) -> str:
     if rule.group.startswith(gangs.DISKS):
         return f"they lack {rule.group}"
     if rule.skew and not rule.most:  # with both it is the limit that a pin adds to a spread, maybe over another level
-        return f"it has to be spread over {rule.level}"
+        return node_admission.SPREAD_OVER + rule.level
     return f"one {rule.level} takes {rule.most} of its like"
 
 

@@ -101,7 +101,7 @@ def narrowed(pod: pods.Pod, known: world.World, compiled: fleet.Compiled) -> pod
         counts = by_value(rule, term, plain, known, compiled, {pod.uid})
         least = min(counts.values(), default=0) if len(counts) >= rule.wanted else 0
         if full := tuple(sorted(value for value, count in counts.items() if count + itself - least > rule.skew)):
-            why, by_name = f"it has to be spread over {rule.level}", rule.level == levels.HOSTNAME
+            why, by_name = node_admission.SPREAD_OVER + rule.level, rule.level == levels.HOSTNAME
             key = node_admission.NAME if by_name else rule.level
             closed.append(node_admission.Requirement(key, "NotIn", full, field=by_name, passing=why))
     return replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted({*pod.nodes.selector, *closed}))))
