@@ -1,6 +1,6 @@
 # The stock scheduler's configuration with Muster's extender: kube-scheduler --config=/etc/kubernetes/muster/scheduler.yaml
 #
-# kube-scheduler is on the host's network, where the names of Services mean nothing: put the Service's address into both
+# kube-scheduler is on the host's network, where the names of Services mean nothing: put the Service's address into
 # urlPrefix (kubectl -n muster-system get service muster-scheduler -o jsonpath={.spec.clusterIP}).
 apiVersion: kubescheduler.config.k8s.io/v1
 kind: KubeSchedulerConfiguration
@@ -9,10 +9,11 @@ clientConnection:
 leaderElection:
   leaderElect: true
 extenders:
-  # Which node suits a pod that kube-scheduler gives GPUs itself.
+  # Which node suits a pod that kube-scheduler gives GPUs itself, and who may be evicted for it: whole gangs or none.
   - urlPrefix: https://10.96.0.100:9443
     filterVerb: filter
     prioritizeVerb: prioritize
+    preemptVerb: preempt
     # As --extender-weight of the Deployment: the scores are made for it.
     weight: 13
     # Names of nodes are enough, Muster knows the rest.
@@ -31,11 +32,12 @@ extenders:
     managedResources:
       - name: muster.dev/scored
       - name: nvidia.com/gpu
-  # Which pods may be evicted for another: whole gangs or none. Asked for every pod, but only when one needs a victim.
-  - urlPrefix: https://10.96.0.100:9443
-    preemptVerb: preempt
-    nodeCacheCapable: true
-    ignorable: true
-    httpTimeout: 2s
-    enableHTTPS: true
-    tlsConfig: *tls
+  # Optional: no other pod may evict a part of a gang either. kube-scheduler then takes longer for every pod, and a more
+  # important pod may stay Pending (docs/install.md). To have it, remove the first # of these lines.
+  #- urlPrefix: https://10.96.0.100:9443
+  #  preemptVerb: preempt
+  #  nodeCacheCapable: true
+  #  ignorable: true
+  #  httpTimeout: 2s
+  #  enableHTTPS: true
+  #  tlsConfig: *tls

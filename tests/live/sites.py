@@ -8,6 +8,7 @@ of the driver where the version has such rules: all of it as deploy/scheduler ha
 from __future__ import annotations
 
 import asyncio
+import re
 import ssl
 import sys
 import urllib.request
@@ -76,8 +77,12 @@ class Site:
             self._controller(name)
         self.start_muster()
         asyncio.run(self._register())
+        self.schedule()
+
+    def schedule(self, guarded: bool = False) -> None:
+        """Start kube-scheduler anew, with Muster as its extender."""
         self.home.parts.stop("kube-scheduler")
-        self.home.control.start_scheduler({"extenders": self.extenders()})
+        self.home.control.start_scheduler({"extenders": self.extenders(guarded)})
 
     def start_muster(self, *options: str) -> process.Process:
         """Run the command and wait until it is synced."""
@@ -130,13 +135,12 @@ class Site:
             for sample in family.samples
         ]
 
-    def extenders(self) -> list[dict[str, Any]]:
-        """Return the entries of kube-scheduler's configuration."""
+    def extenders(self, guarded: bool = False) -> list[dict[str, Any]]:
+        """Return the entries of kube-scheduler's configuration; `guarded` as in `extender_entries`."""
         own = self.home.authority.issue("kube-scheduler-extender")
         files = {"caFile": str(self.home.authority.ca), "certFile": str(own.cert), "keyFile": str(own.key)}
         own_url = {"urlPrefix": f"https://127.0.0.1:{self.port}"}
-        entries = manifest("kube-scheduler.yaml")[0]["extenders"]
-        return [entry | own_url | {"tlsConfig": entry["tlsConfig"] | files} for entry in entries]
+        return [entry | own_url | {"tlsConfig": entry["tlsConfig"] | files} for entry in extender_entries(guarded)]
 
     def _controller(self, name: str) -> None:
         match name:
@@ -165,6 +169,14 @@ class Site:
     async def _apply(self, items: list[JsonDict]) -> None:
         async with await client.Client.connect(self.home.kubeconfig) as api:
             await manifests.apply(api, items)
+
+
+def extender_entries(guarded: bool = False) -> list[dict[str, Any]]:
+    """Return the extenders as they are shipped, or with the optional entry that guards gangs from all other pods."""
+    text = (DEPLOY / "kube-scheduler.yaml").read_text()
+    text = re.sub(r"(?m)^  #(?=[- ] )", "  ", text) if guarded else text
+    entries: list[dict[str, Any]] = yaml.safe_load(text)["extenders"]
+    return entries
 
 
 def manifest(name: str) -> list[JsonDict]:

@@ -121,13 +121,9 @@ class Bench(stock.Bench):
         """Return what `foreign_ratio` would be if Muster's own process took no time."""
         return _median([each.times_rate for each in self._paired(fleet).limit])
 
-    def foreign_unguarded(self, fleet: presets.Fleet) -> tuple[float, str]:
-        """Return `foreign_ratio` without the extender for preemption."""
-        return _median([each.times_rate for each in self._paired(fleet).unguarded])
-
-    def foreign_unguarded_limit(self, fleet: presets.Fleet) -> tuple[float, str]:
-        """Return `foreign_limit` without the extender for preemption."""
-        return _median([each.times_rate for each in self._paired(fleet).unguarded_limit])
+    def foreign_guarded(self, fleet: presets.Fleet) -> tuple[float, str]:
+        """Return `foreign_ratio` with the optional extender that guards gangs from all other pods."""
+        return _median([each.times_rate for each in self._paired(fleet).guarded])
 
     def foreign_cost(self, fleet: presets.Fleet) -> tuple[float, str]:
         """Return the processor time of all programs for a pod without claims, as a multiple of that without Muster."""
@@ -180,8 +176,7 @@ class Bench(stock.Bench):
             if not isinstance(rounds, Exception):
                 figures[f"{name}, no claims"] = [each.as_json() for each in rounds.muster]
                 figures[f"{name}, no claims, limit"] = [each.as_json() for each in rounds.limit]
-                figures[f"{name}, no claims, one extender"] = [each.as_json() for each in rounds.unguarded]
-                figures[f"{name}, no claims, one extender, limit"] = [each.as_json() for each in rounds.unguarded_limit]
+                figures[f"{name}, no claims, guarded"] = [each.as_json() for each in rounds.guarded]
         return figures
 
     def _taken(self, fleet: presets.Fleet) -> Taken:
@@ -299,12 +294,5 @@ def _unclaimed_figures(made: Bench, fleet: presets.Fleet) -> Iterator[tuple[str,
     yield f"pods without claims bound {where}", functools.partial(made.foreign_rate, fleet)
     yield f"pods without claims, times stock {where}", functools.partial(made.foreign_ratio, fleet)
     yield f"pods without claims, times the CPU of stock {where}", functools.partial(made.foreign_cost, fleet)
-    yield (
-        f"pods without claims, times stock with one extender {where}",
-        functools.partial(made.foreign_unguarded, fleet),
-    )
+    yield f"pods without claims, times stock with the guard {where}", functools.partial(made.foreign_guarded, fleet)
     yield f"pods without claims, limit times stock {where}", functools.partial(made.foreign_limit, fleet)
-    yield (
-        f"pods without claims, limit times stock with one extender {where}",
-        functools.partial(made.foreign_unguarded_limit, fleet),
-    )

@@ -61,7 +61,7 @@ class Product:
         began = time.monotonic()
         home.parts.start(NAME, argv, COMPILED, self._leads, SYNC_S, sites.ROOT)
         sync_s = time.monotonic() - began
-        self.schedule({"extenders": self.site.extenders()})
+        self.site.schedule()
         return sync_s
 
     async def off(self) -> None:
@@ -69,13 +69,13 @@ class Product:
         self.site.stop_muster()
         for rule in self._rules():
             await self.api.delete(f"/apis/{rule['apiVersion']}/{rule['kind'].lower()}s/{rule['metadata']['name']}")
-        self.schedule({})
+        self.schedule_alone()
 
     @contextlib.asynccontextmanager
     async def idle(self) -> AsyncIterator[None]:
-        """Cost the control plane what Muster does, without its process: webhooks, extenders, a watch of all pods."""
+        """Cost the control plane what Muster does, without its process: webhooks, extender, a watch of all pods."""
         await manifests.apply(self.api, self._rules())
-        self.schedule({"extenders": self.site.extenders()})
+        self.site.schedule()
         dropping = asyncio.create_task(_drop_pods(self.api))
         try:
             yield
@@ -108,10 +108,10 @@ class Product:
             for sample in each.samples
         }
 
-    def schedule(self, changes: Mapping[str, object]) -> None:
-        """Start kube-scheduler anew with a changed configuration."""
+    def schedule_alone(self) -> None:
+        """Start kube-scheduler anew, without an extender."""
         self.site.home.parts.stop("kube-scheduler")
-        self.site.home.control.start_scheduler(changes)
+        self.site.home.control.start_scheduler()
 
     def _rules(self) -> list[dict[str, Any]]:
         """Return the objects that change what the control plane does: the webhooks, and the rule that owns the devices."""

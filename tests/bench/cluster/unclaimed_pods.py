@@ -55,16 +55,13 @@ class Rounds:
     ----------
     limit : list of Round
         Beside a Muster that takes no time itself.
-    unguarded : list of Round
-        With Muster, but without the extender for preemption.
-    unguarded_limit : list of Round
-        Without that extender, and without Muster's own time.
+    guarded : list of Round
+        With Muster, and with the optional extender that guards gangs from all other pods.
     """
 
     muster: list[Round] = field(default_factory=list)
     limit: list[Round] = field(default_factory=list)
-    unguarded: list[Round] = field(default_factory=list)
-    unguarded_limit: list[Round] = field(default_factory=list)
+    guarded: list[Round] = field(default_factory=list)
 
 
 async def take(pair: Sequence[clusters.Cluster], rounds: int) -> Rounds:
@@ -74,21 +71,18 @@ async def take(pair: Sequence[clusters.Cluster], rounds: int) -> Rounds:
         apis = [await stack.enter_async_context(await client.Client.connect(made.kubeconfig)) for made in pair]
         first, second = [await product.Product.install(made, api) for made, api in zip(pair, apis, strict=True)]
         for plain, ours in ((first, second), (second, first)):
-            unguarded = {"extenders": [entry for entry in ours.site.extenders() if "managedResources" in entry]}
             async with ours.idle():
                 taken.limit += await _rounds("limit", plain, ours, rounds)
-                ours.schedule(unguarded)
-                taken.unguarded_limit += await _rounds("unguarded-limit", plain, ours, rounds)
             await ours.on()
             taken.muster += await _rounds("muster", plain, ours, rounds)
-            ours.schedule(unguarded)
-            taken.unguarded += await _rounds("unguarded", plain, ours, rounds)
+            ours.site.schedule(guarded=True)
+            taken.guarded += await _rounds("guarded", plain, ours, rounds)
             await ours.off()
     return taken
 
 
 async def _rounds(name: str, plain: product.Product, ours: product.Product, count: int) -> list[Round]:
-    plain.schedule({})  # the other kube-scheduler has just started: both are to have cold caches and small heaps
+    plain.schedule_alone()  # the other kube-scheduler has just started: both are to have cold caches and small heaps
     await _round(f"{name}-warm", (plain, ours), WARM_PODS)
     return [await _round(f"{name}-{number}", (plain, ours), PODS) for number in range(count)]
 

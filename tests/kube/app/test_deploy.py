@@ -16,6 +16,7 @@ from scheduler.kube.cluster import world
 from scheduler.model import names
 from scheduler.replica import run_time_records
 from scheduler.web import server, webhook
+from tests.live import sites
 from tests.testbed import clusters
 from tests.testbed.machine import process
 
@@ -133,13 +134,14 @@ def test_the_webhook_is_asked_about_pods_that_name_their_node() -> None:
 
 
 def test_the_stock_scheduler_asks_what_is_served() -> None:
-    entries = of_kind("KubeSchedulerConfiguration", "kube-scheduler.yaml")["extenders"]
+    entries = sites.extender_entries(guarded=True)
     verbs = [[verb for verb in server.VERBS if entry.get(f"{verb}Verb") == verb] for entry in entries]
-    assert verbs == [["filter", "prioritize"], ["preempt"]]
-    scoring, preempting = entries
+    assert verbs == [["filter", "prioritize", "preempt"], ["preempt"]]
+    scoring, guarding = entries
+    assert of_kind("KubeSchedulerConfiguration", "kube-scheduler.yaml")["extenders"] == [scoring]
     assert scoring["weight"] == settings().extender_weight
     assert names.SCORED in [resource["name"] for resource in scoring["managedResources"]]
-    assert "managedResources" not in preempting  # any pod may want to evict a part of a gang
+    assert "managedResources" not in guarding  # any pod may want to evict a part of a gang
     for entry in entries:
         assert "bindVerb" not in entry and entry["nodeCacheCapable"] and entry["ignorable"]
         assert entry["urlPrefix"].endswith(f":{settings().port}")

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
+
+import pytest
 
 from scheduler.apiserver import paths
 from scheduler.apiserver.json_objects import JsonDict
-from tests.live import teams, work
+from scheduler.model import names
+from tests.live import sites, teams, work
 
 HOSTNAME = "kubernetes.io/hostname"
 
@@ -23,13 +26,14 @@ async def priority_class(team: teams.Team, value: int = 1_000_000) -> AsyncItera
         await team.api.delete(f"{path}/{name}")
 
 
-async def filling(team: teams.Team, name: str, node: str, priority: str) -> JsonDict:
-    """Return a pod without claims that needs all the CPU of a node but half of one."""
+async def filling(team: teams.Team, name: str, node: str, priority: str, marked: bool = False) -> JsonDict:
+    """Return a pod without claims that needs all the CPU of a node but half of one; `marked` as those with claims are."""
     item = await team.api.get(paths.of("v1", "nodes", "", node))
     cpu = int(item["status"]["allocatable"]["cpu"]) * 1000 - 500
     made = work.pod(name, priorityClassName=priority, nodeSelector={HOSTNAME: item["metadata"]["labels"][HOSTNAME]})
     del made["spec"]["resourceClaims"]
-    made["spec"]["containers"][0]["resources"] = {"requests": {"cpu": f"{cpu}m"}}
+    mark = {names.SCORED: "0"} if marked else {}
+    made["spec"]["containers"][0]["resources"] = {"requests": {"cpu": f"{cpu}m", **mark}, "limits": mark}
     return made
 
 
@@ -40,17 +44,29 @@ async def unschedulable(team: teams.Team, pod: str) -> JsonDict | None:
     return status if "Unschedulable" in reasons else None
 
 
-async def test_kube_scheduler_evicts_no_part_of_a_gang_but_may_evict_a_whole_one(team: teams.Team) -> None:
+@pytest.fixture(params=[False, True], ids=["as-shipped", "guarded"])
+def guarded(site: sites.Site, request: pytest.FixtureRequest) -> Iterator[bool]:
+    """Whether kube-scheduler has the optional entry, by which it asks about pods without a mark too."""
+    if request.param:
+        site.schedule(guarded=True)
+    yield request.param
+    if request.param:
+        site.schedule()
+
+
+async def test_kube_scheduler_evicts_no_part_of_a_gang_but_may_evict_a_whole_one(
+    guarded: bool, team: teams.Team
+) -> None:
     await team.create([*work.gang("pair", 2), *work.gang("alone", 1)])
     nodes = {name: pod["spec"]["nodeName"] for name, pod in (await team.bound(3)).items()}
     assert len(set(nodes.values())) == 3
     async with priority_class(team) as priority, teams.Team.open(team.site, team.api, managed=False) as other:
-        await other.create([await filling(other, "refused", nodes["pair-0"], priority)])
+        await other.create([await filling(other, "refused", nodes["pair-0"], priority, marked=not guarded)])
         status = await other.until(lambda: unschedulable(other, "refused"))
         assert not status.get("nominatedNodeName"), "it waits for nobody to leave"
         left = {pod["metadata"]["name"] for pod in await team.pods() if teams.alive(pod)}
         assert left == {"pair-0", "pair-1", "alone-0"}
-        await other.create([await filling(other, "served", nodes["alone-0"], priority)])
+        await other.create([await filling(other, "served", nodes["alone-0"], priority, marked=not guarded)])
 
         async def served() -> bool:
             bound = {pod["metadata"]["name"]: pod["spec"].get("nodeName") for pod in await other.pods()}
@@ -59,6 +75,25 @@ async def test_kube_scheduler_evicts_no_part_of_a_gang_but_may_evict_a_whole_one
         await other.until(served)
         left = {pod["metadata"]["name"] for pod in await team.pods() if teams.alive(pod)}
         assert left == {"pair-0", "pair-1"}
+
+
+async def test_a_gang_replaces_the_pod_that_it_lost_to_a_more_important_pod_without_claims(team: teams.Team) -> None:
+    """kube-scheduler does not ask about such a pod, so it gets its node as it does without Muster."""
+    first, *_ = pair = work.gang("pair", 2)
+    await team.create(pair)
+    nodes = {name: pod["spec"]["nodeName"] for name, pod in (await team.bound(2)).items()}
+    async with priority_class(team) as priority, teams.Team.open(team.site, team.api, managed=False) as other:
+        await other.create([await filling(other, "urgent", nodes["pair-0"], priority)])
+
+        async def served() -> bool:
+            left = [pod["metadata"]["name"] for pod in await team.pods()]
+            return left == ["pair-1"] and all(pod["spec"].get("nodeName") for pod in await other.pods())
+
+        await other.until(served)
+        await team.create([first])
+        now = {name: pod["spec"]["nodeName"] for name, pod in (await team.bound(2)).items()}
+        assert now["pair-1"] == nodes["pair-1"]
+        assert now["pair-0"] not in nodes.values()
 
 
 async def test_pods_without_devices_leave_for_a_more_important_gang(team: teams.Team) -> None:
