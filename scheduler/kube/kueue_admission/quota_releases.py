@@ -43,12 +43,16 @@ class _Record:
         When the delay of its last Retry is over; 0 before the first.
     due : float
         When it is to be queued again.
+    held_back : float or None
+        The time in Muster's check while a check of another controller was in Retry; None once that time has changed,
+        as it does with the write that queues the Workload again.
     """
 
     has_preempted: bool = False
     preemptor: str = ""
     until: float = 0.0
     due: float = math.inf
+    held_back: float | None = None
 
 
 class QuotaReleases:
@@ -65,6 +69,8 @@ class QuotaReleases:
             self._record(workload.preemptor).has_preempted = True
         record.preemptor = workload.preemptor
         record.has_preempted &= not workload.admitted
+        since_s = max((check.since_s for check in workload.checks if check.name in self._ours), default=None)
+        record.held_back = since_s if self._is_held_back(workload) or record.held_back == since_s else None
         record.due = self._due(workload, record)
         if record == _Record():  # most Workloads need none, and each tick reads all
             del self._records[workload.uid]
@@ -116,7 +122,13 @@ class QuotaReleases:
             ends = (record.until or check.since_s + USUAL_S for check in workload.checks if check.state == "Retry")
             return max(ends, default=0.0)
         retried = record.until or any(check.retries for check in workload.checks if check.name in self._ours)
-        return 0.0 if retried and "Requeued" not in workload.true else math.inf
+        if not retried or self._is_held_back(workload):
+            return math.inf
+        # Kueue does not look again when only a check changes, so Requeued is written after the last Retry has ended.
+        return 0.0 if record.held_back is not None or "Requeued" not in workload.true else math.inf
+
+    def _is_held_back(self, workload: kueue.Workload) -> bool:
+        return any(check.state == "Retry" and check.name not in self._ours for check in workload.checks)
 
 
 def ended(workload: kueue.Workload, ours: Container[str], now: float) -> tuple[Items, Items]:

@@ -127,3 +127,25 @@ def test_a_workload_that_kueue_has_evicted_for_our_retry_is_queued_again(desk: D
     assert written(effects).true == {"Requeued"} if queued else effects == []
     desk.changed(dataclasses.replace(evicted, true=evicted.true | {"Requeued"}), 1)
     assert desk.tick(1) == []
+
+
+@pytest.mark.parametrize("requeued", [False, True])
+@pytest.mark.parametrize("after", ["Pending", "Ready"])
+def test_kueue_is_made_to_look_when_the_retry_of_another_check_ends(desk: Desk, requeued: bool, after: str) -> None:
+    """That Retry comes while the Workload is evicted, so Kueue does not set it back."""
+
+    def evicted(state: str, requeued: bool, since_s: float = 0) -> kueue.Workload:
+        checks = (kueue.Check("place", "Pending", since_s=since_s, retries=1), kueue.Check("budget", state))
+        true = frozenset({"Evicted", "Requeued"} if requeued else {"Evicted"})
+        return workload(checks=checks, true=true, eviction={"reason": "AdmissionCheck"})
+
+    desk.changed(evicted("Retry", requeued), 0)
+    assert desk.tick(0) == [], "Kueue would look in vain"
+    for now in (10, 11):  # the first write meets a conflict
+        desk.changed(evicted(after, requeued), now)
+        [write] = desk.tick(now)
+        assert isinstance(write, admission_check.Reset)
+        [condition] = write.conditions
+        assert (condition["type"], condition["lastTransitionTime"]) == ("Requeued", timestamp(now))
+    desk.changed(evicted(after, True, written([write]).checks[0].since_s), 12)
+    assert desk.tick(12) == []
