@@ -24,8 +24,20 @@ def phase(gang: tracked_gangs.TrackedGang) -> gang_placement.Phase:
         return gang_placement.Phase.ALLOCATING
     if gang.said and gang.reason == gang_placement.NOT_STARTED:
         return gang_placement.Phase.WAITING
+    if gang.said and gang.reason == gang_placement.NOT_BOUND and _lacks_binding(gang):
+        return gang_placement.Phase.WAITING
     runs = gang.reason == HIDDEN if gang.plan is None else not gang.said or gang.runs_in(gang.workload)
     return gang_placement.Phase.RUNNING if runs else gang_placement.Phase.WAITING
+
+
+def _lacks_binding(gang: tracked_gangs.TrackedGang) -> bool:
+    """Return whether a gang needs all its pods, and one that was released has no node.
+
+    The status is not written for each binding, so it could not follow an elastic gang to its minimum.
+    """
+    asked, members = gang.workload.gang, (member.pod for member in gang.workload.members)
+    whole = asked is not None and asked.minimum == asked.size
+    return whole and any(pod.released and not (pod.node or pod.gone) for pod in members)
 
 
 async def write_again(records: placement_writer.PlacementWriter, gang: tracked_gangs.TrackedGang) -> None:

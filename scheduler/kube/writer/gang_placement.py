@@ -26,6 +26,9 @@ VICTIMS = 64
 NOT_STARTED = "NotStarted"
 """The reason of a gang that has its devices and nodes, and of which no pod can start."""
 
+NOT_BOUND = "NotBound"
+"""The reason of a gang with released pods that their scheduler has not bound."""
+
 
 class Phase(Enum):
     """How far a gang is, for people."""
@@ -102,7 +105,7 @@ def status(item: Mapping[str, Any], phase: Phase, reason: str, text: str, offere
     plan = item["spec"].get("plan") or {}
     planned, mb_s = plan.get("pods") or (), plan.get("bandwidthMBs", 0)
     before = {condition["type"]: condition for condition in (item.get("status") or {}).get("conditions") or ()}
-    released = phase is Phase.RUNNING or reason == NOT_STARTED
+    released = phase is Phase.RUNNING or reason == NOT_STARTED or (reason == NOT_BOUND and bool(planned))
     holds = {"Planned": bool(planned), "Allocated": released, "Released": released}
     why = reason or phase.value
     text = text.replace(f"{why}: ", "", 1) if reason else text  # an Event has no other place for the reason

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from scheduler.apiserver import paths
 from scheduler.gang import effects, events, machine_state, queue_config
 from scheduler.kube.objects import volumes
 from scheduler.kube.reports import true_reasons
@@ -200,7 +201,15 @@ def test_released_pods_that_are_not_bound_say_what_is_known(lived: Live, selecte
         town.patch("persistentvolumeclaims", "data-0", {"metadata": {"annotations": notes}})
         await asyncio.sleep(10)
         assert words in said(town, "w-0", "GangNotBound")
-        assert truths.records(town)["gang-train"][1:] == ("NotBound", said(town, "w-0", "GangNotBound"))
+        assert truths.records(town)["gang-train"] == ("Waiting", "NotBound", said(town, "w-0", "GangNotBound"))
+        status = town.store.get(towns.RECORDS, "default", "gang-train")["status"]
+        assert all(condition["status"] == "True" for condition in status["conditions"])
+        for name, phase in (("w-1", "Waiting"), ("w-0", "Running")):
+            target = {"kind": "Node", "name": truths.given(town)[name][0].partition("/")[0]}
+            binding = {"metadata": {"name": name}, "target": target}
+            await town.home.api.create(paths.of("v1", "pods", "default", name, "binding"), binding)
+            await asyncio.sleep(15)
+            assert truths.records(town)["gang-train"][0] == phase
 
     lived(play)
 
