@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from scheduler.gang.node_choice import pool_replicas
 from scheduler.kube.loop import control_loop
 from scheduler.kube.objects import pods
+from scheduler.kube.tracking import cooldowns
 from scheduler.snapshot import snapshots
 from scheduler.web.extender_api import answers
 
@@ -40,7 +41,10 @@ class HoldersByPod(Mapping[str, answers.Holder]):
         held = self.loop.machine.held
         if key not in held or not held[key].gang.preemptible or pool_replicas.is_warm(held[key], held):
             raise KeyError(key)
-        alive = [member.pod.uid for member in self.loop.tracked[key].workload.members if not member.pod.gone]
+        workload = self.loop.tracked[key].workload
+        if cooldowns.left_s(workload):
+            raise KeyError(key)
+        alive = [member.pod.uid for member in workload.members if not member.pod.gone]
         return answers.Holder(tuple(alive), held[key].placement.grants)
 
     def _recognised(self, pod: pods.Pod) -> answers.Holder:
@@ -49,7 +53,7 @@ class HoldersByPod(Mapping[str, answers.Holder]):
         for workload in self.loop.view.see(identity, self.loop.compiled) if identity else ():
             alive = [entry.pod for entry in workload.members if not entry.pod.gone]
             if pod in alive:
-                if workload.gang is None or not workload.gang.preemptible:
+                if workload.gang is None or not workload.gang.preemptible or cooldowns.left_s(workload):
                     raise KeyError(pod.uid)
                 grants = tuple(grant for entry in alive for grant in self._grants(entry))
                 return answers.Holder(tuple(entry.uid for entry in alive), grants)

@@ -46,6 +46,10 @@ KAI_GROUP = "pod-group-name"
 KAI_QUEUE, VOLCANO_QUEUE = "kai.scheduler/queue", "scheduling.volcano.sh/queue-name"
 YUNIKORN_QUEUE = "yunikorn.apache.org/queue"
 KAI_PREEMPTIBILITY, VOLCANO_PREEMPTABLE = "kai.scheduler/preemptibility", "volcano.sh/preemptable"
+VOLCANO_COOLDOWN = "volcano.sh/cooldown-time"
+"""Label or annotation of pods: for how long after its start a pod is not evicted for others."""
+KAI_MIN_MEMBER = "kai.scheduler/batch-min-member"
+"""Annotation of a Job: with so many pods it starts."""
 BATCH_WISHES = (KAI_QUEUE, VOLCANO_QUEUE, KAI_PREEMPTIBILITY, VOLCANO_PREEMPTABLE)
 """The labels and annotations for KAI and Volcano that Muster follows."""
 KAI_SHARES = ("gpu-fraction", "gpu-memory")

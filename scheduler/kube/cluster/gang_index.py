@@ -256,7 +256,8 @@ class GangIndex:
         if new.kind == "Pod" and _is_bystander(after) and (before is None or (old == new and _is_bystander(before))):
             return
         runs = bool(after.node) and not (after.finished or after.deleting)
-        if old != new or not _alike(before, after, "version", *(pods.PROGRESS if runs else ())):
+        cools = names.VOLCANO_COOLDOWN in after.labels or names.VOLCANO_COOLDOWN in after.annotations  # from its start
+        if old != new or not _alike(before, after, "version", *(pods.PROGRESS if runs and not cools else ())):
             self.dirty[new.key] = new
         elif runs:
             self.starting.setdefault(new.key, {})[after.uid] = after

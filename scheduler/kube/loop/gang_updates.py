@@ -94,6 +94,7 @@ class GangUpdates:
                     gang = self.track(workload)
                     gang.see(workload)
                     self.adoptions.adopt(gang, now)
+                    self._running.note_staying(gang, now)
 
     def apply_write_results(self, results: Iterable[executors.WriteResult], now: float) -> None:
         """Take note of what became of writes."""

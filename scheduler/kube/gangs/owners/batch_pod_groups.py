@@ -326,7 +326,7 @@ class Group:
             if not value or key in (*MINIMUMS, *BOOKKEEPING) or (key, value) in (*WITHOUT_WISH, PROTECTION):
                 continue
             if key in (marks.KAI_DELAY[0], marks.KAI_STALENESS[0]):
-                period_s = _seconds(value)
+                period_s = duration_s(value)
                 holds = period_s is not None and (period_s < 0) == (key == marks.KAI_STALENESS[0])
                 yield from () if holds else (f"spec.{key}",)
             elif key == CONSTRAINT:
@@ -476,11 +476,11 @@ def _period_s(pod: pods.Pod, objects: outlines.Objects, mark: tuple[str, str]) -
     group = of(pod, objects)
     items = [(group and group.item) or {}, *group_marks.carriers(pod, objects, None)]
     texts = [group and group.spec.get(field), *(outlines.annotations(item).get(key) for item in items)]
-    return next((each for each in map(_seconds, filter(None, texts)) if each is not None), 0.0)
+    return next((each for each in map(duration_s, filter(None, texts)) if each is not None), 0.0)
 
 
-def _seconds(text: object) -> float | None:
-    """Return a duration of Go in seconds; None for anything else, which KAI ignores."""
+def duration_s(text: object) -> float | None:
+    """Return a duration of Go in seconds; None for anything else, which KAI and Volcano ignore."""
     if not isinstance(text, str):
         return None
     amounts = text[1:] if text.startswith(("-", "+")) else text

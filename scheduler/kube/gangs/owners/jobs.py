@@ -14,6 +14,10 @@ from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import kueue_domains, marks, observed_gangs, outlines, ranks
 from scheduler.kube.gangs.owners import disruptions
 from scheduler.kube.objects import pods
+from scheduler.model import names
+
+OWN_SIZES = (names.MIN_MEMBER, names.SEGMENT_SIZE, marks.KUEUE_SLICE_SIZE, marks.KUEUE_SLICE_LAYERS)
+"""Annotations that say in which numbers the pods of a Job start."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,10 +79,23 @@ def read(
             (part,),
             item,
             required=outlines.topology(scheduling, where),
-            min_member=min(least, len(left.slots)),
+            min_member=min(least or _minimum_for_kai(item, own), len(left.slots)),
             suspended=bool(spec.get("suspend")),
         ),
     )
+
+
+def _minimum_for_kai(item: JsonObject, members: Sequence[pods.Pod]) -> int:
+    """Return the minimum that a Job has in KAI's words; 0 for none, and where it has a rule that comes first.
+
+    KAI's number need not be one of whole segments, so it could contradict those.
+    """
+    notes, spec = outlines.annotations(item), item.get("spec") or {}
+    text = notes.get(names.KAI_MIN_MEMBER, "")
+    if not (text.isascii() and text.isdigit() and len(text) < 10) or spec.get("scheduling"):
+        return 0
+    every = (notes, outlines.annotations(spec.get("template") or {}), *(pod.annotations for pod in members))
+    return 0 if any(key in each for each in every for key in OWN_SIZES) else int(text)
 
 
 def _places(left: RemainingPods, objects: outlines.Objects) -> int:

@@ -39,6 +39,18 @@ TIER_REMEDY = (
     " that is a level (--level-labels), and no lower tier has several"
 )
 
+UNREAD_TERMS = {
+    **dict.fromkeys(
+        ("sla-waiting-time", "volcano.sh/sla-waiting-time"),
+        "for an earlier start, name a higher priorityClassName; --patience-s limits for how long any gang is overtaken",
+    ),
+    **dict.fromkeys(
+        ("volcano.sh/jdb-min-available", "volcano.sh/jdb-max-unavailable"),
+        f"to keep pods running, write a PodDisruptionBudget or {names.MIN_MEMBER}",
+    ),
+}
+"""Volcano's annotations for how long a gang waits and how much of it leaves, each with what Muster has in its place."""
+
 PRIORITY = "spec.priorityClassName"
 
 PRIORITY_REMEDY = (
@@ -251,6 +263,7 @@ def unread(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> 
     """
     identity, members = workload.identity, [member.pod for member in workload.members]
     yield from sorted({text for pod in members for text in _unread_wishes(workload, pod, objects)})
+    yield from sorted({text for pod in members for text in _unread_terms(workload, pod, objects)})
     if identity.kind not in (*OWN_GANGS, marks.MARKED_GROUP, marks.SIGS_POD_GROUP):
         return
     if differing := disagreement(workload, objects):
@@ -292,6 +305,24 @@ def _unread_wishes(workload: observed_gangs.ObservedGang, pod: pods.Pod, objects
     if not any(each.required or each.preferred for each in asked):
         keys = (key for key in marks.BATCH_TOPOLOGIES if group_marks.value(items, key))
         yield from (f"{key} is not read; {LEVEL_REMEDY}" for key in keys)
+
+
+def _unread_terms(workload: observed_gangs.ObservedGang, pod: pods.Pod, objects: outlines.Objects) -> Iterator[str]:
+    """Yield the times and minimums for Volcano or KAI without effect, on a pod, its owners or its PodGroup."""
+    group = batch_pod_groups.of(pod, objects)
+    items = [*group_marks.carriers(pod, objects), (group and group.item) or {}]
+    for key, remedy in UNREAD_TERMS.items():
+        if any(key in outlines.annotations(item) for item in items):
+            yield f"{key} is not read; {remedy}"
+    cooldown = pod.labels.get(names.VOLCANO_COOLDOWN, pod.annotations.get(names.VOLCANO_COOLDOWN))
+    if batch_pod_groups.duration_s(cooldown) is None and group_marks.value(items, names.VOLCANO_COOLDOWN):
+        yield f"{names.VOLCANO_COOLDOWN} is not read; write it on the pod template, as a duration such as 10m"
+    least, gang = group_marks.value(items, names.KAI_MIN_MEMBER), workload.gang
+    # A PodGroup that KAI has made from the annotation says the same in its fields.
+    if least and gang is not None and workload.identity.kind != marks.MARKED_GROUP:
+        holds = least.isdecimal() and len(least) < 10 and gang.minimum == min(int(least), gang.size)
+        if not (holds and workload.identity.kind == marks.JOB):
+            yield f"{names.KAI_MIN_MEMBER} is not read here; for a minimum of pods, write {names.MIN_MEMBER}"
 
 
 def _unread_fields(

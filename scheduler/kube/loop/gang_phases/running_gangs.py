@@ -4,9 +4,9 @@ from dataclasses import dataclass, replace
 
 from scheduler.gang import events
 from scheduler.kube.gangs import observed_gangs
-from scheduler.kube.loop import decisions, missing_pods
+from scheduler.kube.loop import decisions, missing_pods, patience
 from scheduler.kube.reports import annotation_advice
-from scheduler.kube.tracking import tracked_gangs
+from scheduler.kube.tracking import cooldowns, tracked_gangs
 from scheduler.kube.views import (
     last_checkpoints,
     partial_growths,
@@ -95,7 +95,16 @@ class RunningGangs:
         ending = ending and not self.core.overdue.text(member.pod for member in gang.workload.members)
         if ending != holding.ending:
             self.core.decide(events.GangEnding(gang.key, ending), now)
-        if self.core.overdue.hangs(gang.workload) != holding.hangs:
+        self.note_staying(gang, now)
+
+    def note_staying(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Let the machine know whether a gang may not leave for now: its pods would hang, or its cooldown lasts."""
+        holding = self.core.holding(gang)
+        if holding is None:
+            return
+        if left_s := cooldowns.left_s(gang.workload):
+            self.core.registry.look_at(gang, now + left_s + patience.BEHIND_S)
+        if (left_s > 0 or self.core.overdue.hangs(gang.workload)) != holding.hangs:
             self.core.decide(events.GangHangs(gang.key, not holding.hangs), now)
 
     def _may_stay_short(self, gang: tracked_gangs.TrackedGang) -> bool:
