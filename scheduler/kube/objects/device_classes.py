@@ -75,6 +75,9 @@ def of_resource(classes: Iterable[DeviceClass], resource: str) -> DeviceClass | 
 
 
 def quota_resources(name: str, extended: str) -> tuple[str, ...]:
-    """Return the names under which a ResourceQuota counts the devices that claims ask of a class."""
-    resources = (f"{IMPLICIT}{name}", *filter(None, (extended,)))
+    """Return the names under which a ResourceQuota counts the devices that claims ask of a class.
+
+    Kubernetes counts claims under the implicit resource of a class only if the class names an extended one too.
+    """
+    resources = (f"{IMPLICIT}{name}", extended) if extended else ()
     return (*(f"requests.{resource}" for resource in resources), f"{name}{DEVICES}")

@@ -225,3 +225,18 @@ async def test_a_quota_of_a_resource_that_became_claims_is_warned(
         await asyncio.sleep(5)
         said = [event["note"] for event in await test_verifier.told(home, "QuotaNotApplied", "ResourceQuota")]
     assert [note.partition("; ")[2] for note in said] == ([f"limit {DEVICES} in {remedy}"] if remedy else [])
+
+
+@pytest.mark.parametrize("extended", ["", "example.com/gpu"])
+def test_claims_count_under_the_implicit_resource_only_of_a_class_with_an_extended_one(extended: str) -> None:
+    spec, classes = (
+        claims.Spec((claims.Request("a", "gpu"),)),
+        {"gpu": device_classes.DeviceClass("gpu", extended=extended)},
+    )
+
+    def is_full(resource: str) -> bool:
+        quota = {"metadata": {"name": "team"}, "status": {"hard": {resource: "0"}}}
+        return bool(used_quotas.for_claims([quota], [spec], classes).text)
+
+    assert is_full("gpu.deviceclass.resource.k8s.io/devices")
+    assert is_full("requests.deviceclass.resource.kubernetes.io/gpu") is bool(extended)
