@@ -5,10 +5,11 @@ the rank that it was placed with; else the free ranks in the order of names, whe
 more important pods and those that lead it come first. So the pod that comes in the place of a lost one gets its rank, and
 no other pod moves.
 
-Of several pods with one rank the newest counts, and one that is being deleted gives way to any other: controllers make
-the next pod before the last one is gone. Two living pods on which the user wrote the same rank are refused. An index
-that no longer has to run (a Job scaled down) gives its pod no rank. Gaps are ranks whose pod has still to come, and ranks
-of pods that have succeeded: no other pod gets those.
+Of several pods with one rank, one that has its place and stays counts: the Job controller deletes a duplicate that has no
+node. Otherwise the newest counts, and one that is being deleted gives way to any other: controllers make the next pod
+before the last one is gone. Two living pods on which the user wrote the same rank are refused. An index that no longer
+has to run (a Job scaled down) gives its pod no rank. Gaps are ranks whose pod has still to come, and ranks of pods that
+have succeeded: no other pod gets those.
 
 A pod that runs has read its rank, and keeps it where a role before its own grows or shrinks (`kept`).
 """
@@ -23,7 +24,7 @@ from scheduler.kube.gangs import observed_gangs, outlines
 from scheduler.kube.objects import pods
 from scheduler.model import names
 
-Order = tuple[bool, str, str]
+Order = tuple[bool, bool, str, str]
 
 _NUMBER = re.compile(r"([0-9]+)")
 
@@ -98,7 +99,8 @@ def kept(stages: Sequence[observed_gangs.ObservedGang]) -> list[observed_gangs.O
 
 def precedence(pod: pods.Pod) -> Order:
     """Order pods with one rank: the last is the one that counts."""
-    return not pod.deleting, pod.created, pod.uid
+    stays = (pod.released or bool(pod.node)) and not (pod.deleting or pod.evicted)
+    return not pod.deleting, stays, pod.created, pod.uid
 
 
 def node_of_leader(members: Iterable[outlines.IndexedPod], index: int) -> str:

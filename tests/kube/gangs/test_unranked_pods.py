@@ -1,6 +1,9 @@
 """Pods whose index is not what their owner gave them, or not one that it has to run."""
 
+import asyncio
 from typing import Any
+
+import pytest
 
 from scheduler.apiserver import paths
 from scheduler.kube.gangs import marks
@@ -52,3 +55,23 @@ async def test_a_pod_beyond_the_size_of_its_owner_is_told_why_it_keeps_its_gate(
 
     [(pod, note)] = await home.until(warnings)
     assert pod == "extra" and "has no rank" in note and "Job default/ring" in note
+
+
+@pytest.mark.parametrize("deleted", ["twin", "first"])
+async def test_a_second_pod_of_an_index_takes_nothing_from_the_one_that_runs(
+    virtual_time: None, home: live.Cluster, deleted: str
+) -> None:
+    """The Job controller makes such a pod when its cache is behind, and then deletes the one without a node."""
+    owner = await job(home, 1)
+    await home.start()
+    await home.create(indexed("first", owner, 0))
+    await home.bound("first")
+    await asyncio.sleep(2)
+    await home.create(indexed("twin", owner, 0))
+    await asyncio.sleep(2)
+    assert set(await home.claims()) == {"first"}
+    await home.api.delete(paths.of("v1", "pods", "default", deleted), grace_s=0)
+    await asyncio.sleep(30)
+    record = await home.placement("job-ring")
+    assert record is not None and (record["status"]["reason"], record["status"].get("message", "")) == ("Running", "")
+    assert set(await home.claims()) == {"first", "twin"} - {deleted}
