@@ -15,6 +15,9 @@ FINISHED = ("Succeeded", "Failed")
 
 SANDBOX = "PodReadyToStartContainers"
 
+FOREGROUND = "foregroundDeletion"
+"""The finalizer that the garbage collector removes when the dependents of an object are gone."""
+
 PROGRESS = ("phase", "started", "ready", "prepared", "preparing")
 """Fields of a `Pod` that change while its containers start."""
 
@@ -135,13 +138,15 @@ class Pod:
     stalled : str
         Why its kubelet can't make a container of it, "" without such a cause; read of pods with claims only.
     retained : bool
-        Whether it is being deleted and has finalizers.
+        Whether it is being deleted and has finalizers other than that of a deletion in the foreground.
     wishes : tuple of (int, AffinityTerm)
         Its preferred affinity to other pods with the weights, without what `shared_rules` has.
     wishes_apart : tuple of (int, AffinityTerm)
         Its preferred anti-affinity to its like in that form: for labels that are no level, and for pods without that wish.
     wished_spreads : tuple of AffinityTerm
         Its topology spreads that do not bind, for labels that are no level.
+    awaits_dependents : bool
+        Whether it is being deleted in the foreground, as a LeaderWorkerSet deletes the leader of a group that restarts.
     """
 
     namespace: str
@@ -194,6 +199,7 @@ class Pod:
     wishes: tuple[tuple[int, pod_spreading.AffinityTerm], ...] = ()
     wishes_apart: tuple[tuple[int, pod_spreading.AffinityTerm], ...] = ()
     wished_spreads: tuple[pod_spreading.AffinityTerm, ...] = ()
+    awaits_dependents: bool = False
 
     @property
     def key(self) -> str:
@@ -257,6 +263,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         A quantity or a field that no API server would accept.
     """
     metadata, spec, status = item["metadata"], item.get("spec") or {}, item.get("status") or {}
+    finalizers = (metadata.get("finalizers") or ()) if "deletionTimestamp" in metadata else ()
     made = {
         status_entry["name"]: status_entry.get("resourceClaimName") or ""
         for status_entry in status.get("resourceClaimStatuses") or ()
@@ -276,7 +283,8 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         pinned=_pinned(spec) or _loose_node(metadata, spec),
         phase=status.get("phase") or "Pending",
         deleting="deletionTimestamp" in metadata,
-        retained="deletionTimestamp" in metadata and bool(metadata.get("finalizers")),
+        retained=any(finalizer != FOREGROUND for finalizer in finalizers),
+        awaits_dependents=FOREGROUND in finalizers,
         priority=spec.get("priority") or 0,
         scheduler=spec.get("schedulerName") or "default-scheduler",
         group=(spec.get("schedulingGroup") or {}).get("podGroupName") or "",

@@ -363,10 +363,13 @@ def blocked_names(members: list[pods.Pod]) -> str:
     if not stay:
         return ""
     ended = reasons.counted(len(stay), "deleted pod has ended and stays", "deleted pods have ended and stay")
-    if retained := sorted(pod.name for pod in stay if pod.retained):
+    free = [pod for pod in stay if not pod.awaits_dependents]  # the others would stay without any finalizer too
+    if retained := sorted(pod.name for pod in free if pod.retained):
         cause = f"look at the finalizers of {_some(retained)}"
+    elif free:
+        cause = f"the kubelet has still to remove {_some(sorted(pod.name for pod in free))}"
     else:
-        cause = f"the kubelet has still to remove {_some(sorted(pod.name for pod in stay))}"
+        cause = f"Kubernetes first deletes what belongs to {_some(sorted(pod.name for pod in stay))}"
     return f"; {ended}, and a StatefulSet makes no successor meanwhile: {cause}"
 
 

@@ -340,6 +340,16 @@ def test_no_finalizer_is_blamed_while_a_kubelet_removes_an_ended_pod():
     assert messages.blocked_names([pods.read(item)]).endswith(": the kubelet has still to remove w-1")
 
 
+@pytest.mark.parametrize("others", [[], ["kueue.x-k8s.io/managed"]])
+def test_no_finalizer_is_blamed_while_a_leader_waits_for_the_end_of_its_workers(others):
+    """A LeaderWorkerSet restarts a group by deleting its leader in the foreground."""
+    owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "m", "uid": "m", "controller": True}
+    item = live.pod("m-0") | {"status": {"phase": "Failed"}}
+    item["metadata"] |= {"ownerReferences": [owner], "deletionTimestamp": "2026-01-01T00:00:00Z"}
+    item["metadata"]["finalizers"] = ["foregroundDeletion", *others]
+    assert messages.blocked_names([pods.read(item)]).endswith(": Kubernetes first deletes what belongs to m-0")
+
+
 def test_an_ended_pod_is_named_whose_finalizer_blocks_its_successor(lived):
     async def play(town: Town) -> None:
         town.create("statefulsets.apps", {"metadata": {"name": "w"}})
