@@ -27,6 +27,8 @@ log = structlog.get_logger()
 class EventRecorder:
     """The queue of Events and its writer.
 
+    Warnings are written first: behind the Events of many starts they would come when their cause has gone.
+
     Parameters
     ----------
     instance : str
@@ -54,6 +56,7 @@ class EventRecorder:
         self.written = 0
         self.dropped: collections.Counter[str] = collections.Counter()
         self._queue: dict[str, kubernetes_events.Series] = {}
+        self._warnings: collections.deque[str] = collections.deque()
         self._wake = asyncio.Event()
         self._idle = asyncio.Event()
         self._idle.set()
@@ -66,6 +69,8 @@ class EventRecorder:
         if series.name not in self._queue and len(self._queue) >= self.limit:
             self._drop(series, "queue")
             return
+        if series.name not in self._queue and reason.severity == "Warning":
+            self._warnings.append(series.name)
         self._queue[series.name] = series  # it replaces a shorter one that still waits
         self._idle.clear()
         self._wake.set()
@@ -76,7 +81,7 @@ class EventRecorder:
             await self._wake.wait()
             self._wake.clear()
             while self._queue:
-                name = next(iter(self._queue))
+                name = self._warnings.popleft() if self._warnings else next(iter(self._queue))
                 await self._write(self._queue.pop(name))
             self._idle.set()
 

@@ -209,3 +209,19 @@ async def test_a_full_queue_drops_and_nobody_waits(api: client.Client) -> None:
     await made.flush(5)
     task.cancel()
     assert made.written == 10
+
+
+async def test_a_warning_does_not_wait_behind_other_events(api: client.Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    create, written = api.create, []
+
+    async def noted(path: str, body: dict[str, Any]) -> Any:
+        written.append(body["note"])
+        return await create(path, body)
+
+    monkeypatch.setattr(api, "create", noted)
+    incomplete = kubernetes_events.Reason.GANG_INCOMPLETE
+    async with recording(api) as recorder:
+        for reason, note in ((PLANNED, "a"), (incomplete, "b"), (WAITING, "c"), (incomplete, "d"), (incomplete, "b")):
+            recorder.record(GANG, reason, note)
+        await recorder.flush(patient(10))
+    assert written == ["b", "d", "a", "c"]
