@@ -120,6 +120,7 @@ class Term:
             check.pods_came,
             self.observer,
             reword=check.reword,
+            deadline=check.workloads.kept_until,
         )
         make = self._journal if self.number else self._machine  # the decisions of a replica that stands by are not kept
         loop = control_loop.ControlLoop(

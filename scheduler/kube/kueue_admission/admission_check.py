@@ -261,6 +261,11 @@ class CheckedWorkloads:
             self._cases[uid].here = True
         return []
 
+    def kept_until(self, uid: str) -> float | None:
+        """Return when devices go back unless the pods have come; other devices for the same question do not put that off."""
+        case = self._cases.get(uid)
+        return case.since + self.hold_s if case is not None and _is_awaited(case) else None
+
     def pods_run(self, uid: str, runs: bool) -> None:
         """Take note of whether the job has pods that Retry or Rejected would stop."""
         if uid in self._cases:

@@ -5,7 +5,6 @@ Nothing here decides. Each method returns at once; the control loop gets the res
 
 import asyncio
 import math
-import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -61,6 +60,8 @@ class Executor(gang_reports.GangReports):
         Notifies it that the pods of a Workload have come.
     reword : callable
         Gives it another message for a Workload that stays Ready.
+    deadline : callable
+        Asks it when it gives back the devices of a Workload, in seconds since 1970; None where it keeps none.
 
     Attributes
     ----------
@@ -89,6 +90,7 @@ class Executor(gang_reports.GangReports):
     late: set[str] = field(default_factory=set)
     _done: list[WriteResult] = field(default_factory=list)
     reword: Callable[[str, str], None] = field(default=lambda _uid, _message: None, kw_only=True)
+    deadline: Callable[[str], float | None] = field(default=lambda _: None, kw_only=True)
     overdue: Callable[[Sequence[pods.Pod]], str] = field(default=lambda _: "", init=False)
     abandoned: set[str] = field(default_factory=set, init=False)
     kept_until: dict[str, float] = field(default_factory=dict, init=False)
@@ -250,8 +252,8 @@ class Executor(gang_reports.GangReports):
             podsets = frozenset(role.name for role in placement.gang.roles)
             start = replace(start, shared_name=identity.owner, podsets=podsets)
         self.answer(gang.reserver, start)
-        if gang.plan is None:
-            self.kept_until[gang.key] = math.ceil(time.time() + reservation_answer.HOLD_S)
+        if gang.plan is None and (deadline := self.deadline(gang.reserver)) is not None:
+            self.kept_until[gang.key] = math.ceil(deadline)
 
     def say_failed(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
         """The plan could not be written."""
@@ -322,7 +324,7 @@ class Executor(gang_reports.GangReports):
             text = f"subgroup {subgroup} or one above it lacks pods for its minimum; the others go on without it"
             self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INCOMPLETE, text)
             return
-        why = f"{identity.where} has no such index to run now, or a newer pod has it"
+        why = f"{identity.where} has no such index to run now, or another pod has it"
         text = f"pod {pod.name} has no rank and keeps its gate: {why}; delete the pod, or scale the {identity.kind}"
         self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INVALID, text)
 

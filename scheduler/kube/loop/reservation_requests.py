@@ -44,6 +44,8 @@ class ReservationRequests:
         UIDs of the Workloads that have come to ask for nothing any more since the last turn.
     _offered : dict of UID to tuple of str
         Way, place and other gangs of the last offer to a Workload: its gang is forgotten with each refusal.
+    _growing : dict of gang key to UID
+        The Workload for which the status of a gang that runs says that it has no room to grow.
     """
 
     core: decisions.Decisions
@@ -55,6 +57,7 @@ class ReservationRequests:
     _obstacles: dict[str, str] = field(default_factory=dict)
     _unrecorded: dict[str, float] = field(default_factory=dict)
     _offered: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    _growing: dict[str, str] = field(default_factory=dict, kw_only=True)
     _rooms: room_search.ImmediateSearch = field(default_factory=room_search.ImmediateSearch)
 
     def changed(self, change: mirror.Change) -> None:
@@ -91,6 +94,15 @@ class ReservationRequests:
                 continue
             for gang in self.core.registry.reserved_for(reserver):
                 self._withdraw(gang, now)
+            for key in [key for key, uid in self._growing.items() if uid == reserver]:
+                self._end_growth(key)
+
+    def _end_growth(self, key: str) -> None:
+        """Have a gang say no more that it has no room to grow: no change of its pods may follow."""
+        gang = self.core.registry.gangs.get(key)
+        if self._growing.pop(key, "") and gang is not None:
+            gang.may_grow("")
+            self.core.registry.look_again(gang)
 
     def answer(self, now: float) -> None:
         """Answer Kueue about the gangs that have no room, and forget them: the answer makes Kueue take back their quota.
@@ -215,8 +227,10 @@ class ReservationRequests:
             refusal = self._no_room_to_grow(gang, workload)
             self.core.executor.say_growth(gang, more, refusal)
             if refusal is not None:
+                self._growing[gang.key] = reserver
                 self.core.executor.answer(reserver, reservation_answer.Wait(gang.growth))
                 return
+        self._end_growth(gang.key)
         gang.reserved_by(reserver)
         refusal = true_reasons.why(self.core.machine, gang.key)
         if gang.placement is not None:
@@ -364,13 +378,15 @@ def _awaited_checks(workload: kueue.Workload | None) -> str:
 
 
 def _asks_otherwise(before: kueue.Workload, after: kueue.Workload) -> bool:
-    """Return whether a Workload that waits for quota was given other pods or another priority.
+    """Return whether a Workload that waits for quota was given other pods, another priority or another queue.
 
     Pod sets also change when their admission goes, which is no news.
     """
-    if after.reserved or [each.flavors for each in before.podsets] != [each.flavors for each in after.podsets]:
+    if after.reserved:
         return False
-    return (before.podsets, before.priority) != (after.podsets, after.priority)
+    same_flavors = [each.flavors for each in before.podsets] == [each.flavors for each in after.podsets]
+    other_pods = same_flavors and before.podsets != after.podsets
+    return other_pods or (before.priority, before.queue) != (after.priority, after.queue)
 
 
 def _has_ended(workload: kueue.Workload) -> bool:

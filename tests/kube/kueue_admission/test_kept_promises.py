@@ -1,12 +1,15 @@
 """What is kept for a Workload, what its check says and what its pods get stay the same thing while any of them changes."""
 
+import asyncio
 import contextlib
+import functools
 import time
 
 import pytest
 
 from scheduler.apiserver import client, errors, paths, timestamps
 from scheduler.kube.gangs import marks
+from scheduler.kube.kueue_admission import check_controller
 from scheduler.kube.loop import patience, reservation_requests
 from scheduler.kube.objects import kueue
 from scheduler.kube.reports import reservation_answer
@@ -38,6 +41,12 @@ from tests.patience import until
 __all__ = ["home"]
 
 JOB = paths.of("batch/v1", "jobs", "default", "ring")
+
+
+@pytest.fixture
+def check_time(virtual_time: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the deadlines of the admission check pass in virtual time too."""
+    monkeypatch.setattr(check_controller, "Controller", functools.partial(check_controller.Controller, clock=time.time))
 
 
 async def kept(home: live.Cluster, pods: int) -> dict[str, str]:
@@ -291,3 +300,26 @@ async def test_a_gang_that_waits_reads_for_whom_devices_are_kept_and_until_when(
         return not await status(home, "gang-next", "are kept for")()
 
     await home.until(renewed)
+
+
+@pytest.mark.parametrize("what", ["node", "count"])
+async def test_devices_go_back_at_the_time_that_others_were_told(
+    check_time: None, home: live.Cluster, what: str
+) -> None:
+    """Other devices for the same question do not prolong the time, and a new question does."""
+    await kept(home, 2 if what == "node" else 3)
+    await asyncio.sleep(20)
+    if what == "node":
+        closed = placed(home, "ring")[0]
+        await home.api.patch(paths.of("v1", "nodes", "", closed), {"spec": {"unschedulable": True}})
+        await until(lambda: "default/job-ring" in shell(home).machine.held and closed not in placed(home, "ring"))
+    else:
+        await scale(home, 2)
+        await says(home, "ring", "2 pods")
+    await home.create(*(live.pod(f"next-{rank}", "next", 3) for rank in range(3)))
+    words = "unless its pods start by "
+    message = (await home.until(status(home, "gang-next", words)))["message"]
+    await asyncio.sleep(timestamps.seconds(message.partition(words)[2][:20]) - time.time() - 3)
+    assert await says(home, "ring", "pods") == "Ready"
+    await asyncio.sleep(6)
+    assert "default/job-ring" not in shell(home).machine.held

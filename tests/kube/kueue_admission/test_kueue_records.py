@@ -188,7 +188,7 @@ async def test_a_refusal_is_not_told_as_news_while_kueue_does_not_ask(
     await no_record(home)
 
 
-@pytest.mark.parametrize("what", ["count", "priority"])
+@pytest.mark.parametrize("what", ["count", "priority", "queue"])
 async def test_a_refusal_is_an_old_one_as_soon_as_the_workload_asks_for_something_else(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch, what: str
 ) -> None:
@@ -196,8 +196,8 @@ async def test_a_refusal_is_an_old_one_as_soon_as_the_workload_asks_for_somethin
     monkeypatch.setattr(reservation_requests, "ASKS_AGAIN_S", 3600.0)
     await declined(home)
     [podset] = (await home.api.get(workload_path("ring")))["spec"]["podSets"]
-    spec = {"podSets": [podset | {"count": 2}]} if what == "count" else {"priority": 1000}
-    await home.api.patch(workload_path("ring"), {"spec": spec}, client.MERGE)
+    specs = {"count": {"podSets": [podset | {"count": 2}]}, "priority": {"priority": 1000}, "queue": {"queueName": "b"}}
+    await home.api.patch(workload_path("ring"), {"spec": specs[what]}, client.MERGE)
     said = await home.until(status(home, "job-ring", "waits until Kueue asks for room again"))
     assert "the last answer was" in str(said)
 

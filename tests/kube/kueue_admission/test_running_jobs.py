@@ -1,16 +1,21 @@
 """Kueue asks about a job that runs, or changes its Workload."""
 
+import asyncio
+
 import pytest
 
 from scheduler.apiserver import client, paths
 from scheduler.kube.reports import reservation_answer
+from scheduler.kube.writer import devices_free
 from scheduler.model import names
 from tests.kube import live
 from tests.kube.kueue_admission import test_kueue_whole
+from tests.kube.kueue_admission.test_kept_promises import check_time
 from tests.kube.kueue_admission.test_kueue_whole import home
+from tests.kube.loop.test_members_and_bindings import status
 from tests.patience import until
 
-__all__ = ["home"]
+__all__ = ["check_time", "home"]
 
 JOB = paths.of("batch/v1", "jobs", "default", "ring")
 ADMITTED = [{"type": name, "status": "True", "reason": "x", "message": ""} for name in ("QuotaReserved", "Admitted")]
@@ -153,3 +158,74 @@ async def test_the_next_leader_says_in_the_check_that_an_evicted_gang_has_no_dev
     await test_kueue_whole.job(home, "urgent", 4, 1000)
     await test_kueue_whole.admit(home, "urgent", 4)
     assert await test_kueue_whole.says(home, "ring", "no devices are kept") == "Ready"
+
+
+@pytest.mark.parametrize("end", ["smaller", "finished", "deleted"])
+async def test_a_job_that_is_not_to_grow_any_more_lacks_nothing(
+    virtual_time: None, home: live.Cluster, end: str
+) -> None:
+    """The Job was scaled up and down again before Kueue asked about the larger Workload."""
+    await home.start()
+    await runs(home, "minor", 2)
+    await runs(home, "ring", 2)
+    first = await home.api.get(test_kueue_whole.workload_path("ring"))
+    [podset], larger = first["spec"]["podSets"], test_kueue_whole.workload_path("larger")
+    metadata = {"name": "job-larger", "ownerReferences": first["metadata"]["ownerReferences"]}
+    body = {"apiVersion": first["apiVersion"], "kind": "Workload", "metadata": metadata}
+    body["spec"] = first["spec"] | {"podSets": [podset | {"count": 4}]}
+    await home.api.create(paths.of(first["apiVersion"], "workloads", "default"), body)
+    await test_kueue_whole.admit(home, "larger", 4)
+    await home.until(status(home, "job-ring", "no room for 2 more"))
+    if end == "smaller":
+        await home.api.patch(larger, {"spec": {"podSets": [podset]}})
+    elif end == "finished":
+        await home.api.patch(f"{larger}/status", {"status": {"conditions": [{"type": "Finished", "status": "True"}]}})
+    else:
+        await home.api.delete(larger)
+    await asyncio.sleep(5)
+    record = await home.placement("job-ring")
+    assert record is not None and (record["status"]["phase"], record["status"].get("message", "")) == ("Running", "")
+
+
+async def preempted(home: live.Cluster, monkeypatch: pytest.MonkeyPatch, less_important: bool) -> dict[str, object]:
+    """Have Kueue evict a Job on all nodes for another one; one pod of it does not end."""
+    monkeypatch.setattr(live, "LONG_S", 5)
+    await home.start(preempt="execute")
+    await runs(home, "ring", 4)
+    if less_important:
+        await home.create(*(live.pod(f"waits-{rank}", "waits", 4) for rank in range(4)))
+    await home.api.patch(JOB, {"spec": {"suspend": True}})
+    hangs = paths.of("v1", "pods", "default", "ring-0")
+    await home.api.delete(hangs, grace_s=live.LONG_S)
+    for index in range(1, 4):
+        await home.api.delete(paths.of("v1", "pods", "default", f"ring-{index}"), grace_s=0)
+    await test_kueue_whole.evict(home, "ring")
+    await asyncio.sleep(2)
+    owner = await test_kueue_whole.job(home, "top", 4, priority=100)
+    await test_kueue_whole.admit(home, "top", 4)
+    return owner
+
+
+async def test_a_workload_gives_up_its_quota_when_the_pod_of_a_victim_hangs(
+    check_time: None, home: live.Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await preempted(home, monkeypatch, less_important=False)
+    assert await test_kueue_whole.says(home, "top", "being deleted") == "Pending"
+    await asyncio.sleep(live.LONG_S + devices_free.WAIT_S)
+    assert "pod default/ring-0 should have ended" in (await test_kueue_whole.state(home, "top", "Retry"))["message"]
+
+
+async def test_the_room_of_a_victim_is_kept_at_once_from_less_important_gangs(
+    check_time: None, home: live.Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They would take each node that gets free. Where a pod of the victim hangs, the free nodes serve others in the end."""
+    owner = await preempted(home, monkeypatch, less_important=True)
+    await test_kueue_whole.state(home, "top", "Ready")
+    await home.api.patch(test_kueue_whole.workload_path("top", "status"), {"status": {"conditions": ADMITTED}})
+    await test_kueue_whole.come(home, owner, 4)
+    await home.until(status(home, "job-top", "have ended: pod ring-0"))
+    assert set(await home.claims()) == {"ring-0"}
+    await asyncio.sleep(live.LONG_S + 2 * devices_free.WAIT_S)
+    await home.until(status(home, "job-top", "pod default/ring-0 should have ended"))
+    await home.create(live.pod("small"))
+    await home.bound("small")
