@@ -1,8 +1,8 @@
 """The expressions by which people select devices, as the API server takes them: CEL with the libraries of Kubernetes.
 
-Understood are all operators and literals, the macros ``has``, ``all``, ``exists``, ``exists_one``, ``map`` and ``filter``,
-``cel.bind``, optional values, and the functions in `cel_methods`. What is not (time, URLs, bytes, ``format``) is refused,
-never guessed. The API server bounds what an expression costs; here all loops end after `cel_device.MAX_STEPS` steps.
+Understood is the environment of Kubernetes 1.37: all operators and literals, the macros in `cel_macros`, and the functions in
+`cel_methods`. Literals of protobuf messages are not, and are refused. Types are checked only while an expression runs: the
+API server has checked them before. It also bounds what an expression costs; here one ends after `cel_device.MAX_STEPS` steps.
 
 References
 ----------
@@ -11,13 +11,15 @@ k8s.io/apiserver/pkg/cel/environment: which libraries there are.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import lru_cache
+from typing import TypeVar
 
 from scheduler.kube.device_requests import cel_macros, cel_methods, cel_terms
 from scheduler.kube.device_requests.cel_device import CelError, Device
+from scheduler.kube.device_requests.cel_libraries import conversions
 from scheduler.kube.device_requests.cel_terms import Run
 
 MAX_LENGTH = 10 * 1024
@@ -28,14 +30,20 @@ MAX_CHAIN = 32
 
 TOKEN = re.compile(
     r"""(?:\s|//[^\n]*(?:\n|\Z))*(?:
-    (?P<text>[rR]?(?:\"\"\"(?:[^\\]|\\.)*?\"\"\"|'''(?:[^\\]|\\.)*?'''|"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'))
-  | (?P<number>0[xX][0-9a-fA-F]{1,16}[uU]?(?!\w)|\d{1,18}\.\d{1,18}(?:[eE][-+]?\d{1,3})?(?!\w)|\d{1,18}[eE][-+]?\d{1,3}(?!\w)
-      |\d{1,19}[uU]?(?![\w]))
-  | (?P<name>[A-Za-z_]\w*)
-  | (?P<sign>&&|\|\||==|!=|<=|>=|\.\?|\[\?|/(?!/)|[-+*%<>!?:.,()\[\]{}])
+    (?P<text>[bB]?(?:[rR](?:\"\"\".*?\"\"\"|\'\'\'.*?\'\'\'|"[^"\n]*"|'[^'\n]*')
+      |\"\"\"(?:[^\\]|\\.)*?\"\"\"|\'\'\'(?:[^\\]|\\.)*?\'\'\'|"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'))
+  | (?P<number>0[xX][0-9a-fA-F]{1,99}[uU]?|[0-9]{0,400}\.[0-9]{1,400}(?:[eE][-+]?[0-9]{1,9})?|[0-9]{1,400}[eE][-+]?[0-9]{1,9}
+      |[0-9]{1,99}[uU]?)
+  | (?P<name>[A-Za-z_]\w*|`[\w./ -]+`)
+  | (?P<sign>&&|\|\||==|!=|<=|>=|/(?!/)|[-+*%<>!?:.,()\[\]{}])
   )""",
     re.VERBOSE | re.DOTALL,
 )
+
+TYPES = frozenset(conversions.TYPES.values())
+_DOTTED = frozenset(name for name in ("cel.bind", "google.protobuf", *cel_methods.FUNCTIONS, *TYPES) if "." in name)
+
+Item = TypeVar("Item")
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +109,7 @@ def _tokens(text: str) -> list[tuple[str, str]]:
         tokens.append((str(match.lastgroup), match[str(match.lastgroup)]))
         at = match.end()
     if len(tokens) > MAX_TOKENS:
-        raise CelError(f"{len(tokens)} tokens, at most {MAX_TOKENS} are read")
+        raise CelError(f"{len(tokens)} tokens, and Muster reads at most {MAX_TOKENS}")
     return tokens
 
 
@@ -144,12 +152,15 @@ class _Parser:
     def name(self, after: str) -> str:
         if self.kind != "name":
             raise CelError(f"a name is expected after {after}, not {self.word or 'the end'!r}")
-        return self.take()
+        return self.take().strip("`")
+
+    def ahead(self, count: int) -> list[str]:
+        return [word for _, word in self.tokens[self.at : self.at + count]]
 
     def choice(self) -> Run:
         self.depth += 1
         if self.depth > MAX_DEPTH:
-            raise CelError(f"nested deeper than {MAX_DEPTH}")
+            raise CelError(f"Muster reads nothing that is nested deeper than {MAX_DEPTH}")
         run = self.either()
         if self.accept("?"):
             yes = self.choice()
@@ -179,7 +190,7 @@ class _Parser:
             if not sign:
                 return run
             run = cel_terms.relation(sign, run, self.sum())
-        raise CelError(f"more than {MAX_CHAIN} comparisons in a row")
+        raise CelError(f"Muster reads fewer than {MAX_CHAIN} comparisons in a row")
 
     def sum(self) -> Run:
         run = self.product()
@@ -188,7 +199,7 @@ class _Parser:
             if not sign:
                 return run
             run = cel_terms.arithmetic(sign, run, self.product())
-        raise CelError(f"more than {MAX_CHAIN} additions in a row")
+        raise CelError(f"Muster reads fewer than {MAX_CHAIN} additions in a row")
 
     def product(self) -> Run:
         run = self.unary()
@@ -197,7 +208,7 @@ class _Parser:
             if not sign:
                 return run
             run = cel_terms.arithmetic(sign, run, self.unary())
-        raise CelError(f"more than {MAX_CHAIN} multiplications in a row")
+        raise CelError(f"Muster reads fewer than {MAX_CHAIN} multiplications in a row")
 
     def unary(self) -> Run:
         turns = minus = 0
@@ -216,41 +227,37 @@ class _Parser:
             self.expect(")")
             return run
         if self.accept("["):
-            items = self.arguments("]")
-            return lambda device: [item(device) for item in items]
+            return cel_terms.items(self.several(lambda: (bool(self.accept("?")), self.choice()), "]"))
         if self.accept("{"):
-            return self.entries()
+            return cel_terms.entries(self.several(self.entry, "}"))
+        if self.accept("."):  # a name that no variable hides
+            return self.named(self.name("."))
         kind, word = self.kind, self.take()
         if kind == "name":
-            return self.named(word)
+            is_variable = word in self.variables and self.word != "(" and word + "".join(self.ahead(2)) not in _DOTTED
+            return cel_macros.variable(word) if is_variable else self.named(word)
         if kind not in ("text", "number"):
             raise CelError(f"{word or 'the end'!r} is not expected")
         value = cel_terms.literal(word)
         return lambda _: value
 
-    def entries(self) -> Run:
-        """Read the entries of a map."""
-        pairs: list[tuple[Run, Run]] = []
-        while not self.accept("}"):
-            key = self.choice()
-            self.expect(":")
-            pairs.append((key, self.choice()))
-            if not self.accept(","):
-                self.expect("}")
-                break
-        return lambda device: {key(device): value(device) for key, value in pairs}
+    def entry(self) -> tuple[bool, Run, Run]:
+        """Read an entry of a map."""
+        is_optional, key = bool(self.accept("?")), self.choice()
+        self.expect(":")
+        return is_optional, key, self.choice()
 
     def named(self, word: str) -> Run:
-        if word in self.variables:
-            return cel_macros.variable(word)
         if word in ("true", "false", "null"):
             value = {"true": True, "false": False}.get(word)
             return lambda _: value
         if word == "device":
-            self.expect_member(word)
-            return self.field(self.take())
-        if word in cel_methods.LIBRARIES and self.accept("."):
-            word = f"{word}.{self.name('.')}"
+            is_field = self.ahead(1) == ["."] and self.ahead(2) != [".", "?"]
+            return self.field(self.name(self.take())) if is_field else cel_terms.whole_device
+        while self.word == "." and (word + "".join(self.ahead(2)) in _DOTTED or word == "google.protobuf"):
+            word += self.take() + self.name(".")
+        if self.word == "{":
+            raise CelError(f"Muster does not read literals of messages such as {word}{{...}}")
         if word == "cel.bind":
             self.expect("(")
             return self.bound()
@@ -261,13 +268,10 @@ class _Parser:
             run, (argument,) = cel_terms.FUNCTIONS[word], arguments
             return lambda device: run(argument, device)
         if word in cel_methods.FUNCTIONS and self.accept("("):
-            arguments = self.arguments(")")
-            return lambda device: cel_methods.function(word, [argument(device) for argument in arguments])
+            return cel_terms.function(word, self.arguments(")"))
+        if word in TYPES and self.word != "(":
+            return lambda _: conversions.Type(word)
         raise CelError(f"{word} is not understood")
-
-    def expect_member(self, word: str) -> None:
-        if not self.accept("."):
-            raise CelError(f"{word} is not understood by itself")
 
     def field(self, name: str) -> Run:
         """Read a field of ``device``."""
@@ -278,16 +282,17 @@ class _Parser:
 
     def member(self, run: Run) -> Run:
         for _ in range(MAX_CHAIN):
-            sign = self.accept(".", ".?", "[", "[?")
+            sign = self.accept(".", "[")
             if not sign:
                 return run
+            sign += self.accept("?")
             if sign in ("[", "[?"):
                 key = self.choice()
                 run = cel_terms.item(run, key) if sign == "[" else cel_terms.optional_item(run, key)
                 self.expect("]")
             else:
                 run = self.named_member(run, sign)
-        raise CelError(f"more than {MAX_CHAIN} members in a row")
+        raise CelError(f"Muster reads fewer than {MAX_CHAIN} members in a row")
 
     def named_member(self, run: Run, sign: str) -> Run:
         name = self.name(sign)
@@ -300,15 +305,17 @@ class _Parser:
         return cel_terms.call(run, name, self.arguments(")"))
 
     def macro(self, of: Run, name: str) -> Run:
-        """Read the variable of a macro, and its terms, in which that is bound."""
-        variable = self.name(f"{name}(")
-        self.expect(",")
-        with self.binding(variable):
+        """Read the variables of a macro, and its terms, in which those are bound."""
+        macro, counts, most = cel_macros.MACROS[name]
+        variables: list[str] = []
+        while len(variables) < min(counts) or (len(variables) < max(counts) and self.ahead(2)[1:] == [","]):
+            variables.append(self.name(f"{name}("))
+            self.expect(",")
+        with self.binding(*variables):
             terms = self.arguments(")")
-        most = 2 if name == "map" else 1
         if not 1 <= len(terms) <= most:
-            raise CelError(f"{name}: a variable and {most} terms at most are expected, got {len(terms)} terms")
-        return cel_macros.MACROS[name](of, variable, terms)
+            raise CelError(f"{name}: variables and {most} terms at most are expected, got {len(terms)} terms")
+        return macro(of, variables, terms)
 
     def bound(self) -> Run:
         """Read ``cel.bind(variable, value, term)``."""
@@ -322,16 +329,20 @@ class _Parser:
         return cel_macros.bind(variable, value, term)
 
     @contextmanager
-    def binding(self, variable: str) -> Iterator[None]:
-        self.variables.append(variable)
+    def binding(self, *variables: str) -> Iterator[None]:
+        self.variables += variables
         yield
-        self.variables.pop()
+        del self.variables[-len(variables) :]
 
     def arguments(self, end: str) -> list[Run]:
-        terms: list[Run] = []
+        return self.several(self.choice, end)
+
+    def several(self, read: Callable[[], Item], end: str) -> list[Item]:
+        """Read what commas part, up to a closing sign."""
+        parts: list[Item] = []
         while not self.accept(end):
-            terms.append(self.choice())
+            parts.append(read())
             if not self.accept(","):
                 self.expect(end)
                 break
-        return terms
+        return parts

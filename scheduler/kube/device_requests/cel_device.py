@@ -7,7 +7,7 @@ k8s.io/dynamic-resource-allocation/cel: ``device.driver``, ``device.attributes``
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from typing import Any
@@ -34,6 +34,36 @@ class Quantity(Fraction):
     """A quantity; only its own methods apply to it."""
 
     __slots__ = ()
+
+
+class DecimalQuantity(Quantity):
+    """A quantity that Kubernetes keeps with decimal places, such as ``1.5Gi``: it is no integer there, even if it is whole."""
+
+    __slots__ = ()
+
+
+class Uint(int):
+    """An integer without a sign, which CEL does not add to one with a sign."""
+
+    __slots__ = ()
+
+
+NUMBERS = (int, Uint, float)
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Duration:
+    """A length of time."""
+
+    ns: int
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Timestamp:
+    """A moment since 1970, and the offset from UTC with which it was written."""
+
+    ns: int
+    offset_s: int = field(default=0, compare=False)
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -79,8 +109,25 @@ class Domains(dict[str, Any]):
     """Attributes or capacities by domain; a domain that a device lacks has nothing in it."""
 
 
+class Map(dict[Any, Any]):
+    """A map that an expression has made: its keys are no names of attributes."""
+
+
+Counts = int | tuple[int, ...]
+"""How many arguments a function takes, beside the value whose method it is."""
+
+Function = tuple[Counts, Callable[..., Any]]
+
 MAX_STEPS = 100_000
-"""Of all loops of one evaluation."""
+"""Of one evaluation: each turn of a loop, and every `ITEMS_PER_STEP` items or characters that functions work on."""
+
+ITEMS_PER_STEP = 10
+
+MAX_SIZE = 100_000
+"""Items of a list, or characters of a text, that an expression makes."""
+
+COMPLAINT = object()
+"""What ``validate()`` says of a text. Only Kubernetes has the words."""
 
 IDENTITY = object()
 """Value of attributes that differ from node to node."""
@@ -156,9 +203,19 @@ def _capacity(value: Mapping[str, Any]) -> Any:
 def to_quantity(text: Any) -> Quantity:
     """Parse a quantity."""
     try:
-        return Quantity(quantities.parse(text))
+        value = quantities.parse(text)
     except quantities.QuantityError as error:
         raise CelError(str(error)) from error
+    return Quantity(value) if _is_kept_whole(str(text)) else DecimalQuantity(value)
+
+
+def _is_kept_whole(text: str) -> bool:
+    """Return whether ``resource.ParseQuantity`` makes an integer of 64 bits and a power of ten without a sign of a quantity."""
+    suffix = text.lstrip("+-0123456789.")
+    whole, _, fraction = text.removesuffix(suffix).lstrip("+-0").partition(".")
+    if suffix.endswith("i"):
+        return not fraction and len(whole or "0") + 3 * ("KMGTPE".index(suffix[0]) + 1) < 15
+    return len(whole or "0") + len(fraction) <= 18 and quantities.parse(f"1{suffix}") >= 10 ** len(fraction)
 
 
 def to_version(text: Any) -> Version:
@@ -185,28 +242,43 @@ def known(device: Device, value: Any, name: str) -> Any:
     return value
 
 
+def readable(value: Any) -> Any:
+    """Return a value that is read as a part of its map or list, if it is known."""
+    if value is IDENTITY:
+        raise IdentityRead("an attribute tells apart devices that are equal to a plan")
+    if value is BROKEN:
+        raise CelError("the value of an attribute or capacity is not understood")
+    if value is COMPLAINT:
+        raise CelError(f"{kind_of(value)} can't be read")
+    return value
+
+
 def same(a: Any, b: Any) -> bool:
     """Compare as CEL does: values of different types differ."""
-    if type(a) in (int, float) and type(b) in (int, float):
+    if type(readable(a)) in NUMBERS and type(b) in NUMBERS:
         return bool(a == b)
+    if isinstance(a, Optional) and isinstance(b, Optional):
+        return same(list(a.content), list(b.content))
     if isinstance(a, list) and isinstance(b, list):
         return len(a) == len(b) and all(map(same, a, b))
-    kinds = (Quantity, Version, bool, str, list, int)
-    kind = next((k for k in kinds if isinstance(a, k)), type(a))
-    return next((k for k in kinds if isinstance(b, k)), type(b)) is kind and a == b
+    if isinstance(a, dict) and isinstance(b, dict):
+        return a.keys() == b.keys() and all(same(a[key], b[key]) for key in a)
+    return (type(a) is type(readable(b)) or (isinstance(a, Quantity) and isinstance(b, Quantity))) and a == b
 
 
 def compare(a: Any, b: Any) -> int:
-    """Return -1, 0 or 1 for two numbers, two texts or two truth values.
+    """Return -1, 0 or 1 for two numbers, or two values of another type with an order.
 
     Raises
     ------
     CelError
         Their types differ or have no order.
     """
-    numbers = type(a) in (int, float) and type(b) in (int, float)
-    if not numbers and (type(a) is not type(b) or not isinstance(a, (bool, str))):
+    numbers = type(a) in NUMBERS and type(b) in NUMBERS
+    if not numbers and (type(a) is not type(b) or not isinstance(a, (bool, str, bytes, Duration, Timestamp))):
         raise CelError(f"no order between {kind_of(a)} and {kind_of(b)}")
+    if not (a <= b or a > b):
+        raise CelError("NaN has no order")
     return int(a > b) - int(a < b)
 
 
@@ -214,6 +286,8 @@ def holds(item: Any, of: Any) -> bool:
     """Return whether a list or a map has an item."""
     if isinstance(of, list):
         return any(same(item, member) for member in of)
+    if isinstance(of, Map):
+        return isinstance(item, (str, int, float)) and item in of
     if isinstance(of, Mapping):
         if not isinstance(item, str):
             raise CelError(f"names of attributes are strings, not {kind_of(item)}")
@@ -221,8 +295,76 @@ def holds(item: Any, of: Any) -> bool:
     raise CelError(f"`in` needs a list or a map, got {kind_of(of)}")
 
 
+def string(value: Any) -> str:
+    """Return a value that has to be a string."""
+    if not isinstance(value, str):
+        raise CelError(f"a string is expected, got {kind_of(value)}")
+    return value
+
+
+def listed(value: Any) -> list[Any]:
+    """Return a value that has to be a list."""
+    if not isinstance(value, list):
+        raise CelError(f"a list is expected, got {kind_of(value)}")
+    return value
+
+
+def content(value: Any) -> tuple[Any, ...]:
+    """Return the content of a value that has to be optional."""
+    if not isinstance(value, Optional):
+        raise CelError(f"an optional value is expected, got {kind_of(value)}")
+    return value.content
+
+
+def integer(value: int, kind: type[int] = int) -> int:
+    """Return a number as an int or a `Uint`, if it fits."""
+    least = 0 if kind is Uint else -(1 << 63)
+    if not least <= value < least + (1 << 64):
+        raise CelError(f"{value} does not fit into 64 bits{' without a sign' * (kind is Uint)}")
+    return kind(value)
+
+
+def succeeds(parse: Callable[..., Any]) -> Callable[..., bool]:
+    """Return the function that says whether another one takes its arguments."""
+
+    def run(*arguments: Any) -> bool:
+        try:
+            parse(*arguments)
+        except ValueError:
+            return False
+        return True
+
+    return run
+
+
+def check_size(size: int) -> None:
+    """Refuse to make a list or a text that is too long."""
+    if size > MAX_SIZE:
+        raise CelError(f"Muster makes no list or text that is longer than {MAX_SIZE}")
+
+
+def spend(device: Device, steps: int) -> None:
+    """Count steps of an evaluation, and end it after too many."""
+    device.steps[0] += steps
+    if device.steps[0] > MAX_STEPS:
+        raise CelError(f"Muster ends a selector after {MAX_STEPS} steps")
+
+
+def weigh(device: Device, values: list[Any], times: int = 1) -> None:
+    """Count the steps of going through values some times, with all that is in them: a list may hold another one often."""
+    left, items = list(values), 0
+    while left:
+        value = left.pop()
+        inner = value.content if isinstance(value, Optional) else value.values() if isinstance(value, dict) else value
+        if isinstance(value, (str, bytes, list, dict, Optional)):
+            steps, items = divmod(items + len(inner) * times, ITEMS_PER_STEP)
+            spend(device, steps)
+            left += () if isinstance(value, (str, bytes)) else inner
+
+
 def kind_of(value: Any) -> str:
     """Return what messages call a value."""
-    return {str: "a string", bool: "a truth value", int: "an integer", list: "a list"}.get(
-        type(value), type(value).__name__.lower()
-    )
+    if value is COMPLAINT:
+        return "a message of validate() (Muster does not have its words)"
+    kinds = {str: "a string", bool: "a truth value", int: "an integer", list: "a list", DecimalQuantity: "quantity"}
+    return kinds.get(type(value), type(value).__name__.lower())

@@ -1,21 +1,27 @@
-"""Functions and methods of the values in expressions: quantities, versions, texts, lists, sets, addresses, optional values.
+"""Functions and methods by their names: those of quantities, versions and optional values, and those of `cel_libraries`.
 
 References
 ----------
-k8s.io/apiserver/pkg/cel/library: quantity, semver, lists, regex, ip, cidr. github.com/google/cel-go/ext: strings, sets.
+k8s.io/apiserver/pkg/cel/environment: which libraries there are. k8s.io/apiserver/pkg/cel/library: quantity, semver.
 """
 
-import ipaddress
-import itertools
-from collections.abc import Callable, Mapping, Sequence
+import functools
+import re
+from collections.abc import Callable, Mapping
 from fractions import Fraction
 from typing import Any
 
-from scheduler.kube.device_requests import cel_device, linear_regex
-from scheduler.kube.device_requests.cel_device import CelError, Optional, Quantity, Version
-
-Counts = int | tuple[int, ...]
-"""How many arguments a method takes."""
+from scheduler.kube.device_requests import cel_device
+from scheduler.kube.device_requests.cel_device import CelError, Counts, DecimalQuantity, Optional, Quantity, Version
+from scheduler.kube.device_requests.cel_libraries import (
+    addresses,
+    conversions,
+    lists,
+    named_formats,
+    texts,
+    times,
+    urls,
+)
 
 
 def call(receiver: Any, name: str, arguments: list[Any]) -> Any:
@@ -66,22 +72,6 @@ def _ordered(kind: type, answer: Callable[[Any, Any], Any]) -> tuple[int, Callab
     return 1, run
 
 
-def _text(answer: Callable[..., Any], counts: Counts = 1) -> tuple[Counts, Callable[..., Any]]:
-    def run(text: str, *others: Any) -> Any:
-        if others and not isinstance(others[0], str):
-            raise CelError(f"a string is expected, got {cel_device.kind_of(others[0])}")
-        return answer(text, *others)
-
-    return counts, run
-
-
-def _matches(text: str, pattern: str) -> bool:
-    try:
-        return linear_regex.search(pattern, text)
-    except linear_regex.PatternError as error:
-        raise CelError(f"matches(): {error}") from error
-
-
 def _value_of(optional: Optional) -> Any:
     if not optional.content:
         raise CelError("value(): there is none")
@@ -92,40 +82,9 @@ def _includes(of: Any, item: Any) -> bool:
     return cel_device.holds(item, of) if isinstance(of, list) else cel_device.same(of, item)
 
 
-def _part(text: str, start: int, end: int | None = None) -> str:
-    last = len(text) if end is None else end
-    if not 0 <= start <= last <= len(text):
-        raise CelError(f"substring({start}, {last}) of a text of {len(text)} characters")
-    return text[start:last]
-
-
-def _replaced(text: str, old: str, new: str, limit: int = -1) -> str:
-    return text.replace(old, new, limit)
-
-
-def _pieces(text: str, separator: str, limit: int = -1) -> list[str]:
-    if not limit:
-        return []
-    if not separator:
-        return list(text) if limit < 0 else [*text[: limit - 1], text[limit - 1 :]]
-    return text.split(separator, limit - 1 if limit > 0 else -1)
-
-
-def _index(of: Any, item: Any, start: int = 0) -> int:
-    if isinstance(of, str):
-        return of.find(item, start)
-    return next((place for place, other in enumerate(of) if cel_device.same(other, item)), -1)
-
-
-def _last_index(of: Any, item: Any, start: int | None = None) -> int:
-    if isinstance(of, str):
-        return of.rfind(item, 0, None if start is None else start + len(item))
-    return next((place for place in reversed(range(len(of))) if cel_device.same(of[place], item)), -1)
-
-
 def _integer(quantity: Quantity) -> int:
-    if quantity.denominator != 1 or abs(quantity) >= 1 << 63:
-        raise CelError("the quantity is no whole number of 64 bits")
+    if isinstance(quantity, DecimalQuantity) or not -(1 << 63) <= quantity < 1 << 63:
+        raise CelError("the quantity has decimal places, or is no whole number of 64 bits")
     return int(quantity)
 
 
@@ -133,86 +92,34 @@ def _added(sign: int) -> Callable[[Quantity, Any], Quantity]:
     def run(quantity: Quantity, other: Any) -> Quantity:
         if not isinstance(other, Quantity) and type(other) is not int:
             raise CelError(f"a quantity or an integer is expected, got {cel_device.kind_of(other)}")
-        return Quantity(Fraction(quantity) + sign * Fraction(other))
+        kind = DecimalQuantity if DecimalQuantity in (type(quantity), type(other)) else Quantity
+        return kind(Fraction(quantity) + sign * Fraction(other))
 
     return run
 
 
-def _sorted(values: list[Any]) -> bool:
-    return all(_order(a, b) <= 0 for a, b in itertools.pairwise(values))
-
-
-def _order(a: Any, b: Any) -> int:
-    if isinstance(a, (Quantity, Version)):
-        order: int = call(a, "compareTo", [b])
-        return order
-    return cel_device.compare(a, b)
-
-
-def _extreme(wanted: int) -> Callable[[list[Any]], Any]:
-    def run(values: list[Any]) -> Any:
-        if not values:
-            raise CelError("the list is empty")
-        best = values[0]
-        for value in values[1:]:
-            best = value if _order(value, best) == wanted else best
-        return best
-
-    return run
-
-
-def _contains(values: Sequence[Any], others: Sequence[Any]) -> bool:
-    return all(cel_device.holds(other, values) for other in others)
+def _sign(quantity: Quantity) -> int:
+    return (quantity > 0) - (quantity < 0)
 
 
 def _version(text: Any, normalized: bool = False) -> Version:
-    if not normalized or not isinstance(text, str):
-        return cel_device.to_version(text)
-    parts = text.removeprefix("v").split(".", 2)
-    if len(parts) < 3 and set(parts[-1]) & set("+-"):
-        raise CelError(f"{text!r} is short and has a prerelease or build")
-    parts = [part.lstrip("0") if part.lstrip("0")[:1].isdigit() else f"0{part.lstrip('0')}" for part in parts]
-    return cel_device.to_version(".".join([*parts, "0", "0"][:3]))
+    if normalized:
+        parts = cel_device.string(text).removeprefix("v").split(".", 2)
+        if len(parts) < 3 and set(parts[-1]) & set("+-"):
+            raise CelError(f"{text!r} is short and has a prerelease or build")
+        parts = [re.sub("^0+(?=[0-9])", "", part) for part in parts]
+        text = ".".join([*parts, "0", "0"][:3])
+    version = cel_device.to_version(text)
+    before, plus, build = text.partition("+")
+    parts = ".".join(before.split("-", 1)).split(".")
+    if any(re.fullmatch("|0[0-9]+", part) for part in parts) or (plus and "" in build.split(".")):
+        raise CelError(f"{text!r} is no semantic version")
+    return version
 
 
-def _is(parse: Callable[..., Any]) -> Callable[..., bool]:
-    def run(*arguments: Any) -> bool:
-        try:
-            parse(*arguments)
-        except ValueError:
-            return False
-        return True
-
-    return run
-
-
-def _to_int(value: Any) -> int:
-    return int(value) if isinstance(value, (int, float, str)) else _integer(value)
-
-
-def _to_text(value: Any) -> str:
-    return str(value).lower() if isinstance(value, bool) else str(value)
-
-
-def _to_bool(value: Any) -> bool:
-    if value in ("true", "TRUE", "True", "t", "1", True):
-        return True
-    if value in ("false", "FALSE", "False", "f", "0", False):
-        return False
-    raise CelError(f"{value!r} is no truth value")
-
-
-def _inside(network: Any, other: Any) -> bool:
-    known = _network(str(other))
-    return bool(known.version == network.version and known.subnet_of(network))
-
-
-ADDRESS = (ipaddress.IPv4Address, ipaddress.IPv6Address)
-NETWORK = (ipaddress.IPv4Network, ipaddress.IPv6Network)
-
-
-def _network(text: str) -> Any:
-    return ipaddress.ip_network(text, strict=False)
+def _unless_zero(value: Any) -> Optional:
+    zeros = (cel_device.Duration(0), cel_device.Timestamp(times.FIRST_S * times.SECOND))
+    return Optional((value,) if isinstance(value, Quantity) or (value and value not in zeros) else ())
 
 
 _ORDER = {
@@ -226,10 +133,10 @@ METHODS: tuple[tuple[Any, dict[str, tuple[Counts, Callable[..., Any]]]], ...] = 
     (
         Quantity,
         {
-            "sign": (0, lambda quantity: (quantity > 0) - (quantity < 0)),
+            "sign": (0, _sign),
             "add": (1, _added(1)),
             "sub": (1, _added(-1)),
-            "isInteger": (0, _is(_integer)),
+            "isInteger": (0, cel_device.succeeds(_integer)),
             "asInteger": (0, _integer),
             "asApproximateFloat": (0, float),
         },
@@ -239,97 +146,56 @@ METHODS: tuple[tuple[Any, dict[str, tuple[Counts, Callable[..., Any]]]], ...] = 
         Version,
         {"major": (0, lambda v: v.order[0]), "minor": (0, lambda v: v.order[1]), "patch": (0, lambda v: v.order[2])},
     ),
-    (
-        str,
-        {
-            "startsWith": _text(str.startswith),
-            "endsWith": _text(str.endswith),
-            "contains": _text(lambda a, b: b in a),
-            "matches": _text(_matches),
-            "lowerAscii": (0, str.lower),
-            "upperAscii": (0, str.upper),
-            "trim": (0, str.strip),
-            "charAt": (1, lambda text, at: _part(text, at, min(at + 1, len(text)))),
-            "indexOf": _text(_index, (1, 2)),
-            "lastIndexOf": _text(_last_index, (1, 2)),
-            "replace": _text(_replaced, (2, 3)),
-            "split": _text(_pieces, (1, 2)),
-            "substring": ((1, 2), _part),
-        },
-    ),
-    (
-        list,
-        {
-            "join": ((0, 1), lambda items, separator="": separator.join(items)),
-            "indexOf": (1, _index),
-            "lastIndexOf": (1, _last_index),
-            "isSorted": (0, _sorted),
-            "sum": (0, sum),
-            "min": (0, _extreme(-1)),
-            "max": (0, _extreme(1)),
-        },
-    ),
-    (
-        Optional,
-        {
-            "orValue": (1, lambda optional, other: optional.content[0] if optional.content else other),
-            "or": (1, lambda optional, other: optional if optional.content else other),
-            "hasValue": (0, lambda optional: bool(optional.content)),
-            "value": (0, _value_of),
-        },
-    ),
-    (
-        ADDRESS,
-        {
-            "family": (0, lambda address: address.version),
-            "isUnspecified": (0, lambda address: address.is_unspecified),
-            "isLoopback": (0, lambda address: address.is_loopback),
-            "isLinkLocalMulticast": (0, lambda address: address in _network("224.0.0.0/24")),
-            "isLinkLocalUnicast": (0, lambda address: address.is_link_local),
-            "isGlobalUnicast": (
-                0,
-                lambda address: not (address.is_multicast or address.is_loopback or address.is_link_local),
-            ),
-        },
-    ),
-    (
-        NETWORK,
-        {
-            "containsIP": (1, _inside),
-            "containsCIDR": (1, _inside),
-            "ip": (0, lambda network: network.network_address),
-            "masked": (0, lambda network: network),
-            "prefixLength": (0, lambda network: network.prefixlen),
-        },
-    ),
-    ((str, list, Mapping), {"size": (0, len)}),
-    ((str, list, int, Version), {"includes": (1, _includes)}),
+    (str, texts.METHODS),
+    (list, lists.METHODS),
+    (Optional, {"hasValue": (0, lambda optional: bool(optional.content)), "value": (0, _value_of)}),
+    (cel_device.Duration, times.OF_DURATIONS),
+    (cel_device.Timestamp, times.OF_TIMESTAMPS),
+    (addresses.Address, addresses.OF_ADDRESSES),
+    (addresses.Cidr, addresses.OF_RANGES),
+    (urls.Url, urls.METHODS),
+    (named_formats.Format, {"validate": (1, named_formats.validate)}),
+    ((str, bytes, list, Mapping), {"size": (0, len)}),
+    (object, {"includes": (1, _includes)}),
 )
 
-FUNCTIONS: dict[str, tuple[Counts, Callable[..., Any]]] = {
+FUNCTIONS: dict[str, cel_device.Function] = {
     "size": (1, lambda value: call(value, "size", [])),
     "matches": (2, lambda text, pattern: call(text, "matches", [pattern])),
     "quantity": (1, cel_device.to_quantity),
-    "isQuantity": (1, _is(cel_device.to_quantity)),
+    "isQuantity": (1, cel_device.succeeds(cel_device.to_quantity)),
+    "sign": (1, lambda quantity: call(quantity, "sign", [])),
     "semver": ((1, 2), _version),
-    "isSemver": ((1, 2), _is(_version)),
-    "int": (1, _to_int),
-    "uint": (1, _to_int),
-    "double": (1, float),
-    "string": (1, _to_text),
-    "bool": (1, _to_bool),
+    "isSemver": ((1, 2), cel_device.succeeds(_version)),
+    "int": (1, conversions.to_int),
+    "uint": (1, conversions.to_uint),
+    "double": (1, conversions.to_double),
+    "string": (1, conversions.to_text),
+    "bool": (1, conversions.to_bool),
+    "bytes": (1, conversions.to_bytes),
+    "type": (1, conversions.type_of),
     "dyn": (1, lambda value: value),
-    "ip": (1, ipaddress.ip_address),
-    "isIP": (1, _is(ipaddress.ip_address)),
-    "cidr": (1, _network),
-    "isCIDR": (1, _is(_network)),
-    "sets.contains": (2, _contains),
-    "sets.intersects": (2, lambda a, b: any(cel_device.holds(item, a) for item in b)),
-    "sets.equivalent": (2, lambda a, b: _contains(a, b) and _contains(b, a)),
+    "duration": (1, times.duration),
+    "timestamp": (1, times.timestamp),
+    "ip": (1, addresses.ip),
+    "isIP": (1, cel_device.succeeds(addresses.ip)),
+    "ip.isCanonical": (1, lambda text: str(addresses.ip(text)) == text),
+    "cidr": (1, addresses.cidr),
+    "isCIDR": (1, cel_device.succeeds(addresses.cidr)),
+    "url": (1, urls.url),
+    "isURL": (1, cel_device.succeeds(urls.check)),
+    "format.named": (1, named_formats.named),
+    **{f"format.{name}": (0, functools.partial(named_formats.Format, name)) for name in named_formats.TESTS},
+    "strings.quote": (1, texts.quote),
+    "lists.range": (1, lists.numbers),
+    "sets.contains": (2, lists.contains),
+    "sets.intersects": (2, lists.intersects),
+    "sets.equivalent": (2, lambda a, b: lists.contains(a, b) and lists.contains(b, a)),
     "optional.of": (1, lambda value: Optional((value,))),
-    "optional.ofNonZeroValue": (1, lambda value: Optional((value,) if value else ())),
+    "optional.ofNonZeroValue": (1, _unless_zero),
     "optional.none": (0, Optional),
+    "optional.unwrap": (1, lists.unwrapped),
 }
 
-LIBRARIES = ("cel", "sets", "optional")
-"""First names of functions that have two."""
+PAIRWISE = frozenset({"distinct", "sets.contains", "sets.intersects", "sets.equivalent", "matches", "find", "findAll"})
+"""These hold each item or character of their first value against each of their last."""

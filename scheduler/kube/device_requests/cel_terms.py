@@ -1,47 +1,71 @@
 """What the terms of an expression do: functions of a device, put together by the parser in `cel`."""
 
-import ast
 import math
 import operator
 import re
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from scheduler.kube.device_requests import cel_device, cel_methods
-from scheduler.kube.device_requests.cel_device import CelError, Device
+from scheduler.kube.device_requests.cel_device import CelError, Device, Uint
+from scheduler.kube.device_requests.cel_libraries import times
 
 Run = Callable[[Device], Any]
 
 
+ESCAPES = dict(zip("abfnrtv\\'\"`?", "\a\b\f\n\r\t\v\\'\"`?", strict=True))
+
+_PIECE = re.compile(r"\\([xX][0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|[0-3][0-7]{2}|.)|[^\\]+", re.DOTALL)
+
+
 def literal(word: str) -> Any:
-    """Return the value of a number or a text."""
-    if word[0].isdigit():
+    r"""Return the value of a number, a text or bytes.
+
+    >>> literal(r"'\\s\x41'"), literal(r"br'\s'"), literal("0x10u")
+    ('\\sA', b'\\s', 16)
+    """
+    if word[0].isdigit() or word[0] == ".":
         return _number(word.lower())
-    if word[0] not in "rR" and re.search(r"\\[^\\'\"`?abfnrtvxXuU0-3]", word):
-        raise CelError(f"the escape in {word} is not understood")
+    quoted = word.lstrip("bBrR")
+    prefix, marks = word.removesuffix(quoted).lower(), 3 if quoted.startswith(quoted[0] * 3) else 1
+    text = re.sub("\r\n?", "\n", quoted[marks:-marks])
     try:
-        return ast.literal_eval(word.replace(r"\?", "?").replace(r"\`", "`") if word[0] not in "rR" else word)
-    except (SyntaxError, ValueError) as error:
-        raise CelError(f"the text {word} is not understood: {error}") from error
+        value = text.encode() if "r" in prefix else b"".join(_piece(each, prefix) for each in _PIECE.finditer(text))
+        return value if "b" in prefix else value.decode()
+    except (KeyError, OverflowError, ValueError) as error:
+        raise CelError(f"the escape in {word} is not understood") from error
+
+
+def _piece(piece: re.Match[str], prefix: str) -> bytes:
+    """Return the UTF-8 of one escape, or of the characters between two."""
+    escape = piece[1]
+    if escape is None or len(escape) == 1:
+        return (ESCAPES[escape] if escape else piece[0]).encode()
+    code = int(escape, 8) if escape[0].isdigit() else int(escape[1:], 16)
+    return bytes([code]) if "b" in prefix else chr(code).encode()
 
 
 def _number(word: str) -> int | float:
-    if word.startswith("0x"):
-        return int(word.rstrip("u"), 16)
-    return float(word) if set(word) & {".", "e"} else int(word.rstrip("u"))
+    if not word.startswith("0x") and set(word) & {".", "e"}:
+        return float(word)
+    return (Uint if word.endswith("u") else int)(int(word.rstrip("u"), 16 if word.startswith("0x") else 10))
 
 
 def arithmetic(sign: str, a: Run, b: Run) -> Run:
-    """Return ``a + b`` and the like; also for texts and lists, which are put together."""
+    """Return ``a + b`` and the like; also for times, and for texts and lists, which are put together."""
 
     def run(device: Device) -> Any:
         left, other = a(device), b(device)
-        numbers = type(left) is type(other) and type(left) in (int, float)
-        if sign == "+" and type(left) is type(other) and isinstance(left, (str, list)):
+        if type(left) is type(other) and type(left) in cel_device.NUMBERS:
+            return _calculated(sign, left, other)
+        if sign == "+" and type(left) is type(other) and isinstance(left, (str, bytes, list)):
+            cel_device.check_size(len(left) + len(other))
             return left + other
-        if not numbers:
-            raise CelError(f"no {sign!r} between {cel_device.kind_of(left)} and {cel_device.kind_of(other)}")
-        return _calculated(sign, left, other)
+        timed = all(isinstance(each, (cel_device.Duration, cel_device.Timestamp)) for each in (left, other))
+        if timed and sign in "+-" and (total := times.added(1 if sign == "+" else -1, left, other)):
+            return total
+        raise CelError(f"no {sign!r} between {cel_device.kind_of(left)} and {cel_device.kind_of(other)}")
 
     return run
 
@@ -56,12 +80,10 @@ def _calculated(sign: str, a: Any, b: Any) -> Any:
     elif sign == "%":
         raise CelError("no '%' between fractions")
     elif sign == "/":
-        value = a / b if b else math.copysign(math.inf, a) if a else math.nan
+        value = a / b if b else a * math.copysign(math.inf, b)
     else:
         value = {"+": operator.add, "-": operator.sub, "*": operator.mul}[sign](a, b)
-    if isinstance(value, int) and not -(1 << 63) <= value < 1 << 64:
-        raise CelError(f"{value} does not fit into 64 bits")
-    return value
+    return cel_device.integer(value, type(a)) if isinstance(a, int) else value
 
 
 def negative(run: Run) -> Run:
@@ -71,7 +93,7 @@ def negative(run: Run) -> Run:
         value = run(device)
         if type(value) not in (int, float):
             raise CelError(f"- is for numbers, not for {cel_device.kind_of(value)}")
-        return -value
+        return cel_device.integer(-value) if isinstance(value, int) else -value
 
     return negate
 
@@ -86,7 +108,7 @@ def logic(terms: Sequence[Run], decisive: bool) -> Run:
                 if _bool(term(device)) is decisive:
                     return decisive
             except CelError as error:
-                failed = failed or error
+                failed = graver(failed, error)
         if failed is not None:
             raise failed
         return not decisive
@@ -94,20 +116,37 @@ def logic(terms: Sequence[Run], decisive: bool) -> Run:
     return run if len(terms) > 1 else terms[0]
 
 
+def graver(first: CelError | None, second: CelError) -> CelError:
+    """Return the error to report of two. A term that reads an identity may still decide once that is known."""
+    return second if first is None or isinstance(second, cel_device.IdentityRead) else first
+
+
 def relation(sign: str, a: Run, b: Run) -> Run:
     """Return a comparison, or ``a in b``."""
     if sign == "in":
         return _in(a, b)
     if sign in ("==", "!="):
-        return lambda device: cel_device.same(a(device), b(device)) is (sign == "==")
+        return lambda device: _equal(device, a(device), b(device), sign == "==") is (sign == "==")
     wanted = {"<": (-1,), "<=": (-1, 0), ">": (1,), ">=": (1, 0)}[sign]
     return lambda device: cel_device.compare(a(device), b(device)) in wanted
+
+
+def _equal(device: Device, a: Any, b: Any, is_strict: bool) -> bool:
+    """Return whether two values are the same. To Kubernetes, ``version == 'text'`` is an error, and ``!=`` is true."""
+    for kind in (cel_device.Quantity, cel_device.Version) if is_strict else ():
+        if isinstance(a, kind) and not isinstance(b, kind) and b is not None:
+            raise CelError(f"no '==' between {cel_device.kind_of(a)} and {cel_device.kind_of(b)}")
+    if isinstance(b, (list, dict, cel_device.Optional)):
+        cel_device.weigh(device, [b])
+    return cel_device.same(a, b)
 
 
 def _in(a: Run, b: Run) -> Run:
     def run(device: Device) -> bool:
         item, of = a(device), b(device)
-        if isinstance(of, dict) and not isinstance(of, cel_device.Domains) and isinstance(item, str):
+        if isinstance(of, list):
+            cel_device.weigh(device, [of])
+        elif type(of) is dict and isinstance(item, str):
             device.read.add(item)
         return cel_device.holds(item, of)
 
@@ -135,25 +174,44 @@ def _bool(value: Any) -> bool:
     return value
 
 
+@dataclass(frozen=True, slots=True)
+class _Member:
+    """A term that reads a member, in parts: ``has`` asks only for the last."""
+
+    of: Run
+    key: Run
+
+    def __call__(self, device: Device) -> Any:
+        return _item(device, self.of(device), self.key(device))
+
+
 def item(of: Run, key: Run) -> Run:
     """Return ``of.key`` or ``of[key]``; CelError where it is missing."""
-    return lambda device: _item(device, of(device), key(device))
+    return _Member(of, key)
 
 
 def _item(device: Device, value: Any, key: Any) -> Any:
     if isinstance(value, cel_device.Optional):
-        return _optional(device, value.content[0], key) if value.content else value
+        return _optional(device, value, key)
     if isinstance(value, cel_device.Domains):
         return value[key] if cel_device.holds(key, value) else {}
     if isinstance(value, list):
-        if type(key) is not int or not 0 <= key < len(value):
+        if not _is_index(key, value):
             raise CelError(f"a list of {len(value)} has no item {key!r}")
-        return value[key]
+        return value[int(key)]
     if not isinstance(value, dict):
         raise CelError(f"{key!r}: only attributes and capacities have members here")
+    if isinstance(value, cel_device.Map):
+        if not cel_device.holds(key, value):
+            raise cel_device.MissingField(f"the map has no key {key!r}")
+        return value[key]
     if not cel_device.holds(key, value):
         raise cel_device.MissingField(f"device {device.name} has no attribute or capacity {key}")
     return cel_device.known(device, value[key], key)
+
+
+def _is_index(key: Any, values: list[Any]) -> bool:
+    return type(key) in cel_device.NUMBERS and 0 <= key < len(values) and key == int(key)
 
 
 def optional(of: Run, name: str) -> Run:
@@ -170,26 +228,96 @@ def _optional(device: Device, value: Any, key: Any) -> cel_device.Optional:
     if isinstance(value, cel_device.Optional):
         return _optional(device, value.content[0], key) if value.content else value
     if isinstance(value, list):
-        return cel_device.Optional((value[key],) if type(key) is int and 0 <= key < len(value) else ())
+        return cel_device.Optional((value[int(key)],) if _is_index(key, value) else ())
     if not isinstance(value, dict):
         raise CelError(f"?{key}: only attributes and capacities have members here")
-    return cel_device.Optional((_item(device, value, key),) if cel_device.holds(key, value) else ())
+    there = cel_device.holds(key, value) or isinstance(value, cel_device.Domains)
+    return cel_device.Optional((_item(device, value, key),) if there else ())
+
+
+def items(terms: Sequence[tuple[bool, Run]]) -> Run:
+    """Return a list. A term with a true flag, ``?term``, is optional and adds its content."""
+    return lambda device: [value for is_optional, term in terms for value in _values(is_optional, term(device))]
+
+
+def entries(terms: Sequence[tuple[bool, Run, Run]]) -> Run:
+    """Return a map. An entry with a true flag, ``?key: term``, is there if its optional term has a value."""
+    return lambda device: cel_device.Map(
+        (map_key(key(device)), value)
+        for is_optional, key, term in terms
+        for value in _values(is_optional, term(device))
+    )
+
+
+def _values(is_optional: bool, value: Any) -> tuple[Any, ...]:
+    return cel_device.content(value) if is_optional else (value,)
+
+
+def map_key(value: Any) -> Any:
+    """Return a value that has to be able to be the key of a map."""
+    if not isinstance(value, (str, int, float)):
+        raise CelError(f"{cel_device.kind_of(value)} is no key of a map")
+    return value
 
 
 def call(of: Run, name: str, arguments: list[Run]) -> Run:
     """Return ``of.name(arguments)``."""
-    return lambda device: cel_methods.call(of(device), name, [argument(device) for argument in arguments])
+    if name in ("or", "orValue") and len(arguments) == 1:
+        return _otherwise(of, arguments[0], name == "orValue")
+
+    def run(device: Device) -> Any:
+        receiver, *others = _arguments(device, name, [of, *arguments])
+        return cel_methods.call(receiver, name, others)
+
+    return run
+
+
+def function(name: str, arguments: list[Run]) -> Run:
+    """Return ``name(arguments)``."""
+    return lambda device: cel_methods.function(name, _arguments(device, name, arguments))
+
+
+def _arguments(device: Device, name: str, terms: list[Run]) -> list[Any]:
+    """Return the values for a function, and count the steps that it takes for them."""
+    values = [term(device) for term in terms]
+    if name in cel_methods.PAIRWISE and values and isinstance(other := values[:2][-1], (str, list)):
+        cel_device.weigh(device, values[:1], len(other) or 1)
+    elif name == "lists.range" and values and type(values[0]) is int:
+        cel_device.spend(device, max(0, min(values[0], cel_device.MAX_SIZE)) // cel_device.ITEMS_PER_STEP)
+    elif name != "size":
+        cel_device.weigh(device, values)
+    return values
+
+
+def _otherwise(of: Run, other: Run, unwraps: bool) -> Run:
+    """Return ``of.or(other)`` or ``of.orValue(other)``; the other term may fail where it is not needed."""
+
+    def run(device: Device) -> Any:
+        first = of(device)
+        if not cel_device.content(first):
+            return other(device)
+        return first.content[0] if unwraps else first
+
+    return run
 
 
 def _has(argument: Run, device: Device) -> bool:
     """Return whether a member is there; an identity is, though its value can't be read."""
+    if not isinstance(argument, _Member):  # a field of the device
+        return True
+    of, key = argument.of(device), argument.key(device)
     try:
-        argument(device)
+        value = _item(device, of, key)
     except cel_device.IdentityRead:
         return True
     except cel_device.MissingField:
         return False
-    return True
+    return bool(value.content) if isinstance(of, cel_device.Optional) else True
+
+
+def whole_device(device: Device) -> cel_device.Map:
+    """Return ``device`` as a value."""
+    return cel_device.Map((name, read(device)) for name, read in FIELDS.items())
 
 
 FUNCTIONS: dict[str, Callable[[Run, Device], Any]] = {"has": _has}

@@ -1,6 +1,6 @@
 """Regular expressions in time linear to the text, as RE2 has them: the author of a selector can't stop the scheduler.
 
-Only whether a text has a match is asked. The pattern becomes a list of steps, and all ways through it are followed at once.
+The pattern becomes a list of steps, and all ways through it are followed at once, in the order in which it prefers them.
 
 References
 ----------
@@ -8,13 +8,17 @@ R. Cox, "Regular Expression Matching: the Virtual Machine Approach"; github.com/
 """
 
 import re
+import string
+import unicodedata
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import lru_cache
 
 MAX_STEPS = 5000
 """Of a program; a repetition is written out."""
 MAX_REPEAT = 1000
+MAX_WORK = 1_000_000
+"""Steps that are taken for one text. A search for all matches may read the rest of the text again after each."""
 
 Suits = Callable[[str], bool]
 
@@ -25,7 +29,7 @@ class PatternError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class _Step:
-    """One step: a character that `suits`, a place that `holds`, or a fork to `targets`."""
+    """One step: a character that `suits`, a place that `holds`, or a fork to `targets`, the preferred first."""
 
     suits: Suits | None = None
     holds: str = ""
@@ -43,13 +47,25 @@ CLASSES: dict[str, Suits] = {
 NAMED: dict[str, Suits] = {
     "alnum": lambda char: char.isascii() and char.isalnum(),
     "alpha": lambda char: char.isascii() and char.isalpha(),
+    "ascii": str.isascii,
+    "blank": lambda char: char in "\t ",
+    "cntrl": lambda char: char < " " or char == "\x7f",
     "digit": CLASSES["d"],
+    "graph": lambda char: "!" <= char <= "~",
+    "print": lambda char: " " <= char <= "~",
+    "punct": lambda char: char in string.punctuation,
     "lower": lambda char: "a" <= char <= "z",
     "upper": lambda char: "A" <= char <= "Z",
     "space": lambda char: char in "\t\n\v\f\r ",
     "word": CLASSES["w"],
     "xdigit": lambda char: char in "0123456789abcdefABCDEF",
 }
+
+_CATEGORY = re.compile("C[cfnos]?|L[lmotu]?|M[cen]?|N[dlo]?|P[cdefios]?|S[ckmo]?|Z[lps]?")
+_CODE = re.compile(r"x([0-9A-Fa-f]{2})|x\{0*([0-9A-Fa-f]{1,5}|10[0-9A-Fa-f]{4})\}|(0[0-7]{0,2}|[1-7][0-7]{1,2})")
+_GROUP = re.compile(r"\?(?:P?<\w+>|([imsU]*)(?:-([imsU]+))?([:)]))")
+_PROPERTY = re.compile(r"([pP])(?:\{(\^?)([^}]*)\}|(\w))")
+_QUOTED = re.compile(r"\\Q(.*?)(?:\\E|\Z)|\\.", re.DOTALL)
 
 
 def search(pattern: str, text: str) -> bool:
@@ -64,51 +80,92 @@ def search(pattern: str, text: str) -> bool:
     >>> search("^(H|A)100(-[0-9]+GB)?$", "H100-80GB"), search("(a+)+$", "a" * 60 + "b")
     (True, False)
     """
-    program = _compiled(pattern)
-    places: dict[int, None] = {}
-    for at in range(len(text) + 1):
-        _follow(program, 0, places, text, at)
-        if len(program) - 1 in places:
-            return True
-        if at == len(text):
-            return False
-        after: dict[int, None] = {}
-        for place in places:
-            suits = program[place].suits
-            if suits is not None and suits(text[at]):
-                _follow(program, place + 1, after, text, at + 1)
-        places = after
-    return False
+    return bool(find_all(pattern, text, 1))
 
 
-def _follow(program: list[_Step], start: int, reached: dict[int, None], text: str, at: int) -> None:
-    """Add what can be reached from a step without reading a character."""
-    left = [start]
-    while left:
-        place = left.pop()
-        if place in reached:
-            continue
-        reached[place] = None
-        step = program[place]
-        if step.targets:
-            left.extend(step.targets)
-        elif step.holds and _holds(step.holds, text, at):
-            left.append(place + 1)
+def find_all(pattern: str, text: str, most: int = -1) -> list[str]:
+    """Return the first matches that do not overlap, all if `most` is negative. An empty one right after another is none.
+
+    Raises
+    ------
+    PatternError
+
+    Examples
+    --------
+    >>> find_all("[0-9]+", "H100-80GB"), find_all("a*?b|a", "aaba"), find_all("a*", "baac")
+    (['100', '80'], ['aab', 'a'], ['', 'aa', ''])
+    """
+    matcher, at, end = _Matcher(_compiled(pattern), text), 0, -1
+    matches: list[str] = []
+    while len(matches) != most and at <= len(text) and (span := matcher.first(at)):
+        if span[1] != end:
+            matches.append(text[span[0] : span[1]])
+        end = span[1]
+        at = end + (end == at)
+    return matches
+
+
+@dataclass(slots=True)
+class _Matcher:
+    """Runs a program on a text. A way is a place in the program, with the place in the text at which it began."""
+
+    program: list[_Step]
+    text: str
+    work: int = 0
+
+    def first(self, start: int) -> tuple[int, int] | None:
+        """Return where the preferred one of the leftmost matches from some place on begins and ends."""
+        ways: dict[int, int] = {}
+        best = None
+        for at in range(start, len(self.text) + 1):
+            if best is None:
+                self.follow(0, at, ways, at)
+            self.work += len(ways)
+            if self.work > MAX_WORK:
+                raise PatternError(f"Muster ends a search after {MAX_WORK} steps")
+            after: dict[int, int] = {}
+            for place, begin in ways.items():
+                if place == len(self.program) - 1:
+                    best = begin, at
+                    break  # the pattern likes the remaining ways less
+                suits = self.program[place].suits
+                if suits is not None and at < len(self.text) and suits(self.text[at]):
+                    self.follow(place + 1, begin, after, at + 1)
+            ways = after
+            if best is not None and not ways:
+                break
+        return best
+
+    def follow(self, start: int, begin: int, reached: dict[int, int], at: int) -> None:
+        """Add what can be reached from a step without reading a character."""
+        left = [start]
+        while left:
+            place = left.pop()
+            if place in reached:
+                continue
+            reached[place] = begin
+            step = self.program[place]
+            if step.targets:
+                left.extend(reversed(step.targets))
+            elif step.holds and _holds(step.holds, self.text, at):
+                left.append(place + 1)
 
 
 def _holds(place: str, text: str, at: int) -> bool:
-    if place in ("^", "$"):
-        return at == (0 if place == "^" else len(text))
+    if place in "A^":
+        return at == 0 or (place == "^" and text[at - 1] == "\n")
+    if place in "z$":
+        return at == len(text) or (place == "$" and text[at] == "\n")
     border = (at > 0 and CLASSES["w"](text[at - 1])) is not (at < len(text) and CLASSES["w"](text[at]))
     return border is (place == "b")
 
 
 @lru_cache(maxsize=256)
 def _compiled(pattern: str) -> list[_Step]:
-    parser = _Parser(pattern)
+    parser = _Parser(_QUOTED.sub(lambda match: match[0] if match[1] is None else re.escape(match[1]), pattern))
     emit = parser.either()
-    if parser.at < len(pattern):
-        raise PatternError(f"unexpected {pattern[parser.at]!r}")
+    if parser.peek():
+        raise PatternError(f"unexpected {parser.peek()!r}")
     program: list[_Step] = []
     emit(program)
     return [*program, _Step()]
@@ -120,7 +177,7 @@ class _Parser:
 
     text: str
     at: int = 0
-    fold: bool = field(default=False)
+    flags: frozenset[str] = frozenset()
 
     def peek(self) -> str:
         return self.text[self.at : self.at + 1]
@@ -131,6 +188,12 @@ class _Parser:
             raise PatternError("the pattern ends too early")
         self.at += 1
         return char
+
+    def read(self, pattern: re.Pattern[str]) -> re.Match[str] | None:
+        """Take what a pattern matches here, if it does."""
+        match = pattern.match(self.text, self.at)
+        self.at = match.end() if match else self.at
+        return match
 
     def either(self) -> _Emit:
         ways = [self.sequence()]
@@ -148,10 +211,10 @@ class _Parser:
             for part in parts:
                 part(program)
 
-        return emit
+        return emit if parts else _nothing
 
     def repeated(self, part: _Emit) -> _Emit:
-        """Read the repetitions after a part; whether they are lazy makes no difference to whether there is a match."""
+        """Read the repetition after a part."""
         counted = re.compile(r"\{(\d{1,4})(?:(,)(\d{0,4}))?\}").match(self.text, self.at)
         if self.peek() not in ("*", "+", "?") and not counted:
             return part
@@ -164,11 +227,12 @@ class _Parser:
         else:
             sign = self.take()
             least, most = int(sign == "+"), 1 if sign == "?" else None
-        if self.peek() == "?":
-            self.at += 1
+        marked = self.peek() == "?"
+        self.at += marked
         if self.peek() in ("*", "+", "?"):
             raise PatternError("a repetition of a repetition")
-        return lambda program: _repeat(program, part, least, most)
+        lazy = marked is not ("U" in self.flags)
+        return _nothing if most == 0 else lambda program: _repeat(program, part, least, most, lazy)
 
     def atom(self) -> _Emit:
         char = self.take()
@@ -177,90 +241,102 @@ class _Parser:
         if char in "*+?":
             raise PatternError(f"nothing is before {char!r}")
         if char in "^$":
-            return _one(_Step(holds=char))
+            return _one(_Step(holds=char if "m" in self.flags else {"^": "A", "$": "z"}[char]))
         if char == "[":
-            return self.one_of(self.char_class())
+            return _one(_Step(suits=self.char_class()))
         if char == ".":
-            return _one(_Step(suits=lambda other: other != "\n"))
+            return _one(_Step(suits=_any_char if "s" in self.flags else "\n".__ne__))
         if char == "\\" and self.peek() in ("b", "B", "A", "z"):
-            return _one(_Step(holds={"A": "^", "z": "$"}.get(self.peek(), self.take_in("bBAz"))))
-        return self.one_of(self.escaped() if char == "\\" else char.__eq__)
-
-    def take_in(self, known: str) -> str:
-        """Take a character of which it is known that it is one of some."""
-        char = self.take()
-        if char not in known:
-            raise PatternError(f"unexpected {char!r}")
-        return char
+            return _one(_Step(holds=self.take()))
+        return _one(_Step(suits=self.escaped_class(char) or self.cased(self.literal(char).__eq__)))
 
     def group(self) -> _Emit:
-        before = self.fold
-        flags = re.compile(r"\?(?:P?<\w+>|:|(i)(:|\)))").match(self.text, self.at)
-        if flags:
-            self.at = flags.end()
-            self.fold = before or bool(flags[1])
-            if flags[2] == ")":  # for the rest of the pattern
-                return lambda program: None
+        before = self.flags
+        if head := self.read(_GROUP):
+            self.flags = before.union(head[1] or "").difference(head[2] or "")
+            if head[3] == ")":  # for the rest of the group around it
+                return _nothing
         elif self.peek() == "?":
-            raise PatternError("flags other than i are not understood")
+            raise PatternError("the flags of a group are not understood")
         emit = self.either()
         if self.take() != ")":
             raise PatternError("a group is not closed")
-        self.fold = before
+        self.flags = before
         return emit
 
-    def one_of(self, suits: Suits) -> _Emit:
-        if self.fold:
-            return _one(_Step(suits=lambda char: suits(char.lower()) or suits(char.upper())))
-        return _one(_Step(suits=suits))
+    def cased(self, suits: Suits, negated: bool = False) -> Suits:
+        """Return a class with the other case of its letters where the flag ``i`` is set; a negation comes after that."""
 
-    def escaped(self) -> Suits:
-        """Read what follows a backslash."""
-        char = self.take()
-        if char.lower() in CLASSES:
-            known = CLASSES[char.lower()]
-            return known if char.islower() else lambda other: not known(other)
-        if char in ESCAPES:
-            return ESCAPES[char].__eq__
-        if char.isalnum():
-            raise PatternError(f"\\{char} is not understood")
-        return char.__eq__
+        def folded(char: str) -> bool:
+            return any(len(other) == 1 and suits(other) for other in (char, char.lower(), char.upper()))
+
+        own = folded if "i" in self.flags else suits
+        return _not(own) if negated else own
+
+    def escaped_class(self, char: str) -> Suits | None:
+        """Read the class that follows a character, if that is a backslash and one does."""
+        if char != "\\":
+            return None
+        if self.peek().lower() in CLASSES:
+            name = self.take()
+            return self.cased(CLASSES[name.lower()], name.isupper())
+        if named := self.read(_PROPERTY):
+            return self.cased(_category(named[3] or named[4] or ""), (named[1] == "P") is not bool(named[2]))
+        return None
 
     def char_class(self) -> Suits:
         negated = self.peek() == "^"
         self.at += negated
         parts: list[Suits] = []
         while not parts or self.peek() != "]":
-            named = re.compile(r"\[:(\^?)(\w+):\]").match(self.text, self.at)
-            if named and named[2] in NAMED:
-                self.at = named.end()
-                parts.append(_not(NAMED[named[2]]) if named[1] else NAMED[named[2]])
-                continue
-            first = self.take()
-            if first == "\\" and (self.peek().lower() in CLASSES):
-                parts.append(self.escaped())
-                continue
-            first = self.literal(first)
-            if self.peek() == "-" and self.text[self.at + 1 : self.at + 2] not in ("]", ""):
-                self.at += 1
-                last = self.literal(self.take())
-                if last < first:
-                    raise PatternError(f"bad range {first}-{last}")
-                parts.append(_between(first, last))
-            else:
-                parts.append(first.__eq__)
+            parts.append(self.class_part())
         self.at += 1
         return lambda char: any(part(char) for part in parts) is not negated
+
+    def class_part(self) -> Suits:
+        if named := self.read(re.compile(r"\[:(\^?)(\w+):\]")):
+            if named[2] not in NAMED:
+                raise PatternError(f"there is no class {named[0]}")
+            return self.cased(NAMED[named[2]], bool(named[1]))
+        char = self.take()
+        if escaped := self.escaped_class(char):
+            return escaped
+        first = last = self.literal(char)
+        if self.peek() == "-" and self.text[self.at + 1 : self.at + 2] not in ("]", ""):
+            self.at += 1
+            last = self.literal(self.take())
+            if last < first:
+                raise PatternError(f"bad range {first}-{last}")
+        return self.cased(_between(first, last))
 
     def literal(self, char: str) -> str:
         if char != "\\":
             return char
+        if code := self.read(_CODE):
+            return chr(int(code[3], 8) if code[3] else int(code[1] or code[2], 16))
         escaped = self.take()
         if escaped in ESCAPES:
             return ESCAPES[escaped]
         if escaped.isalnum():
             raise PatternError(f"\\{escaped} is not understood")
         return escaped
+
+
+def _category(name: str) -> Suits:
+    if name == "Any":
+        return _any_char
+    if not _CATEGORY.fullmatch(name):
+        raise PatternError(f"Muster knows Unicode's classes only by short names such as Lu, and not {name!r}")
+    return lambda char: unicodedata.category(char).startswith(name)
+
+
+def _any_char(_: str) -> bool:
+    return True
+
+
+def _nothing(program: list[_Step]) -> None:
+    """Write a step that only goes on, so that repetitions of nothing count towards `MAX_STEPS` too."""
+    _append(program, _Step(targets=(len(program) + 1,)))
 
 
 def _not(suits: Suits) -> Suits:
@@ -277,7 +353,7 @@ def _one(step: _Step) -> _Emit:
 
 def _append(program: list[_Step], step: _Step) -> None:
     if len(program) >= MAX_STEPS:
-        raise PatternError(f"more than {MAX_STEPS} steps")
+        raise PatternError(f"Muster reads no pattern of more than {MAX_STEPS} steps")
     program.append(step)
 
 
@@ -295,21 +371,20 @@ def _fork(program: list[_Step], ways: list[_Emit]) -> None:
         program[end] = _Step(targets=(len(program),))
 
 
-def _repeat(program: list[_Step], part: _Emit, least: int, most: int | None) -> None:
+def _repeat(program: list[_Step], part: _Emit, least: int, most: int | None, lazy: bool) -> None:
     """Write a part `least` times, and as often again as it may come; without end where `most` is None."""
-    for _ in range(least):
+
+    def either(again: int, on: int) -> _Step:
+        return _Step(targets=(on, again) if lazy else (again, on))
+
+    forks, last = [], len(program)
+    for turn in range(max(least, 1) if most is None else most):
+        if turn >= least:
+            forks.append(len(program))
+            _append(program, _Step())
+        last = len(program)
         part(program)
     if most is None:
-        fork = len(program)
-        _append(program, _Step())
-        part(program)
-        _append(program, _Step(targets=(fork,)))
-        program[fork] = _Step(targets=(fork + 1, len(program)))
-        return
-    forks = []
-    for _ in range(most - least):
-        forks.append(len(program))
-        _append(program, _Step())
-        part(program)
+        _append(program, either(last, len(program) + 1))
     for fork in forks:
-        program[fork] = _Step(targets=(fork + 1, len(program)))
+        program[fork] = either(fork + 1, len(program))

@@ -100,8 +100,10 @@ def tolerations(items: Any) -> tuple[node_admission.Toleration, ...]:
     """Return the taints that a pod or a flavor tolerates."""
     return tuple(
         node_admission.Toleration(
-            *(str(item.get(name) or default) for name, default in (("key", ""), ("operator", "Equal"))),
-            *(str(item.get(name) or "") for name in ("value", "effect")),
+            str(item.get("key") or ""),
+            str(item.get("operator") or "Equal"),
+            str(item.get("value") or ""),
+            str(item.get("effect") or ""),
         )
         for item in items
     )

@@ -1,6 +1,7 @@
-"""The part of CEL that is understood: what it says, and that everything else is refused."""
+"""What expressions in CEL say, and that what is not understood is refused."""
 
 import time
+from pathlib import Path
 
 import pytest
 from hypothesis import given, strategies
@@ -71,6 +72,7 @@ TRUE = [
     f"true // {OURS}.nothing\n",
     f"[{OURS}.nothing == 1, true].exists(x, x) || true",
     f"['nothing', 'type'].exists(name, {OURS}[name] == 'gpu')",
+    f"{OURS}.exists(name, value, name == 'uuid') && cel.bind(unread, {OURS}.uuid, true)",
     "true" + " && true" * 900,
     "false" + " || false" * 900 + " || true",
 ]
@@ -83,10 +85,41 @@ def test_true(text: str) -> None:
     assert cel.compile_expression(f"!({text})").holds(cel_device.device("gpu.muster.dev", ENTRY)) is False
 
 
+DRIVER = "sample.example.com"
+SAMPLE = {
+    "name": "sample",
+    "attributes": {
+        "name": {"string": "NVIDIA H100 80GB HBM3"},
+        "index": {"int": 2},
+        "version": {"version": "580.65.6"},
+        "built": {"string": "2026-03-01T01:30:00.25+01:00"},
+    },
+    "capacity": {"memory": {"value": "80Gi"}},
+}
+CASES = {
+    line.removeprefix("fails ")
+    .replace("OWN", f"device.attributes['{DRIVER}']")
+    .replace("MEMORY", f"device.capacity['{DRIVER}'].memory"): "fails" if line.startswith("fails ") else "true"
+    for line in Path(__file__).with_name("cel_cases.txt").read_text(encoding="utf-8").splitlines()
+    if line and not line.startswith("#")
+}
+"""What kube-scheduler says of `SAMPLE`, by selector; `test_cel_live` asks it."""
+
+
+@pytest.mark.parametrize("text", CASES, ids=range(len(CASES)))
+def test_selectors_say_what_they_say_to_kube_scheduler(text: str) -> None:
+    program, device = cel.compile_expression(text), cel_device.device(DRIVER, SAMPLE)
+    if CASES[text] == "true":
+        assert program.holds(device), text
+    else:
+        with pytest.raises(cel_device.CelError):
+            program.holds(device)
+
+
 REFUSED = [
     ("", "'the end'"),
     ("device.driver", "no truth value"),
-    ("device", "device is not understood"),
+    ("device", "no truth value"),
     ("device.pool == 'x'", "device.pool is not understood"),
     ("1 + 'a' == 2", "no '\\+' between an integer and a string"),
     ("1 / 0 == 1", "division by zero"),
@@ -101,7 +134,21 @@ REFUSED = [
     ("'a'.matches('(a')", "the pattern ends too early"),
     ("'a'.matches('(a{1000}){1000}')", "more than 5000 steps"),
     ("[0,1,2,3,4,5,6,7,8,9].all(a, " * 6 + "true" + ")" * 6, "steps"),
-    ("timestamp('2026-01-01T00:00:00Z') > timestamp('2025-01-01T00:00:00Z')", "timestamp is not understood"),
+    ("google.protobuf.Int64Value{value: 1} == 1", "Muster does not read literals of messages"),
+    (r"'a'.matches(r'\p{Latin}')", "Muster knows Unicode's classes only by short names"),
+    ("format.uuid().validate('a').value()[0] == 'a'", "Muster does not have its words"),
+    ("format.uuid().validate('a').value()[0].contains('a')", "Muster does not have its words"),
+    ("lists.range(100001).size() > 0", "Muster makes no list or text that is longer"),
+    ("cel.bind(a, 'a', " + "cel.bind(a, a + a, " * 30 + "a == ''" + ")" * 31, "longer than"),
+    ("cel.bind(a, 'aaaa', " + "cel.bind(a, a.replace('a', a), " * 6 + "a == ''" + ")" * 7, "longer than"),
+    ("cel.bind(a, [1], " + "cel.bind(a, [a, a], " * 30 + "a == a" + ")" * 31, "Muster ends a selector"),
+    ("lists.range(5000).distinct().size() > 0", "Muster ends a selector"),
+    ("'%.999999999f'.format([1.0]) == ''", "longer than"),
+    ("'a'.matches('(((){1000}){1000}){1000}')", "more than 5000 steps"),
+    ("'" + "a" * 5000 + "'.findAll('a*b|a').size() > 0", "Muster ends a search"),
+    (f"{OURS}.exists(name, value, value == 'a')", "uuid tells apart"),
+    (f"{OURS}.nothing == 1 || {OURS}.uuid == 'a'", "uuid tells apart"),
+    (f"{OURS} == {OURS}", "tells apart"),
     ("'a'.matches('[')", "matches"),
     ("'a'.reverse() == 'a'", r"a string has no reverse\(\) here"),
     ("semver('1.2').major() == 1", "no semantic version"),

@@ -4,12 +4,13 @@ import asyncio
 
 import pytest
 
-from scheduler.apiserver import client, paths
+from scheduler.apiserver import client, errors, paths
 from scheduler.kube.cluster import fleet
 from scheduler.kube.device_requests import cel, needs, pod_requests
 from scheduler.kube.objects import claims, device_classes
 from scheduler.model.claims import held
 from tests.kube.cluster import test_fleet_live
+from tests.kube.device_requests import test_cel
 from tests.patience import patient
 from tests.testbed import bodies, clusters, fixtures
 
@@ -63,6 +64,47 @@ async def test_kube_scheduler_allocates_devices_that_suit(fleet_500: clusters.Cl
                 assert need.models and all(model.startswith("A100") for model in need.models)
         finally:
             await api.delete(paths.of(RESOURCE, "deviceclasses", name=gpu_class))
+
+
+async def test_kube_scheduler_says_what_the_cases_expect(cluster: clusters.Cluster, space: fixtures.Space) -> None:
+    """Each selector fails on a key that names its value, so kube-scheduler reports the value and allocates nothing."""
+    if cluster.kubernetes.minor < 37:
+        pytest.skip("the cases are those of the environment of Kubernetes 1.37")
+    name, room = space.name, {"pods": "10", "cpu": "1", "memory": "1Gi"}
+    published = bodies.resource_slice(name, test_cel.DRIVER, name, ())
+    published["spec"]["devices"] = [test_cel.SAMPLE]
+    shared = {
+        paths.of("v1", "nodes"): {"metadata": {"name": name}, "status": {"allocatable": room, "capacity": room}},
+        paths.of(RESOURCE, "deviceclasses"): bodies.device_class(name, test_cel.DRIVER),
+        paths.of(RESOURCE, "resourceslices"): published,
+    }
+    async with await client.Client.connect(cluster.kubeconfig) as api:
+        for path, item in shared.items():
+            await api.create(path, item)
+        try:
+            said = {text: await verdict(api, name, f"case-{turn}", text) for turn, text in enumerate(test_cel.CASES)}
+        finally:
+            for path in shared:
+                await api.delete(f"{path}/{name}")
+    assert {text: word for text, word in said.items() if word != test_cel.CASES[text]} == {}
+
+
+async def verdict(api: client.Client, namespace: str, name: str, text: str) -> str:
+    """Return "true", "false" or "fails", or why the API server refuses a selector."""
+    body = bodies.claim(name, namespace)
+    telling = f"{{'': true}}[({text}) ? 'true' : 'false']"
+    body["spec"]["devices"]["requests"][0]["exactly"]["selectors"] = [{"cel": {"expression": telling}}]
+    try:
+        await api.create(paths.of(RESOURCE, "resourceclaims", namespace=namespace), body)
+    except errors.ApiError as error:
+        return str(error)
+    pods = paths.of("v1", "pods", namespace=namespace)
+    await api.create(pods, bodies.pod(name, claims=[name], tolerations=[{"operator": "Exists"}]))
+    async with asyncio.timeout(WAIT_S):
+        while "CEL runtime error" not in (status := str((await api.get(f"{pods}/{name}"))["status"])):
+            await asyncio.sleep(0.05)
+    await api.delete(f"{pods}/{name}")
+    return next((word for word in ("true", "false") if f"no such key: {word}" in status), "fails")
 
 
 async def started(api: client.Client, namespace: str, gpu_class: str, name: str, text: str) -> None:

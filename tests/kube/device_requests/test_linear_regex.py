@@ -28,6 +28,13 @@ def test_a_pattern_is_found_where_python_finds_it(signs: list[str], text: str) -
         assert re.search(r"[*+?}][*+?{]", pattern)  # possessive repetitions, which RE2 does not have
 
 
+@given(strategies.lists(strategies.sampled_from(["a", "b", "|", "a*", "b+?", "[ab]{1,2}", "(ab|a)+", "a??", "."])))
+def test_the_first_match_is_the_one_that_python_finds(signs: list[str]) -> None:
+    pattern, text = "".join(signs[:6]), "cbaababba"
+    match = re.search(pattern, text)
+    assert linear_regex.find_all(pattern, text, 1) == ([match[0]] if match else [])
+
+
 @pytest.mark.parametrize("pattern", ["(a+)+$", "^(a|a)*$", "(a*)*b", "a*a*a*a*a*b"])
 def test_no_pattern_takes_long(pattern: str) -> None:
     begin = time.process_time()
@@ -35,7 +42,7 @@ def test_no_pattern_takes_long(pattern: str) -> None:
     assert time.process_time() - begin < 1
 
 
-@pytest.mark.parametrize("pattern", ["(", "a)", "*a", "[a", "a{2,1}", "\\q", "(?s)a", "a{1001}", "[b-a]"])
+@pytest.mark.parametrize("pattern", ["(", "a)", "*a", "[a", "a{2,1}", "\\q", "(?x)a", "a{1001}", "[b-a]"])
 def test_what_is_no_pattern_is_refused(pattern: str) -> None:
     with pytest.raises(linear_regex.PatternError):
         linear_regex.search(pattern, "a")
