@@ -326,6 +326,8 @@ class GangView:
             raise outlines.NotYet(f"claims of pod {pod.key}")
         if claim := shared_claims.given_up(pod, self.known):
             raise outlines.NotYet(f"ResourceClaim {claim}, whose pods have still to end")
+        if room := allocated_claims.full(pod, self.known):
+            raise outlines.NotYet(room)
         if (first := shared_claims.awaited(pod, self.known)) is not None:
             raise outlines.NotYet(f"pod {first.key}, whose devices it shares")
         if shared_claims.holder(pod, self.known) is not None:

@@ -1,9 +1,11 @@
 """What claims of other drivers mean to the pods that share them, and claims of ours to pods that have further ones.
 
 kube-scheduler allocates a claim of another driver for the first pod that it binds, from any devices that this node can use.
-It binds the others only where these can be used, and gives them no further ones.
+It binds the others only where these can be used, and gives them no further ones. It binds no pod for which
+``status.reservedFor`` of a claim has no room.
 """
 
+import functools
 import itertools
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Mapping
@@ -15,6 +17,9 @@ from scheduler.kube.device_requests import claim_drivers, device_catalog
 from scheduler.kube.gangs import observed_gangs, roles
 from scheduler.kube.objects import claims, pods, volumes
 from scheduler.model import gangs, node_admission
+
+MAX_CONSUMERS = 256
+"""Entries that the API server takes in ``status.reservedFor`` of a claim."""
 
 
 def narrowed(nodes: node_admission.Admission, pod: pods.Pod, known: world.World) -> node_admission.Admission:
@@ -50,6 +55,47 @@ def counted_with_others(pod: pods.Pod, known: world.World) -> set[str]:
         if any(map(is_before, _others(claim, pod, known))) and not any(each.remote for each in _groups(claim, known)):
             names.add(claim.name)
     return names
+
+
+def full(pod: pods.Pod, known: world.World) -> str:
+    """Say which shared claim can't be reserved for a pod after the earlier pods of its gang; "" where all can."""
+    gang = known.gangs.gang_of((pod.namespace, pod.name))
+    for claim in _reserving(pod, known) if gang is not None and not pod.node else ():
+        asked = ("consumers", claim.uid, gang)
+        late, others, own = known.once(asked, functools.partial(_late, claim, gang, known))
+        if pod.uid in late:
+            return (
+                f"room in ResourceClaim {claim.key}: Kubernetes reserves a claim for at most {MAX_CONSUMERS} pods, and this "
+                f"one is for {others} already and for {own} more of the gang; use a ResourceClaimTemplate, several claims, "
+                "or a PodGroup that lists the claim"
+            )
+    return ""
+
+
+def _late(
+    claim: claims.Claim, gang: observed_gangs.Identity | None, known: world.World
+) -> tuple[frozenset[str], int, int]:
+    """Return the pods of a gang for which a claim has no room, how many consumers it has, and how many the gang adds."""
+    keys = known.gangs.users(claim)
+    if len(keys) + len(claim.reserved) <= MAX_CONSUMERS:
+        return frozenset(), 0, 0
+    living = (pod for pod in map(known.pod, keys) if pod is not None and shared_claims.stays(pod))
+    users = [pod for pod in living if any(each.uid == claim.uid for each in _reserving(pod, known))]
+    taken = {*claim.reserved, *(pod.uid for pod in users if pod.node or pod.released or pod.uid in known.planned)}
+    own = [pod for pod in users if pod.uid not in taken and known.gangs.gang_of((pod.namespace, pod.name)) == gang]
+    own.sort(key=lambda pod: (len(pod.name), pod.name))
+    return frozenset(pod.uid for pod in own[max(0, MAX_CONSUMERS - len(taken)) :]), len(taken), len(own)
+
+
+def _reserving(pod: pods.Pod, known: world.World) -> Iterator[claims.Claim]:
+    """Yield the claims that a pod names and is a consumer of: one that its PodGroup lists is reserved for the group."""
+    named = [ref for ref in pod.claims if not ref.template]
+    group = known.store["podgroups"].get((pod.namespace, pod.group)) if named and pod.group else None
+    listed = ((group or {}).get("spec") or {}).get("resourceClaims") or ()
+    of_group = {(entry.get("name"), entry.get("resourceClaimName")) for entry in listed}
+    yield from filter(
+        None, (known.claim(pod.namespace, ref.claim) for ref in named if (ref.name, ref.claim) not in of_group)
+    )
 
 
 def undecided(pod: pods.Pod, known: world.World) -> Iterator[tuple[list[tuple[str, ...]], list[pods.Pod]]]:
