@@ -260,6 +260,7 @@ def _of_filter(
     """
     where, match = place(name, request.name), catalog.match(wanted)
     if wanted not in catalog.meanings:
+        _check_capacity(where, request, wanted, catalog)
         catalog.meanings[wanted] = _meaning(where, match, catalog)
     kind, sorts, profile, closed = catalog.meanings[wanted]
     if milli and kind != "gpu":
@@ -285,6 +286,18 @@ def _of_filter(
     if 0 < milli < devices.WHOLE_GPU_MILLI:
         return tuple(share for each in counted for share in _shares_by_model(each, milli, catalog))
     return tuple(counted)
+
+
+def _check_capacity(
+    where: str, request: claims.Request, wanted: device_catalog.DeviceFilter, catalog: device_catalog.Catalog
+) -> None:
+    """Refuse a request that only its capacities keep from all devices: its user would search the selectors in vain."""
+    if not wanted.capacity or any(catalog.match(wanted).devices):
+        return
+    if any(catalog.match(replace(wanted, capacity=())).devices):
+        amounts = ", ".join(f"{name}: {text}" for name, text in request.capacity if name in dict(wanted.capacity))
+        problem = f"{UNSUITED} and can also give capacity.requests {{{amounts}}}; ask for less, or leave that out"
+        raise RequestError(where, problem, passing=True)
 
 
 def as_published(choices: Sequence[Need], catalog: device_catalog.Catalog, only: bool = True) -> tuple[Need, ...]:

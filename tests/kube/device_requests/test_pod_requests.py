@@ -226,6 +226,16 @@ REFUSALS: list[tuple[Spec, str, bool]] = [
     (spec(exactly("g", "nobody")), "claim c0: request g: there is no DeviceClass nobody; create it, or", True),
     (spec(exactly("g", GPU, 1, f"{MODEL} == 'B200'")), "request g: no device of the cluster suits", True),
     (
+        spec(exactly("g", GPU, capacity={"requests": {"milli": "1", "memory": "100E"}})),
+        "and can also give capacity.requests {memory: 100E}; ask for less",
+        True,
+    ),
+    (
+        spec(exactly("g", GPU, 1, f"{MODEL} == 'B200'", capacity={"requests": {"memory": "1Gi"}})),
+        "suits its class and selectors$",
+        True,
+    ),
+    (
         spec(exactly("g", GPU, 1, "device.x")),
         "can't be planned by Muster; selectors: 'device.x': device.x is not understood",
         False,
