@@ -194,7 +194,8 @@ def check_claims(pod: pods.Pod, known: world.World) -> None:
         raise needs.RequestError(
             f"pod {pod.key}: resources.requests {resource}",
             f"stands for DeviceClass {own.name}, and Muster plans claims: name a ResourceClaimTemplate with a request of "
-            f"class {own.name} in spec.resourceClaims instead",
+            f"class {own.name} in spec.resourceClaims instead, or have {resource}={own.name} added to the scheduler's "
+            "--extended-resources for new pods of managed namespaces",
         )
     if pod.claims and not pod.node and dict(pod.extended).get(extended_resources.GPU_RESOURCE):
         raise needs.RequestError(

@@ -1,10 +1,13 @@
-"""Nodes that should have GPUs and have never published any: a gang is not too large where only a driver is missing."""
+"""Nodes that should have GPUs and have never published any: a gang is not too large where only a driver is missing.
+
+Nodes of a device plugin are named too: their GPUs look free.
+"""
 
 from functools import lru_cache
 
 from scheduler.kube.cluster import fleet
 from scheduler.kube.reports import device_holders
-from scheduler.model import gangs, reasons, requests
+from scheduler.model import gangs, names, reasons, requests
 from scheduler.snapshot import admissions, topologies
 
 TYPE = "node.kubernetes.io/instance-type"
@@ -14,10 +17,39 @@ NAMED = 3
 
 
 def text(live: fleet.Fleet, topology: topologies.Topology, gang: gangs.Gang, refusal: reasons.Rejection) -> str:
-    """Name those that a gang selects which lacks GPUs; "" for none. Where it has a selector, its refusal names them."""
+    """Name those that a gang selects which lacks GPUs; "" for none."""
+    if all(role.request.kind is requests.RequestKind.CPU for role in gang.roles):
+        return ""
     lacks = refusal.reason in device_holders.LACKING or refusal.reason is reasons.Reason.TOO_LARGE
-    lacks = lacks and any(role.request.kind is not requests.RequestKind.CPU for role in gang.roles)
-    if not lacks or "no such devices" in refusal.detail or not (rows := _rows(live, topology)):
+    plugged = _plugged(live, topology, gang) if lacks or refusal.reason is reasons.Reason.NO_SUCH_NODE else ""
+    # Where it has a selector, its refusal names the others.
+    return plugged + (_silent(live, topology, gang) if lacks and "no such devices" not in refusal.detail else "")
+
+
+def _plugged(live: fleet.Fleet, topology: topologies.Topology, gang: gangs.Gang) -> str:
+    """Name the nodes that offer what the webhook turns into claims: they look free to whoever asked by that name."""
+    if not (offers := _offers(live, topology)):
+        return ""
+    selected = admissions.of_any_pod(topology, gang).selected
+    own = {topology.nodes[row].name: resource for row, resource in offers if selected[row]}
+    if not own:
+        return ""
+    return (
+        f"; nodes of a device plugin serve no claims, and {min(own.values())} becomes a claim in namespaces with the "
+        f"label {names.MANAGED}: {reasons.first(list(own), NAMED)}"
+    )
+
+
+@lru_cache(maxsize=1)
+def _offers(live: fleet.Fleet, topology: topologies.Topology) -> tuple[tuple[int, str], ...]:
+    """Return the nodes that offer an extended resource which becomes a claim, each with that resource."""
+    nodes = (live.node(node.name) for node in topology.nodes) if live.options.claimed else ()
+    offered = ((row, *each) for row, node in enumerate(nodes) if node for each in node.extended)
+    return tuple((row, resource) for row, resource, count in offered if count and resource in live.options.claimed)
+
+
+def _silent(live: fleet.Fleet, topology: topologies.Topology, gang: gangs.Gang) -> str:
+    if not (rows := _rows(live, topology)):
         return ""
     selected = admissions.of_any_pod(topology, gang).selected
     nodes = filter(None, (live.node(topology.nodes[row].name) for row in rows if selected[row]))

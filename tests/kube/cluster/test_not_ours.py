@@ -63,9 +63,41 @@ async def test_a_pod_that_asks_by_the_resource_of_a_class_is_refused_once_with_t
             f"GangInvalid: pod default/{name}: resources.requests {resource}: stands for DeviceClass"
         )
         assert "name a ResourceClaimTemplate with a request of class gpu.muster.dev in spec.resourceClaims" in text
+        assert f"{resource}=gpu.muster.dev added to the scheduler's --extended-resources" in text
     await settled(home)
     assert [list((await told(home, name)).values()) for name in ("named", "implicit")] == [[1], [1]]
     assert await home.placement("pod-named") is None
+
+
+async def test_a_pod_that_is_left_to_kube_scheduler_is_not_called_invalid(home: live.Cluster) -> None:
+    """Muster can't plan its claim, and need not."""
+    template = live.template("odd", 2, tolerations=[{"key": "muster.dev/owned", "operator": "Exists"}])
+    template["spec"]["spec"]["devices"]["constraints"] = [{"matchAttribute": "gpu.muster.dev/pcieSwitch"}]
+    await home.create(template)
+    await home.start()
+    await home.create(live.pod("theirs", claim="odd", gated=False), live.pod("ours", claim="odd"))
+    await refused(home, "ours", "GangInvalid")
+    await settled(home)
+    assert not await told(home, "theirs")
+
+
+@pytest.mark.parametrize("selects", [True, False])
+async def test_a_pod_hears_why_the_free_gpus_of_a_device_plugin_are_not_for_it(
+    home: live.Cluster, selects: bool
+) -> None:
+    room = {"cpu": "64", "memory": "512Gi", "pods": "110", "nvidia.com/gpu": "8"}
+    status = {"capacity": room, "allocatable": room, "conditions": [{"type": "Ready", "status": "True"}]}
+    metadata = {"name": "plugged", "labels": {"pool": "old"}}
+    await home.api.create(paths.of("v1", "nodes"), {"apiVersion": "v1", "kind": "Node", "metadata": metadata})
+    await home.api.patch(paths.of("v1", "nodes", "", "plugged", "status"), {"status": status}, client.MERGE)
+    await home.start(extended_resources="nvidia.com/gpu=gpu.muster.dev")
+    await home.create(*(live.pod(f"old-{i}") for i in range(4)))
+    await home.bound(*(f"old-{i}" for i in range(4)))
+    pod = live.pod("w", claim="one")
+    pod["spec"]["nodeSelector"] = {"pool": "old"} if selects else {}
+    await home.create(pod)
+    said = " ".join(await home.until(lambda: told(home, "w")))
+    assert "nvidia.com/gpu becomes a claim in namespaces with the label muster.dev/managed: plugged" in said
 
 
 async def test_a_pod_that_the_webhook_missed_is_told_how_it_gets_its_devices(home: live.Cluster) -> None:

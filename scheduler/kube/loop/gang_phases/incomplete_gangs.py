@@ -95,6 +95,8 @@ class IncompleteGangs:
             if self.core.machine.knows(gang.key):
                 self.core.decide(events.GangCancelled(gang.key), now)
             gang.rejected(invalid=True)
+        if view.left_alone(gang.workload) and not gang.reserver:  # kube-scheduler may give it what Muster can't plan
+            return
         if gang.workload.unpublished:
             beside = self.missing.kept_places(gang) + messages.left_out(self.core.compiled)
             self.core.executor.say_unpublished(gang, beside)
