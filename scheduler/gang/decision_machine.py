@@ -519,16 +519,16 @@ class Machine(machine_state.MachineState):
         """Evict one gang for another that stands still without its missing pods; return whether one had to leave."""
         if not (self.config.preempt and event.gang.preempts and self.config.edition > 1):
             return False
-        for reason, weaker in room_search.victim_sets(event.gang, self.holders(now)):
+        for reason, weaker in room_search.victim_sets(event.gang, self.holders(now), shrink=self.config.shrink):
             others = [victim for victim in weaker if victim.gang.name != event.gang.name]
             others.sort(key=lambda other: (not self.held[other.gang.name].ending, other.gang.priority, other.burden))
             for victim in others[:VICTIMS]:
-                gone = (victim.gang.name,) if self.config.edition > 2 else ()
+                holding = self.held[victim.gang.name]
+                gone = (victim.gang.name,) if self.config.edition > 2 and holding.gang.preemptible else ()
                 room, asked = self.open_to(event.gang, victim.grants), self.asked(event.gang, gone=gone)
                 answer = self._fill_in(room, asked, kept)
                 if isinstance(answer, placements.Placement):
-                    holding, pods = self.held[victim.gang.name], self._may_keep(victim, event.gang, kept, now)
-                    if pods:
+                    if pods := self._may_keep(victim, event.gang, kept, now):
                         self.shrink(holding, pods, reason, now)
                     else:
                         self.evict(holding, reason, now)
@@ -543,7 +543,7 @@ class Machine(machine_state.MachineState):
         sizes = elastic.sizes if elastic else ()
 
         def is_too_many(pods: int) -> bool:
-            room = self.open_to(gang, victim.grants[pods:])
+            room = self.open_to(gang, self.held[victim.gang.name].placement.grants[pods:])
             return isinstance(self._fill_in(room, self.asked(gang), kept), reasons.Rejection)
 
         able = bisect.bisect(sizes, False, key=is_too_many)

@@ -34,6 +34,9 @@ MOST_SHRUNK = 32
 SEARCH_REST_S = 30.0
 """A gang for which no moves were found is not searched for again before."""
 
+SETTLED_S = 1.0
+"""A gang that has just got its devices gives up no pods. One that can't leave whole instead is asked again after so long."""
+
 SEARCHES = 2
 """Searches for moves in one pass over the queue."""
 
@@ -122,13 +125,27 @@ class Holders:
         """
         holding = self.held[victim.gang.name]
         gang, pods = holding.gang, len(holding.placement.grants)
-        if pods <= gang.minimum or holding.ending or holding.since >= self.now or holding.expires < math.inf:
+        least = max(gang.minimum, gang.protected_pods)
+        if pods <= least or holding.ending or holding.since >= self.now or holding.expires < math.inf:
             return None
+        if len(victim.grants) < pods:
+            victim = replace(victim, grants=holding.placement.grants, quota=self._gives_back(gang))
         if any(role.followers for role in gang.roles):
             return None
-        sizes = tuple(size for size in map(sum, refusals.parts(gang)) if gang.minimum <= size < pods)
+        sizes = tuple(size for size in map(sum, refusals.parts(gang)) if least <= size < pods)
         back = tuple(victim.quota and victim.quota - self.ledger.need(gangs.first(gang, size)) for size in sizes)
         return spare_pods.Elastic(victim, sizes, back) if sizes else None
+
+    def unprotected(self, gang: gangs.Gang) -> dict[str, victim_search.Running]:
+        """Return by name what the gangs can give up for another one of which only some pods are protected.
+
+        They give up nothing for a gang whose places depend on which pods stay.
+        """
+        if self.edition <= 13 or gang.balances or gang.roles_apart or gang.label_rules:
+            return {}
+        partly = (holding.gang for holding in self.held if holding.gang.protected_pods and not holding.hangs)
+        able = (self.elastic(self.running(replace(other, preemptible=True))) for other in partly)
+        return {each.whole.gang.name: each.beyond(0) for each in able if each is not None}
 
     def lacking(self, weaker: Sequence[victim_search.Running]) -> int:
         """Return the quota that victims have to give back; who takes devices back from other tenants borrows nothing."""
@@ -143,7 +160,7 @@ class Holders:
 
 
 def victim_sets(
-    gang: gangs.Gang, holders: Holders, widely: bool = False
+    gang: gangs.Gang, holders: Holders, widely: bool = False, shrink: bool = False
 ) -> Iterator[tuple[Eviction, Sequence[victim_search.Running]]]:
     """Yield who may be evicted for a gang: first lower priorities, then what other tenants borrowed.
 
@@ -156,14 +173,17 @@ def victim_sets(
     widely : bool
         The last set has all gangs of the tenants that borrow, and the less important ones of the gang's own: the newest may
         not be where room is needed. Victims of this set have to pass `is_fair`.
+    shrink : bool
+        The sets also have `Holders.unprotected`: such victims have only some grants of their gang, which has to stay.
     """
     if holders.held_back is not None and gang.name not in holders.held and holders.ledger.beyond_guarantee(gang):
         return
     held, ledger, staying = holders.held, holders.ledger, pool_replicas.warm(holders.held)
+    spare = holders.unprotected(gang) if shrink else {}
     lower = [
-        holders.running(holding.gang)
+        spare.get(holding.gang.name) or holders.running(holding.gang)
         for holding in held
-        if holding.may_leave
+        if (holding.may_leave or holding.gang.name in spare)
         and holding.gang.name not in staying
         and holding.gang.as_victim < gang.priority
         and (not ledger.quotas or holding.gang.tenant == gang.tenant)
@@ -182,15 +202,19 @@ def victim_sets(
         return
 
     def yields(other: gangs.Gang) -> bool:
-        return other.tenant != gang.tenant and held[other.name].may_leave and other.as_victim <= gang.priority
+        able = held[other.name].may_leave or other.name in spare
+        return other.tenant != gang.tenant and able and other.as_victim <= gang.priority
 
     def running(other: gangs.Gang) -> victim_search.Running:
         # `preempt` takes lower priorities only, and a borrower of the same priority yields too.
-        return holders.running(other, replace(other, priority=min(other.priority, gang.priority - 1)))
+        priority = min(other.priority, gang.priority - 1)
+        if part := spare.get(other.name):
+            return replace(part, gang=replace(part.gang, priority=priority), cost=part.price)
+        return holders.running(other, replace(other, priority=priority))
 
     newest.sort(key=lambda other: other.priority)
     if holders.edition > 6:  # what can't leave is within its tenant's own quota, and then what budgets protect
-        newest.sort(key=lambda other: (not yields(other), bool(holders.broken.get(other.name))))
+        newest.sort(key=lambda other: (not yields(other), other.name in spare, bool(holders.broken.get(other.name))))
     others = [other for other in ledger.borrowed(newest) if yields(other)]
     for priority in sorted({other.as_victim for other in others}):
         yield effects.Eviction.RECLAIMED, leaving + [running(other) for other in others if other.as_victim <= priority]
@@ -404,7 +428,8 @@ def open_nodes(
 ) -> preemption.Preemption | None:
     """Choose victims without which nodes are open that are closed to a gang because of them; None where there are none."""
     priority = {victim.gang.name: holders.held[victim.gang.name].importance for victim in weaker}
-    return leaving_gangs.LeavingGangs(search, asked, holders.held, priority, holders.lacking(weaker)).find(weaker)
+    whole = [victim for victim in weaker if holders.held[victim.gang.name].gang.preemptible]
+    return leaving_gangs.LeavingGangs(search, asked, holders.held, priority, holders.lacking(weaker)).find(whole)
 
 
 def find_moves(search: searches.Search, gang: gangs.Gang, holders: Holders) -> defragmentation.Defragmentation | None:
@@ -461,7 +486,7 @@ def find_offer(
         if plan is None:
             return None
         return _offer(way, [move.running for move in plan.moves], holders, plan)
-    for _, weaker in victim_sets(gang, holders, widely=True):
+    for _, weaker in victim_sets(gang, holders, widely=True, shrink=shrink):
         clearing = preempt(search, gang, weaker, holders, OFFER_TRIALS)
         if isinstance(clearing, preemption.Preemption) and clearing.victims:
             clearing = lessened(search, gang, clearing, weaker, holders) if shrink else clearing

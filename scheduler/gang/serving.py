@@ -357,7 +357,8 @@ class Service:
         if self._fits_soon(gang, holders.held_back is not None):
             return not (pressing or followed or holders.held_back) and self._take_soon(entry, gang)
         enough_ends = holders.held_back is None and self._fits_after_ending_gangs(gang)
-        for reason, able in room_search.victim_sets(gang, holders, widely=True) if state.config.preempt else ():
+        sets = room_search.victim_sets(gang, holders, widely=True, shrink=state.config.shrink)
+        for reason, able in sets if state.config.preempt else ():
             weaker = [each for each in able if state.held[each.gang.name].ending] if enough_ends else able
             plan = self._victims(entry, gang, weaker, holders) if weaker else None
             if plan is not None:
@@ -371,6 +372,10 @@ class Service:
                     return self._try(entry, set(names))
                 state.start(entry, replace(plan.placement, gang=entry.gang), self.now)
                 return True
+        if state.config.edition > 13 and any(
+            each.gang.protected_pods and each.since >= self.now for each in state.held
+        ):
+            self.search_again_at = min(self.search_again_at, self.now + room_search.SETTLED_S)
         if pressing or enough_ends:
             return False
         moved = state.config.defragment and not (followed or holders.held_back) and self._move(entry)

@@ -262,6 +262,8 @@ class Gang:
         Other gangs beside which it may not be.
     waits_in_place : bool
         It is not evicted because it has lost pods: its controller decides whether it starts anew.
+    protected_pods : int
+        Of a gang that is not `preemptible` only so many first pods have to stay, beside its minimum; 0 means all.
     preempts : bool
         Others may leave or move to make room for it.
     balances : tuple of Balance
@@ -318,6 +320,7 @@ class Gang:
     resident: bool = field(default=False, compare=False)
     guaranteed: bool = False
     waits_in_place: bool = False
+    protected_pods: int = 0
 
     def __post_init__(self) -> None:
         for problem in _problems(self):

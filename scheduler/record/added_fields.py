@@ -43,6 +43,7 @@ ADDED: dict[type, tuple[str, ...]] = {
         "label_rules",
         "guaranteed",
         "waits_in_place",
+        "protected_pods",
     ),
     gangs.Balance: ("counted", "wanted"),
     gangs.TopologyConstraint: ("together",),

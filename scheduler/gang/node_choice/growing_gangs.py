@@ -56,7 +56,7 @@ class Growth:
             return []
         held_back = None if state.beyond_quota(whole) is None else whole
         holders = replace(state.holders(now), ledger=ledger, held_back=held_back)
-        for reason, weaker in room_search.victim_sets(whole, holders, widely=True):
+        for reason, weaker in room_search.victim_sets(whole, holders, widely=True, shrink=state.config.shrink):
             victims = self._choose([each for each in weaker if each.gang.name != whole.name], holders)
             if victims and room_search.is_fair(whole, victims, holders):
                 return [self._leaving(victim, reason) for victim in victims]

@@ -198,7 +198,7 @@ def kept(seen: observed_gangs.ObservedGang, known: world.World) -> observed_gang
     if seen.gang is None or not (others or any(borrowed(member.pod, known) for member in seen.members)):
         return seen
     leaves = seen.gang.preemptible and all(_leaves_with(seen, other, known) for other in others)
-    return replace(seen, gang=replace(seen.gang, preemptible=leaves, movable=False))
+    return replace(seen, gang=replace(seen.gang, preemptible=leaves, protected_pods=0, movable=False))
 
 
 def guests(seen: observed_gangs.ObservedGang, known: world.World) -> list[pods.Pod]:

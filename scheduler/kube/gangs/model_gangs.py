@@ -46,6 +46,9 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
     )
     everyone = [above, *(asked[index].wishes for index in newest)]
     protected = _is_protected(outline.item, members, objects)
+    guaranteed = protected and _is_guaranteed(outline.item, members, objects)
+    allowed = all(each.preemptible is not False for each in everyone)
+    by_pod = protected and allowed and not guaranteed
     return gangs.Gang(
         name=outline.identity.key,
         roles=tuple(_role(role, each, lifted) for role, each in zip(gang_roles, asked, strict=True)),
@@ -55,8 +58,9 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         top_priority=most if most > least else None,
         constraint=constraint,
         min_member=_minimum(outline, everyone, gang_roles, latest is not None),
-        preemptible=all(each.preemptible is not False for each in everyone) and not protected,
-        guaranteed=protected and _is_guaranteed(outline.item, members, objects),
+        preemptible=allowed and not protected,
+        protected_pods=_protected_pods(outline.item, gang_roles, objects) if by_pod else 0,
+        guaranteed=guaranteed,
         waits_in_place=batch_pod_groups.waits_in_place(members, objects),
         apart=outline.apart,
         preempts=_may_preempt(outline.item, members, objects),
@@ -111,6 +115,20 @@ def with_standing(
 def _is_protected(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
     """Return whether the marks of another scheduler forbid the eviction of a gang whose owner does not allow it."""
     return any(batch_pod_groups.protects(pod, objects, owner) for pod in members)
+
+
+def _protected_pods(owner: JsonObject, gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> int:
+    """Return how many ranks reach up to the last pod that Volcano's mark protects; 0 if that is the gang's last pod.
+
+    A pod that is still to come counts as protected if another one of its role is.
+    """
+    protected: list[bool] = []
+    for role in gang_roles:
+        seated = {position: batch_pod_groups.protects(pod, objects, owner) for position, pod in role.seats.items()}
+        coming = any(seated.values())
+        protected += (seated.get(position, coming) for position in range(role.count))
+    ranks = max((rank + 1 for rank, stays in enumerate(protected) if stays), default=0)
+    return ranks if ranks < len(protected) else 0
 
 
 def _is_guaranteed(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:

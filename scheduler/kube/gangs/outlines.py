@@ -13,8 +13,8 @@ from scheduler.model.annotations import MAX_PODS
 Objects = Callable[[str, str, str], JsonObject | None]
 """Looks an object up by kind (the names in `marks`), namespace and name, as the API has it; None if it is not there."""
 
-Turn = tuple[int, bool]
-"""Orders the pods of a group: by their priority, the highest first, and then by whether they only follow another pod."""
+Turn = tuple[int, bool, bool]
+"""Orders the pods of a group: the highest priority first, then those that lead others, then those that are protected."""
 
 MAX_COMPLETIONS = 2**31 - 1
 """The limit of the API. Completions run one after the other, so the largest size of a gang does not bound them."""
@@ -64,7 +64,7 @@ class IndexedPod:
     task: str = ""
     parted: bool = False
     neighbours: Neighbours | None = None
-    turn: Turn = (0, False)
+    turn: Turn = (0, False, False)
 
 
 @dataclass(frozen=True, slots=True)

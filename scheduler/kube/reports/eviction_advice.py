@@ -4,7 +4,7 @@ import time
 
 from scheduler.apiserver import timestamps
 from scheduler.gang import decision_machine
-from scheduler.kube.gangs import observed_gangs, outlines
+from scheduler.kube.gangs import marks, observed_gangs, outlines
 from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.reports import true_reasons
 from scheduler.model import gangs, reasons
@@ -25,6 +25,8 @@ def text(
     gang, lacks_room = workload.gang, refusal.reason in true_reasons.SHORTAGES | {reasons.Reason.DOMAIN}
     if gang is None or not (machine.config.preempt and lacks_room):
         return ""
+    if _has_room(machine, gang):  # others have made it since the refusal
+        return ""
     own = not all(member.pod.preempts for member in workload.members)
     never = own or not batch_pod_groups.preempts((member.pod for member in workload.members), objects)
     evicts_from = batch_pod_groups.evicts_from((member.pod for member in workload.members), objects)
@@ -43,9 +45,18 @@ def text(
         return ""
     who = "it" if own else "the priority class of its PodGroup"
     why = f"{who} has preemptionPolicy: Never" if never else "they are not preemptible"
+    if not never and any(each.gang.protected_pods for each in staying if each.gang.name in names):
+        why += f"; {marks.VOLCANO_PREEMPTABLE} on some pods protects their gang's minimum and all earlier ranks"
     if delayed and not never and any(each.gang.preemptible for each in staying if each.gang.name in names):
         why = f"its preemption delay lasts until {timestamps.timestamp(evicts_from)}"
     return f"; less important gangs stay ({why}): {reasons.some(names, NAMED)}"
+
+
+def _has_room(machine: decision_machine.Machine, gang: gangs.Gang) -> bool:
+    if gang.name not in machine.held or gang.name in machine.short:
+        return False
+    holding = machine.held[gang.name]
+    return holding.gang == gang and len(holding.placement.grants) == gang.size
 
 
 def _fits_without(machine: decision_machine.Machine, gang: gangs.Gang, names: set[str]) -> bool:

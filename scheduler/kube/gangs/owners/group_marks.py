@@ -172,7 +172,11 @@ def carriers(pod: pods.Pod, objects: outlines.Objects, owner: JsonObject | None 
         (marks.JOB, pod.owner.name if pod.owner.kind == marks.JOB else None),
     )
     above = (objects(kind, pod.namespace, name) for kind, name in named if name)
-    return [*filter(None, (owner, *above)), {"metadata": {"labels": pod.labels, "annotations": pod.annotations}}]
+    return [*filter(None, (owner, *above)), _as_item(pod)]
+
+
+def _as_item(pod: pods.Pod) -> JsonObject:
+    return {"metadata": {"labels": pod.labels, "annotations": pod.annotations}}
 
 
 def value(items: Sequence[JsonObject], key: str) -> str | None:
@@ -208,7 +212,7 @@ def turn(pod: pods.Pod) -> outlines.Turn:
     """Return how early a pod of a group gets its rank: the last ranks start last, and leave first."""
     keys = marks.VOLCANO_TASK, marks.REPLICA_TYPE, marks.RAY_NODE, marks.SPARK_ROLE
     tasks = (pod.annotations.get(marks.VOLCANO_TASK, ""), *(pod.labels.get(key, "") for key in keys))
-    return -pod.priority, not any(LEADING.search(task.lower()) for task in tasks)
+    return -pod.priority, not any(LEADING.search(task.lower()) for task in tasks), not protects(_as_item(pod))
 
 
 def protects(item: JsonObject) -> bool:

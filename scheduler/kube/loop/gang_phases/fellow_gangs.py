@@ -145,8 +145,8 @@ class FellowGangs:
             return set()
         holders = machine.holders(now)
         evicting = [own, *filter(None, self._fellows(waiting))]
-        sets = (weaker for each in evicting for _, weaker in room_search.victim_sets(each, holders, widely=True))
-        return {victim.gang.name for weaker in sets for victim in weaker}
+        every = (room_search.victim_sets(each, holders, widely=True, shrink=machine.config.shrink) for each in evicting)
+        return {victim.gang.name for sets in every for _, weaker in sets for victim in weaker}
 
     def _lacks_room(self, own: gangs.Gang, waiting: list[pods.Pod], lacks: int, victims: set[str]) -> bool:
         """Return whether a gang and so many of some pods certainly do not fit together once some gangs have left."""

@@ -1,0 +1,122 @@
+"""Volcano's mark protects single pods: an elastic gang gives up its others, and never leaves whole."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from scheduler.apiserver.json_objects import JsonDict
+from scheduler.kube.gangs import marks
+from scheduler.model import names
+from tests.kube.days import test_later_runs, towns
+from tests.kube.tracking.groups import job, running
+from tests.kube.views.test_batch_pod_groups import STORAGE, VOLCANO, Play, make, marked, said, serve, started
+
+MARK = {marks.VOLCANO_PREEMPTABLE: "false"}
+WORDS = "on some pods protects their gang's minimum and all earlier ranks"
+
+
+@pytest.fixture
+def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Play:
+    return lambda play, nodes: test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")
+
+
+async def start(town: towns.Town, protected: str, least: int, mark: JsonDict = MARK, tenant: str = "") -> None:
+    """Run the pods a to d, each on a node."""
+    await serve(town, VOLCANO)
+    labels = {names.TENANT: tenant} if tenant else {}
+    town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": least}})
+    for name in "abcd":
+        notes = marked(VOLCANO)["annotations"] | (mark if name in protected else {})
+        make(town, name, {"annotations": notes, "labels": labels})
+    await asyncio.sleep(10)
+    assert started(town) == "abcd"
+
+
+@pytest.mark.parametrize("restart", [False, True])
+@pytest.mark.parametrize(
+    ("protected", "least", "size", "stay"),
+    [("cd", 2, 1, "acd"), ("d", 2, 2, "ad"), ("bcd", 1, 1, "bcd"), ("bcd", 1, 2, "abcd"), ("d", 4, 1, "abcd")],
+)
+def test_only_unprotected_pods_above_the_minimum_leave(
+    lived: Play, protected: str, least: int, size: int, stay: str, restart: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await start(town, protected, least)
+        if restart:
+            await town.restart()
+        await job(town, "urgent", size, priority=100)
+        await asyncio.sleep(60)
+        assert started(town) == stay
+        assert running(town, "urgent") == (0 if stay == "abcd" else size)
+        assert (WORDS in said(town)) == (stay == "abcd")
+
+    lived(play, 4)
+
+
+@pytest.mark.parametrize(
+    ("mark", "above"),
+    [({marks.KAI_PREEMPTIBILITY: marks.KAI_PROTECTED}, {}), (MARK, MARK), (MARK, {names.PREEMPTIBLE: "false"})],
+)
+def test_other_marks_protect_the_whole_gang(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mark: JsonDict, above: JsonDict
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await start(town, "ab", 2, mark)
+        town.patch(STORAGE[VOLCANO], "g", {"metadata": {"annotations": above}})
+        await job(town, "urgent", priority=100)
+        await asyncio.sleep(60)
+        assert started(town) == "abcd" and "(they are not preemptible)" in said(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+
+
+def test_they_leave_for_a_gang_that_waited_while_no_leader_evicted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await start(town, "cd", 2)
+        await job(town, "urgent", priority=100)
+        town.settings["preempt"] = "execute"
+        await town.restart()
+        await asyncio.sleep(60)
+        assert started(town) == "acd" and running(town, "urgent")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="never")
+
+
+@pytest.mark.parametrize("lost", [False, True])
+def test_they_leave_for_the_pod_that_a_running_gang_lacks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lost: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await start(town, "cd", 2)
+        await job(town, "urgent", 2, priority=100)
+        if lost:
+            pod = town.pods("urgent")[0]
+            town.taint(pod["spec"]["nodeName"], towns.CORDONED, True)
+            town.delete("pods", pod["metadata"]["name"])
+        else:
+            town.resize("urgent", 3)
+        await asyncio.sleep(100)
+        assert started(town) == "acd" and running(town, "urgent") == (2 if lost else 3)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=6", preempt="execute")
+
+
+@pytest.mark.parametrize(("tenant", "size", "stay"), [("b", 1, "acd"), ("b", 3, "abcd"), ("a", 1, "acd")])
+def test_they_give_back_quota(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tenant: str, size: int, stay: str
+) -> None:
+    quotas = tmp_path / "own.yaml"
+    tenants = "[{name: a, nominal: 8, borrow: 24}, {name: b, nominal: 24}]"
+    quotas.write_text(f"{{apiVersion: muster.dev/v1alpha1, kind: Quotas, spec: {{tenants: {tenants}}}}}")
+
+    async def play(town: towns.Town) -> None:
+        town.settings["quotas"] = str(quotas)
+        await start(town, "cd", 2, tenant="a")
+        town.submit(towns.Gang("urgent", "job", size, 8, 100 if tenant == "a" else 0, tenant))
+        await asyncio.sleep(60)
+        assert started(town) == stay and running(town, "urgent") == 4 - len(stay)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
