@@ -101,6 +101,10 @@ class GangReports:
         if gang.lone and gang.has_old_pods:  # its only pod is being deleted; the successor gets the Event
             return
         same = gang.reason == rejection.reason.value and gang.said.startswith(messages.running(gang))
+        if same and gang.waits_untold():
+            text = _waiting(gang, rejection, closed)
+            self._say_seldom(gang, kubernetes_events.Reason.GANG_WAITING, rejection.reason.value, text, again=True)
+            return
         if _lacks_a_part(gang) or (same and gang.plan is not None):
             self.renew_waiting(gang, rejection, closed)
             return
@@ -213,16 +217,26 @@ class GangReports:
         self._say_seldom(gang, kubernetes_events.Reason.GANG_INCOMPLETE, gang_placement.NOT_STARTED, text)
 
     def _say_seldom(
-        self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, word: str, text: str
+        self,
+        gang: tracked_gangs.TrackedGang,
+        reason: kubernetes_events.Reason,
+        word: str,
+        text: str,
+        again: bool = False,
     ) -> None:
-        """Say something in the status at once, and in an Event at most once in `QUIET_S` for each word."""
-        if not gang.says(text):
+        """Say something in the status at once, and in an Event at most once in `QUIET_S` for each word.
+
+        What was said last gets another Event only with `again`.
+        """
+        changed = gang.says(text)
+        if not (changed or again):
             return
         if (gang.key, word) in self._quiet:
             self._quiet[gang.key, word] = gang, reason, text
         else:
             self._record_seldom(gang, reason, word, text)
-        self._write_status(gang, word, text)
+        if changed:
+            self._write_status(gang, word, text)
 
     def _record_seldom(
         self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, word: str, text: str
@@ -376,6 +390,8 @@ class GangReports:
         """
         if not self.writer.leads():
             return
+        if reason in (kubernetes_events.Reason.GANG_WAITING, kubernetes_events.Reason.ROOM_OFFERED):
+            gang.has_told_of_wait()
         workload = gang.workload
         members = [member.pod for member in workload.members]
         if workload.owner.uid and workload.owner.uid not in {pod.uid for pod in members}:  # a lone pod owns itself

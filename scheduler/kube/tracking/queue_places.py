@@ -18,7 +18,8 @@ UNRECORDED_US = MICROS // 4
 LONE_US = MICROS // 2
 """Of a lone pod the next leader knows only the second in which it was made, and puts it `UNRECORDED_US` into that.
 
-So the gangs of that second which came before it have places at its start, and those which came after it from `LONE_US` on.
+So the gangs of that second which came before the first lone pod have places at its start, and the others from `LONE_US` on.
+All lone pods of the second stand between these: no leader could tell later which of them came after such a gang.
 """
 
 
@@ -59,6 +60,7 @@ class QueuePlaces:
     _taken: dict[str, int] = field(default_factory=dict)
     _kept: dict[str, _Kept] = field(default_factory=dict)
     _last_us: int = 0
+    _last_lone_us: int = 0
     _unrecorded: int = 0
 
     def restore(self, recorded: Mapping[str, tuple[float, frozenset[str], float | None]], until: float) -> None:
@@ -87,9 +89,18 @@ class QueuePlaces:
             self._unrecorded += 1
             self._taken[key] = round(by_age_s(created) * MICROS) + self._unrecorded
         else:
-            first_us = int(time.time()) * MICROS + (LONE_US if workload.members and workload.lone else 0)
-            self._taken[key] = self._last_us = max(self._last_us + 1, first_us)
+            self._taken[key] = self._next(bool(workload.members) and workload.lone)
         return self._taken[key]
+
+    def _next(self, lone: bool) -> int:
+        """Return the place of a gang or a lone pod that comes now."""
+        second_us = int(time.time()) * MICROS
+        if not lone or self._last_us >= second_us + MICROS:  # a clock was ahead
+            self._last_us = max(self._last_us + 1, second_us)
+            return self._last_us
+        self._last_lone_us = max(self._last_lone_us + 1, second_us + UNRECORDED_US)
+        self._last_us = max(self._last_us, second_us + LONE_US)
+        return self._last_lone_us
 
     def keep(self, key: str, now: float, until: float) -> None:
         """Keep the place of a gang that is about to leave the machine."""

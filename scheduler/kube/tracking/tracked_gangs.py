@@ -67,6 +67,8 @@ class TrackedGang:
         The last message about it in Events and status.
     said_of : frozenset of str
         UIDs of the pods that it had then: they have the Events, and may own the record.
+    told : frozenset of str
+        UIDs of the pods that it had at its last Event about a wait.
     follows_bound : bool
         Whether that message is about what keeps pods of its bound plan from running: it is renewed when these change.
     lone : bool
@@ -140,6 +142,7 @@ class TrackedGang:
     failures: int = 0
     said: str = ""
     said_of: frozenset[str] = frozenset()
+    told: frozenset[str] = frozenset()
     follows_bound: bool = field(default=False, kw_only=True)
     lone: bool = False
     renamed: bool = False
@@ -533,6 +536,15 @@ class TrackedGang:
         if changed:
             self.said, self.said_of, self.follows_bound = text, frozenset(self.uids), False
         return changed
+
+    def has_told_of_wait(self) -> None:
+        """Its pods have got an Event that says why some of them wait."""
+        self.told = frozenset(self.uids)
+
+    def waits_untold(self) -> bool:
+        """Return whether pods wait beside its plan, and all of them were made since it last got such an Event."""
+        waiting = set(self.uids).difference(self.ranked)
+        return self.plan is not None and bool(waiting) and waiting.isdisjoint(self.told)
 
     def has_said_of_bound(self) -> None:
         """The last message, if there is one, is about what keeps pods of its bound plan from running."""

@@ -127,12 +127,14 @@ async def _settled(town: towns.Town) -> list[str]:
     await asyncio.sleep(SETTLE_S)
     wrong = list(truths.faults(town))
     pods, records = truths.seen(town), truths.records(town)
-    keeps = town.settings["queue"] == "quick" and truths.kept_nodes(town)
+    with_quota = truths.quota_keepers(town)
+    keeps = town.settings["queue"] == "quick" and (truths.kept_nodes(town) or with_quota)
     places, keeper = truths.places(town), truths.keeper(town)
     await town.restart()
     await asyncio.sleep(AFTER_S)
     wrong += [f"restarted: place of {each}" for each in truths.moved(places, truths.places(town))]
-    if keeps:  # who may use kept nodes meanwhile changes with the time alone, and so do the words of those who may not
+    if keeps:  # who may use kept nodes or quota changes with the time alone, and so do the words of those who may not
+        wrong += [f"restarted: {each}" for each in truths.lost_quota(town, with_quota)]
         wrong += [f"restarted: {each}" for each in truths.lost_turn(town, keeper)]
         ran = {name: pod for name, pod in pods.items() if pod.node}
         runs = {name: pod for name, pod in truths.seen(town).items() if name in ran}

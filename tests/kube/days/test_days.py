@@ -13,6 +13,26 @@ FULL = ("submit", Gang("full", "bare", 2, 8)), ("pause", 30)
 PARTS = ("small", 2), ("large", 3)
 
 KNOWN = {
+    "the-only-pod-that-waits-of-a-running-gang-is-made-anew": days.Day(
+        "hgx-h100=2",
+        [("submit", Gang("wide", "owned", 3, 8, least=1)), ("pause", 0.2), ("lose", "wide", 2, 0), ("settle",)],
+    ),
+    "a-gang-between-two-lone-pods-of-one-second": days.Day(
+        "dgx-a100=6",
+        [("submit", Gang("pinned", "group", 1, 8, node="sim-b00-r00-n05")), ("submit", Gang("job", "job", 3, 4))]
+        + [("submit", Gang("first", "bare", 1, 8)), ("cordon", N2, True)]
+        + [("submit", Gang("between", "bare", 4, 4, 1000, least=4)), ("submit", Gang("last", "bare", 1, 8, 1000))]
+        + [("settle",)],
+        {"queue": "fifo"},
+    ),
+    "quota-that-is-kept-until-a-time-that-moves-away": days.Day(
+        "hgx-h100=4",
+        [("submit", Gang("short", "owned", 2, 8, 1000, "a")), ("pause", 1), ("apply again", "short")]
+        + [("submit", Gang("runs", "bare", 1, 2, 1000, "a")), ("pause", 5)]
+        + [("submit", Gang("due", "owned", 2, 8, 1000, "a", least=2)), ("settle",), ("end", "short"), ("settle",)]
+        + [("submit", Gang("small", "group", 1, 8, 0, "a")), ("settle",)],
+        {"queue": "quick", "quotas": True},
+    ),
     "a-node-lost-while-all-successors-wait-for-their-devices": days.Day(
         "hgx-h100=2",
         [("submit", Gang("next", "bare", 2, 8)), ("pause", 1), ("apply again", "next"), ("pause", 0.02)]

@@ -86,6 +86,18 @@ def keeper(town: towns.Town) -> str:
     return next((name for name, (*_, message) in records(town).items() if "kept for it as they get" in message), "")
 
 
+def quota_keepers(town: towns.Town) -> set[str]:
+    """Return the records that say that quota is kept for their gang."""
+    return {name for name, (*_, message) in records(town).items() if "of it is kept for this gang" in message}
+
+
+def lost_quota(town: towns.Town, before: set[str]) -> Iterator[str]:
+    """Yield that quota is kept for nobody any more, although a gang still lacks it for which it was."""
+    for name in sorted(before & records(town).keys()) if not quota_keepers(town) else ():
+        if (record := records(town)[name])[1] == "TenantQuotaExceeded":
+            yield f"no quota is kept for {name} any more: {record}"
+
+
 def lost_turn(town: towns.Town, before: str) -> Iterator[str]:
     """Yield that nodes are kept no more for a gang that still waits, unless a more important one has got due."""
     priorities = {item["metadata"]["name"]: item["spec"].get("priority", 0) for item in town.of(RECORDS)}
@@ -318,7 +330,9 @@ def _waits_in_vain(town: towns.Town, waiting: list[Any]) -> Iterator[str]:
 
 def _leaves_quota(town: towns.Town, gang: towns.Gang, count: int, waiting: list[Any]) -> bool:
     """Return whether so many pods of a gang would use up the quota of an earlier one that has waited too long."""
-    if not town.settings["patience_s"] or gang.tenant not in town.quotas:
+    # In the quick queue a gang is due by its expected run time, which only the scheduler knows.
+    said = town.settings["queue"] == "quick" and quota_keepers(town)
+    if not (town.settings["patience_s"] or said) or gang.tenant not in town.quotas:
         return False
     left, order = quota_left(town, gang.tenant), list(town.gangs)
     for other, wait, workers in waiting:
