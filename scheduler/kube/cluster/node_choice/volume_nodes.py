@@ -6,6 +6,7 @@ bound before a plan is made: kube-scheduler refuses its pods on every node.
 """
 
 import itertools
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import cast
@@ -144,7 +145,38 @@ def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.Worl
         return ((node_admission.Requirement(node_admission.NAME, "In", (claim.selected,), field=True, passing=why),),)
     if beside := shared_volumes.beside(pod, volume.claim, known):
         return beside
-    return storage.nodes if storage.makes else _free(key, claim, name, known)
+    if not storage.makes:
+        return _free(key, claim, name, known)
+    ready = _ready(pod, key, claim, name, known) if storage.nodes else set()
+    return () if () in ready else tuple(sorted({*storage.nodes, *ready}))
+
+
+def _ready(
+    pod: pods.Pod, key: str, claim: volumes.VolumeClaim, name: str, known: world.World
+) -> set[tuple[node_admission.Requirement, ...]]:
+    """Return where free volumes serve a claim of a class that also makes some: kube-scheduler tries those first.
+
+    A place counts only with a volume for each such claim of the gang, since a plan may put all of its pods there.
+    """
+    if not any(volume.suits(key, claim, name) for volume in known.store["volumes"].values() if volume.free):
+        return set()
+    able = (volume for volume in local_disks.unclaimed(known) if volume.suits(key, claim, name))
+    places = Counter(term for volume in able for term in volume.nodes or ((),))
+    gang = known.gangs.gang_of((pod.namespace, pod.name))
+    members = [pod, *(known.gangs.members(gang.key) if gang else ())]
+    rivals = {volume.claim for member in members if not member.gone for volume in member.volumes}
+    needed = sum(
+        _lacks_volume(known.store["volumeclaims"].get((pod.namespace, rival)), name, known) for rival in rivals
+    )
+    return {term for term, count in places.items() if count >= needed}
+
+
+def _lacks_volume(claim: volumes.VolumeClaim | None, name: str, known: world.World) -> bool:
+    """Return whether a claim may take a free volume of a class; so may one that is still to be made."""
+    if claim is None:
+        return True
+    of_class = volumes.storage_class(claim.storage_class, known.store["storageclasses"])[0] == name
+    return of_class and not (claim.volume or claim.selected)
 
 
 def _free(key: str, claim: volumes.VolumeClaim, name: str, known: world.World) -> volumes.Terms:

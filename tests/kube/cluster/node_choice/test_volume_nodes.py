@@ -9,6 +9,7 @@ from scheduler.kube.cluster import world
 from scheduler.kube.cluster.node_choice import attached_volumes, volume_nodes
 from scheduler.kube.gangs import outlines
 from scheduler.kube.objects import pods, volumes
+from tests.kube import live
 
 ZONE = "topology.kubernetes.io/zone"
 
@@ -168,3 +169,41 @@ def test_a_pod_waits_for_a_volume_beside_the_one_that_it_has(free: str) -> None:
         return
     with pytest.raises(outlines.NotYet, match=f"ml/scratch on the nodes of claim home .{ZONE}=a.; .* only at {ZONE}=b"):
         volume_nodes.admission(pod, there)
+
+
+@pytest.mark.parametrize(
+    ("zones", "storage_class", "members", "able"),
+    [
+        ("", "disks", 1, "a"),
+        ("b", "disks", 1, "ab"),
+        ("b", "other", 1, "a"),
+        ("bbc", "disks", 2, "ab"),
+        ("*", "disks", 1, "abc"),
+    ],
+)
+def test_free_volumes_serve_outside_the_zones_in_which_their_class_makes_some(
+    zones: str, storage_class: str, members: int, able: str
+) -> None:
+    allowed = [{"matchLabelExpressions": [{"key": ZONE, "values": ["a"]}]}]
+    there = known(storageclasses=DEFAULT | {"provisioner": "example.com/disk", "allowedTopologies": allowed})
+    kinds = {kind.name: kind for kind in world.KINDS}
+
+    def put(kind: str, namespace: str, name: str, item: dict[str, Any]) -> None:
+        metadata = {"namespace": namespace, "name": name, "uid": name, **item.get("metadata", {})}
+        there.store._put(kinds[kind], (namespace, name), watch.Changed(item | {"metadata": metadata}))
+
+    for number, zone in enumerate(zones):
+        term = {"matchExpressions": [{"key": ZONE, "operator": "In", "values": [zone]}]}
+        affinity = {} if zone == "*" else {"nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}
+        free = {"spec": {"storageClassName": storage_class, **affinity}, "status": {"phase": "Available"}}
+        put("volumes", "", f"v{number}", free)
+    for number in range(members):
+        put("volumeclaims", "default", f"home-{number}", {"spec": {}})
+        item = live.pod(f"w-{number}", "train", members)
+        item["spec"]["volumes"] = [{"name": "home", "persistentVolumeClaim": {"claimName": f"home-{number}"}}]
+        put("pods", "default", f"w-{number}", item)
+    pod = there.pod(("default", "w-0"))
+    assert pod is not None
+    rule = volume_nodes.admission(pod, there)
+    terms = [(*rule.selector, *term) for term in rule.terms or ((),)]
+    assert "".join(zone for zone in "abc" if any(all(each.holds(zone) for each in term) for term in terms)) == able
