@@ -442,7 +442,10 @@ class Machine(machine_state.MachineState):
         for other in [other for other in self.short if other != name]:
             both = self.held[name], self.held[other]
             stays, leaves = sorted(both, key=lambda holding: (-holding.gang.priority, holding.number))
-            if not (leaves.gang.movable and leaves.may_leave) or self._waits_in_place(leaves.gang):
+            # What a short gang holds has the wishes of the time when it last had room.
+            if not (leaves.gang.movable and leaves.may_leave) or self._waits_in_place(
+                self.short[leaves.gang.name].gang
+            ):
                 continue
             asks = self.short[stays.gang.name]
             room = self.open_to(asks.gang, leaves.placement.grants)

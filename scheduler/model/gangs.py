@@ -261,7 +261,7 @@ class Gang:
     apart : Apart or None
         Other gangs beside which it may not be.
     waits_in_place : bool
-        It is not evicted because it has lost pods: its controller decides whether it starts anew.
+        It is not evicted now because it has lost pods: it has a grace period, or its controller decides whether it starts anew.
     protected_pods : int
         Of a gang that is not `preemptible` only so many first pods have to stay, beside its minimum; 0 means all.
     preempts : bool

@@ -50,7 +50,8 @@ VOLCANO_COOLDOWN = "volcano.sh/cooldown-time"
 """Label or annotation of pods: for how long after its start a pod is not evicted for others."""
 KAI_MIN_MEMBER = "kai.scheduler/batch-min-member"
 """Annotation of a Job: with so many pods it starts."""
-BATCH_WISHES = (KAI_QUEUE, VOLCANO_QUEUE, KAI_PREEMPTIBILITY, VOLCANO_PREEMPTABLE)
+KAI_DELAY, KAI_STALENESS = "kai.scheduler/preemption-delay", "kai.scheduler/staleness-grace-period"
+BATCH_WISHES = (KAI_QUEUE, VOLCANO_QUEUE, KAI_PREEMPTIBILITY, VOLCANO_PREEMPTABLE, KAI_DELAY, KAI_STALENESS)
 """The labels and annotations for KAI and Volcano that Muster follows."""
 KAI_SHARES = ("gpu-fraction", "gpu-memory")
 """Annotations by which a pod asks KAI for a part of a GPU. Such a pod names no resource and no claim."""

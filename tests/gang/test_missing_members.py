@@ -1,5 +1,7 @@
 """A running gang that can't go on without a pod gets room for it as a waiting gang would."""
 
+from dataclasses import replace
+
 import pytest
 
 from scheduler.gang import effects, events
@@ -35,4 +37,20 @@ def test_two_gangs_that_lack_pods_do_not_wait_for_each_other(priority: int, leav
     answer = machine.handle(events.GangChanged(gangs[stays], (-1, 1, 2)), 3)
     assert any(isinstance(effect, effects.Refill) for effect in answer)
     assert leaves in machine.queue.waiting
+    machine.check_invariants()
+
+
+@pytest.mark.parametrize("at_start", [False, True])
+def test_a_gang_that_waits_in_place_leaves_for_no_other_that_lacks_pods(at_start: bool) -> None:
+    machine = core()
+    first, later = gang("first", 3, 4), gang("later", 3, 4)
+    for made in (first, replace(later, waits_in_place=at_start)):
+        machine.handle(events.GangSubmitted(made), 0)
+    for holding in list(machine.held):
+        machine.handle(events.NodeCordoned(machine.scoring.topology.nodes[holding.placement.grants[0].node].name), 1)
+    for made in (first, replace(later, waits_in_place=True), first):
+        machine.handle(events.GangChanged(made, (-1, 1, 2)), 2)
+    assert set(machine.short) == {"first", "later"} and "later" in machine.held
+    machine.handle(events.GangChanged(later, (-1, 1, 2)), 3)
+    assert "later" in machine.queue.waiting
     machine.check_invariants()

@@ -141,10 +141,11 @@ def test_who_creates_a_job_reads_what_keeps_an_eviction_from_ending_it(kind: str
 
 
 @pytest.mark.parametrize(
-    ("kind", "on_pods", "warned"), [("Deployment", False, 2), ("Deployment", True, 0), ("Job", False, 0)]
+    ("kind", "on_pods", "warned"), [("Deployment", False, 4), ("Deployment", True, 0), ("Job", False, 0)]
 )
 def test_marks_for_kai_that_would_not_reach_the_scheduler_are_warned_of(kind: str, on_pods: bool, warned: int) -> None:
     labels = {"kai.scheduler/queue": "q", "kai.scheduler/preemptibility": "non-preemptible"}
+    labels |= {"kai.scheduler/preemption-delay": "5m", "kai.scheduler/staleness-grace-period": "5m"}
     item = job({}, labels=labels)
     item["spec"]["template"]["metadata"]["labels"] = labels if on_pods else None
     answer = asked(kind, item)

@@ -99,8 +99,10 @@ SIGS_GROUP = names.SIGS_GROUP
 # Other batch schedulers.
 LINKED_GROUPS = "gang.scheduling.koordinator.sh/groups"
 """Annotation of pods, and of PodGroups of scheduling.x-k8s.io: a JSON list of the groups that start together."""
-MATCH_POLICY, ONCE_SATISFIED = "gang.scheduling.koordinator.sh/match-policy", "once-satisfied"
-"""Annotation of Koordinator's PodGroups, and the value with which only the first pods have to start together."""
+MATCH_POLICIES = "gang.scheduling.koordinator.sh/match-policy", "pod-group.scheduling.sigs.k8s.io/match-policy"
+"""Annotations of Koordinator's PodGroups; the first that has a value counts."""
+ONCE_SATISFIED = "once-satisfied"
+"""The value with which only the first pods have to start together."""
 MINIMUMS = (
     "pod-group.scheduling.sigs.k8s.io/min-available",
     "pod-group.scheduling.x-k8s.io/min-available",
@@ -128,9 +130,9 @@ VOLCANO_TASK = "volcano.sh/task-spec"
 VOLCANO_PREEMPTABLE = names.VOLCANO_PREEMPTABLE
 KAI_PREEMPTIBILITY, KAI_PROTECTED = names.KAI_PREEMPTIBILITY, "non-preemptible"
 """Annotation or label of pods, their owners and PodGroups, and the value that forbids their eviction."""
-KAI_DELAY = "preemptionDelay", "kai.scheduler/preemption-delay"
+KAI_DELAY = "preemptionDelay", names.KAI_DELAY
 """Field of a PodGroup, and annotation: for how long nobody is evicted for a gang, so that a new node can come first."""
-KAI_STALENESS = "stalenessGracePeriod", "kai.scheduler/staleness-grace-period"
+KAI_STALENESS = "stalenessGracePeriod", names.KAI_STALENESS
 """The same for how long a gang that has lost pods stays; a negative time means for good."""
 KAI_QUEUE = names.KAI_QUEUE
 QUEUES = (KAI_QUEUE, names.VOLCANO_QUEUE)
@@ -157,8 +159,9 @@ KAI_SUBGROUP = "kai.scheduler/subgroup-name"
 OTHER_GANGS = (*UNREAD_GROUPS, names.TASK_GROUP, *names.COUNTED_GROUPS)
 """All annotations and labels by which pods name a gang for another batch scheduler."""
 
-# Kubeflow's training operator and MPI operator; label of pods.
+# Kubeflow's training operator and MPI operator; labels of pods. The MPI operator writes only the role.
 REPLICA_TYPE = "training.kubeflow.org/replica-type"
+JOB_ROLE = "training.kubeflow.org/job-role"
 
 # Kueue.
 KUEUE_GROUP = "kueue.x-k8s.io/pod-group-name"

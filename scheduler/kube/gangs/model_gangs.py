@@ -61,7 +61,7 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         preemptible=allowed and not protected,
         protected_pods=_protected_pods(outline.item, gang_roles, objects) if by_pod else 0,
         guaranteed=guaranteed,
-        waits_in_place=batch_pod_groups.waits_in_place(members, objects),
+        waits_in_place=batch_pod_groups.grace_s(members, objects, outline.item) > 0,
         apart=outline.apart,
         preempts=_may_preempt(outline.item, members, objects),
         balances=_balances(members),
@@ -107,7 +107,7 @@ def with_standing(
         and not _is_protected(owner, with_devices, objects),
         guaranteed=_is_guaranteed(owner, with_devices, objects),
         preempts=_may_preempt(owner, with_devices, objects),
-        waits_in_place=batch_pod_groups.waits_in_place(with_devices, objects),
+        waits_in_place=batch_pod_groups.grace_s(with_devices, objects, owner) > 0,
         resident=_is_resident(living),
     )
 

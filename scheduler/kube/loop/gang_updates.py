@@ -29,6 +29,7 @@ from scheduler.kube.loop.gang_phases import (
     incomplete_gangs,
     inherited_claims,
     running_gangs,
+    stale_gangs,
     unplaced_members,
 )
 from scheduler.kube.objects import pods
@@ -330,6 +331,7 @@ class GangUpdates:
         if gang.plan is None and workload.gang is not None:
             self.core.registry.look_at(gang, self.refused.opens_at(workload))
         workload = self._fellows.awaited(gang, unplaced_members.awaited(self.core, gang, workload, now), now)
+        workload = stale_gangs.graced(self.core, gang, workload, now)
         renewed = renewed or _outlives_owner(gang, workload)
         gang.see(workload)
         self.adoptions.adopt_returned(gang, now)

@@ -116,7 +116,8 @@ class MissingPods:
         kept_s = self._places_kept_s(gang)
         if not (gang.settled and kept_s and _lost(gang)):
             return
-        kept_until = gang.misses_places(now) + kept_s
+        # Without these devices the gang would not count as one that has lost pods, and would not move after its grace period.
+        kept_until = max(gang.misses_places(now) + kept_s, gang.grace_until + patience.BEHIND_S)
         if now < kept_until:
             self.core.registry.look_at(gang, kept_until)
         elif (part := self.core.view.remaining(_planned(gang), self.core.compiled)) is None:

@@ -95,6 +95,10 @@ class TrackedGang:
         Since when pods or claims are missing; by the loop's clock.
     unplaced_since : float or None
         Since when the successors of lost pods are there and can't have the devices of those.
+    stale_since : float or None
+        Since when a gang with a grace period runs below its minimum.
+    grace_until : float
+        When that period ends.
     unserved_since : float or None
         Since when it can't be planned because something is not there.
     gone_since : float or None
@@ -155,6 +159,8 @@ class TrackedGang:
     complete_at: float | None = None
     incomplete_since: float | None = None
     unplaced_since: float | None = None
+    stale_since: float | None = None
+    grace_until: float = -math.inf
     unserved_since: float | None = None
     gone_since: float | None = None
     released_at: float | None = None
@@ -303,6 +309,16 @@ class TrackedGang:
         if self.unplaced_since is None:
             self.unplaced_since = now
         return self.unplaced_since
+
+    def is_stale(self, grace_s: float, now: float) -> None:
+        """It runs below its minimum, and may not be evicted for that for some time."""
+        if self.stale_since is None:
+            self.stale_since = now
+        self.grace_until = self.stale_since + grace_s
+
+    def needs_no_grace(self) -> None:
+        """It has its minimum, or no grace period that ends."""
+        self.stale_since, self.grace_until = None, -math.inf
 
     def misses_objects(self, now: float) -> float:
         """Something is not there that a pod asks for; return since when."""

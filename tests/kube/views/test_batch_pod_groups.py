@@ -827,7 +827,12 @@ def test_a_group_that_shrinks_keeps_its_master(lived: Play, task: str, priority:
 
 @pytest.mark.parametrize(
     "labels",
-    [{marks.RAY_NODE: "head"}, {marks.SPARK_ROLE: "driver"}, {"training.kubeflow.org/replica-type": "chief"}],
+    [
+        {marks.RAY_NODE: "head"},
+        {marks.SPARK_ROLE: "driver"},
+        {"training.kubeflow.org/replica-type": "chief"},
+        {"training.kubeflow.org/job-role": "launcher"},
+    ],
 )
 def test_a_group_starts_with_the_pod_that_leads_it_whatever_that_asks_for(labels: JsonDict) -> None:
     cluster = bodies.Cluster(group(SIGS, {"minMember": 2}))
@@ -884,6 +889,8 @@ def test_a_master_takes_no_rank_that_is_written_on_another_pod() -> None:
         ("once-satisfied", "abc", False, "d"),
         ("once-satisfied", "a", True, ""),
         ("waiting-and-running", "a", False, ""),
+        (",once-satisfied", "abc", False, "d"),
+        ("waiting-and-running,once-satisfied", "abc", False, ""),
         ("", "abc", False, ""),
     ],
 )
@@ -892,7 +899,8 @@ def test_a_pod_group_that_was_satisfied_once_starts_its_last_pods_one_by_one(
 ) -> None:
     async def play(town: towns.Town) -> None:
         member = {"labels": {LABELS[KOORDINATOR]: "g"}}
-        notes = {"gang.scheduling.koordinator.sh/match-policy": policy} if policy else {}
+        keys = "gang.scheduling.koordinator.sh/match-policy", "pod-group.scheduling.sigs.k8s.io/match-policy"
+        notes = {key: value for key, value in zip(keys, policy.split(","), strict=False) if value}
         item = {"metadata": {"name": "g", "annotations": notes}, "spec": {"minMember": 3}}
         await serve(town, KOORDINATOR)
         town.create(STORAGE[KOORDINATOR], copy.deepcopy(item))

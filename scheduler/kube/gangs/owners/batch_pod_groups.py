@@ -3,6 +3,7 @@
 Where the cluster does not serve such a kind, or Muster may not watch it, the mark makes no gang.
 """
 
+import math
 import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -52,7 +53,7 @@ MINIMUMS = ("minMember", LEAST_SUBGROUPS)
 SYSTEM_CLASSES = "system-"
 """Clusters keep these classes from users by a ResourceQuota, which sees only pods."""
 
-UNITS_S = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
+UNITS_S = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "μs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
 AMOUNT = re.compile(rf"([0-9]{{1,10}}(?:\.[0-9]*)?|\.[0-9]+)({'|'.join(UNITS_S)})")
 """A part of a duration of Go, such as ``1h30m``."""
 
@@ -231,7 +232,8 @@ class Group:
         if self.kind != marks.KOORDINATOR_POD_GROUP or self.item is None:
             return False
         made = self.item["metadata"].get("creationTimestamp", "")
-        once = outlines.annotations(self.item).get(marks.MATCH_POLICY) == marks.ONCE_SATISFIED
+        policies = map(outlines.annotations(self.item).get, marks.MATCH_POLICIES)
+        once = next(filter(None, policies), "") == marks.ONCE_SATISFIED
         # A pod without devices may have run before the group had its minimum.
         return once and any(pod.released and outlines.has_succeeded(pod) and pod.started >= made for pod in members)
 
@@ -326,9 +328,7 @@ class Group:
             if not value or key in (*MINIMUMS, *BOOKKEEPING) or (key, value) in (*WITHOUT_WISH, PROTECTION):
                 continue
             if key in (marks.KAI_DELAY[0], marks.KAI_STALENESS[0]):
-                period_s = duration_s(value)
-                holds = period_s is not None and (period_s < 0) == (key == marks.KAI_STALENESS[0])
-                yield from () if holds else (f"spec.{key}",)
+                yield from (f"spec.{key}",) if _valid_s(key, value) is None else ()
             elif key == CONSTRAINT:
                 read = ("topology", LEVEL) if planned and self.level else ("topology",)
                 yield from (f"spec.{key}.{each}" for each in sorted(value) if value[each] and each not in read)
@@ -460,23 +460,38 @@ def evicts_from(members: Iterable[pods.Pod], objects: outlines.Objects) -> float
     """
     living = (pod for pod in members if pod.created and not (pod.gone or pod.deleting))
     first = min(living, key=lambda pod: pod.created, default=None)
-    if first is None or (delay_s := _period_s(first, objects, marks.KAI_DELAY)) <= 0:
+    if first is None or not (delay_s := _period_s(first, objects, marks.KAI_DELAY)):
         return 0.0
     return timestamps.seconds(first.created) + delay_s
 
 
-def waits_in_place(members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
-    """Return whether the gang of some pods may not be evicted because it has lost pods."""
-    return bool(members) and _period_s(members[0], objects, marks.KAI_STALENESS) < 0
+def grace_s(members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonObject | None = None) -> float:
+    """Return for how long the gang of some pods may not be evicted because it has lost pods; infinite for good.
+
+    The longest period of its pods counts, so it does not matter which of them is lost.
+    """
+    key = marks.KAI_STALENESS[1]
+    unlike = {(pod.owner.uid, pod.annotations.get(names.KAI_GROUP), pod.annotations.get(key)): pod for pod in members}
+    periods_s = (_period_s(pod, objects, marks.KAI_STALENESS, owner) for pod in unlike.values())
+    return max((math.inf if period_s < 0 else period_s for period_s in periods_s), default=0.0)
 
 
-def _period_s(pod: pods.Pod, objects: outlines.Objects, mark: tuple[str, str]) -> float:
+def _period_s(
+    pod: pods.Pod, objects: outlines.Objects, mark: tuple[str, str], owner: JsonObject | None = None
+) -> float:
     """Return the first valid time of a pod's PodGroup, its owner and itself; 0 for none."""
     field, key = mark
     group = of(pod, objects)
-    items = [(group and group.item) or {}, *group_marks.carriers(pod, objects, None)]
+    items = [(group and group.item) or {}, *group_marks.carriers(pod, objects, owner)]
     texts = [group and group.spec.get(field), *(outlines.annotations(item).get(key) for item in items)]
-    return next((each for each in map(duration_s, filter(None, texts)) if each is not None), 0.0)
+    periods_s = (_valid_s(field, text) for text in texts if text)
+    return next((period_s for period_s in periods_s if period_s is not None), 0.0)
+
+
+def _valid_s(field: str, text: object) -> float | None:
+    """Return the time that is written for a field of KAI; None for one that KAI ignores, such as a negative delay."""
+    period_s = duration_s(text)
+    return None if period_s is not None and period_s < 0 and field == marks.KAI_DELAY[0] else period_s
 
 
 def duration_s(text: object) -> float | None:

@@ -210,7 +210,7 @@ def _of_yunikorn(pod: JsonObject) -> tuple[str, str]:
 
 def turn(pod: pods.Pod) -> outlines.Turn:
     """Return how early a pod of a group gets its rank: the last ranks start last, and leave first."""
-    keys = marks.VOLCANO_TASK, marks.REPLICA_TYPE, marks.RAY_NODE, marks.SPARK_ROLE
+    keys = marks.VOLCANO_TASK, marks.REPLICA_TYPE, marks.JOB_ROLE, marks.RAY_NODE, marks.SPARK_ROLE
     tasks = (pod.annotations.get(marks.VOLCANO_TASK, ""), *(pod.labels.get(key, "") for key in keys))
     return -pod.priority, not any(LEADING.search(task.lower()) for task in tasks), not protects(_as_item(pod))
 

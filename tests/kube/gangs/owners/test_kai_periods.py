@@ -1,6 +1,8 @@
 """KAI's times: for how long a gang evicts nobody, and whether one that has lost pods stays."""
 
 import asyncio
+import math
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -8,9 +10,12 @@ import pytest
 from scheduler.apiserver.json_objects import JsonDict
 from scheduler.kube.gangs import marks
 from scheduler.kube.gangs.owners import batch_pod_groups
+from scheduler.model import names
 from tests.kube import live
 from tests.kube.days import test_later_runs, towns
-from tests.kube.tracking.groups import job
+from tests.kube.gangs import bodies
+from tests.kube.tracking.groups import job, running
+from tests.kube.views import test_stuck_pods
 from tests.kube.views.test_batch_pod_groups import KAI, STORAGE, VOLCANO, marked, said, serve, started
 
 
@@ -43,7 +48,7 @@ def test_nobody_is_evicted_before_the_delay_ends(
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
 
 
-@pytest.mark.parametrize(("period", "wanted"), [("-1s", "a"), ("1s", "")])
+@pytest.mark.parametrize(("period", "wanted"), [("-1s", "a"), ("1h", "a"), ("1s", "")])
 def test_a_gang_that_opts_out_stays_when_it_loses_a_pod(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, period: str, wanted: str
 ) -> None:
@@ -69,9 +74,82 @@ def test_a_gang_that_opts_out_stays_when_it_loses_a_pod(
         create(town, "c", "four")
         await asyncio.sleep(60)
         assert started(town) == wanted
-        assert ("does not read spec.stalenessGracePeriod" in said(town)) == (not wanted)
+        assert "does not read" not in said(town)
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def _annotate(monkeypatch: pytest.MonkeyPatch, storage: str, notes: dict[str, str], drawn: bool = False) -> None:
+    """Have the Job ``train`` or its pods made with some annotations; `drawn` pods keep to one node by affinity."""
+    create = towns.Town.create
+
+    def annotated(town: towns.Town, kind: str, item: JsonDict) -> JsonDict:
+        if item["metadata"].get("name", "").startswith("train"):
+            if kind == storage:
+                item["metadata"]["annotations"] = item["metadata"].get("annotations", {}) | notes
+            if drawn and kind == "pods":
+                item = test_stuck_pods._drawn(item, "train")
+        return create(town, kind, item)
+
+    monkeypatch.setattr(towns.Town, "create", annotated)
+
+
+def test_the_delay_of_an_owner_holds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        await job(town, "low")
+        await job(town, "train", priority=100)
+        await asyncio.sleep(260)
+        assert running(town, "low") and not running(town, "train")
+        await asyncio.sleep(100)
+        assert running(town, "train")
+
+    _annotate(monkeypatch, "jobs.batch", {names.KAI_DELAY: "5m"})
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+
+
+@pytest.mark.parametrize("tie", ["level", "affinity"])
+@pytest.mark.parametrize("storage", ["pods", "jobs.batch"])
+@pytest.mark.parametrize("period", ["-1s", "20m"])
+def test_a_gang_moves_only_after_its_grace_period(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, period: str, storage: str, tie: str
+) -> None:
+    """The period is longer than the devices of a lost pod are kept without one, and each loss has its own."""
+
+    async def play(town: towns.Town) -> None:
+        def nodes() -> list[str]:
+            return sorted(test_stuck_pods._nodes(town, "train"))
+
+        town.submit(towns.Gang("train", "job", 2, 4, level="node" if tie == "level" else ""))
+        await asyncio.sleep(10)
+        [home] = set(nodes())
+        for mended in (True, False):
+            town.taint(home, towns.CORDONED, True)
+            town.delete("pods", town.pods("train")[-1]["metadata"]["name"])
+            await asyncio.sleep(1150)
+            assert nodes() == ["", home]
+            town.taint(home, towns.CORDONED, not mended)
+            await asyncio.sleep(150)
+            if mended:
+                assert nodes() == [home, home]
+        first, second = nodes()
+        assert (first, second) == ("", home) if period == "-1s" else first == second not in ("", home)
+
+    _annotate(monkeypatch, storage, {names.KAI_STALENESS: period}, drawn=tie == "affinity")
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize(("periods", "wanted"), [(["", "-1s"], math.inf), (["1m", "x", "90s"], 90), (["0s", ""], 0)])
+def test_the_longest_grace_period_of_the_pods_counts(periods: list[str], wanted: float) -> None:
+    members = [bodies.pod(f"p-{rank}", annotations={names.KAI_STALENESS: text}) for rank, text in enumerate(periods)]
+    assert batch_pod_groups.grace_s(members, bodies.Cluster().find) == wanted
+
+
+def test_a_negative_delay_of_the_owner_hides_none_of_the_pod() -> None:
+    owner = bodies.job("train", bodies.job_spec(1))
+    owner["metadata"]["annotations"] = {names.KAI_DELAY: "-1s"}
+    [pod] = bodies.job_pods("train", range(1), annotations={names.KAI_DELAY: "1m"})
+    made = replace(pod, created="1970-01-01T00:01:00Z")
+    assert batch_pod_groups.evicts_from([made], bodies.Cluster(owner).find) == 120
 
 
 @pytest.mark.parametrize("text", ["300", "5 m", "m", "-5m", "1d", "9999999999h", 5])
