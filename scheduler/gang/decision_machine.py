@@ -223,11 +223,18 @@ class Machine(machine_state.MachineState):
 
     def _submit(self, event: events.GangSubmitted, now: float) -> bool:
         """Queue a gang unless it is known or can never run."""
-        if not self.knows(event.gang.name):
-            if event.lasts_s is not None:
-                self.lasts_s[event.gang.name] = event.lasts_s
-            self.admit(event.gang, self._number(event.queued_us), now - event.waited_s)
-        return False
+        if self.knows(event.gang.name):
+            return False
+        freed = event.instead_of in self.held and self._forget(event.instead_of)
+        if event.lasts_s is not None:
+            self.lasts_s[event.gang.name] = event.lasts_s
+        self.admit(event.gang, self._number(event.queued_us), now - event.waited_s)
+        entry = self.queue.waiting.get(event.gang.name)
+        if freed and entry is not None and self.ledger.allows(entry.gang):
+            placement = self.place(entry)
+            if isinstance(placement, placements.Placement):
+                self.start(entry, placement, now)
+        return freed
 
     def _number(self, queued_us: int) -> int:
         """Return the place of a gang among its equals: the one that it brings, else the last."""

@@ -23,12 +23,15 @@ class GangSubmitted:
     lasts_s : float or None
         The run time that was expected of it when it got its place. It is due by that, whatever is learned later. With None,
         the machine judges anew each time that it queues the gang.
+    instead_of : str
+        A gang that has kept devices for this one, whose name was not known. It ends, and this one has the first choice.
     """
 
     gang: gangs.Gang
     waited_s: float = 0.0
     queued_us: int = 0
     lasts_s: float | None = None
+    instead_of: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ NOTE = (
     "from GangPlacements and Events: what waits without one, and who would have to make room, only the scheduler knows"
 )
 
-KINDS = ("jobset-", "job-", "lws-", "podgroup-", "sigs-podgroup-", "kueue-podgroup-", "gang-", "pod-")
+KINDS = ("jobset-", "job-", "lws-", "podgroup-", "sigs-podgroup-", "kueue-podgroup-", "gang-", "pod-", "workload-")
 """What names of GangPlacements begin with."""
 
 EVENTS = 50

@@ -60,7 +60,7 @@ ADDED: dict[type, tuple[str, ...]] = {
     events.DeviceFailed: ("evict",),
     events.GangChanged: ("ending", "overdue", "evicts"),
     events.GangHidden: ("held_as", "ran_s"),
-    events.GangSubmitted: ("waited_s", "queued_us", "lasts_s"),
+    events.GangSubmitted: ("waited_s", "queued_us", "lasts_s", "instead_of"),
     events.NodeCordoned: ("entrance",),
     events.Occupied: ("device_taints", "waits", "yields", "profile"),
     queue_config.QueueConfig: ("patience_s", "least_bandwidth", "shrink", "awaits_pods"),

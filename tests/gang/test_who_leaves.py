@@ -367,3 +367,13 @@ def test_who_would_have_to_leave_is_offered() -> None:
 def test_earlier_editions_decide_as_they_did() -> None:
     machine, there = crowded(ALONE, preempt=True, edition=2)
     only(machine.handle(events.GangSubmitted(kept_off(there)), 1), effects.Wait)
+
+
+@pytest.mark.parametrize(("pods", "starts"), [(2, "job"), (len(NAMES) + 1, "waits")])
+def test_what_was_kept_for_a_gang_under_another_name_goes_to_it_before_others(pods: int, starts: str) -> None:
+    machine = core()
+    machine.handle(events.GangSubmitted(gang("kept", 2)), 0)
+    machine.handle(events.GangSubmitted(gang("waits", len(NAMES))), 1)
+    answer = machine.handle(events.GangSubmitted(gang("job", pods), instead_of="kept"), 2)
+    assert [effect.gang.name for effect in answer if isinstance(effect, effects.Start)] == [starts]
+    assert not machine.knows("kept")

@@ -29,6 +29,7 @@ KINDS = {
     "group": "Group",
     "gang": "Annotated",
     "pod": "Pod",
+    "workload": "Workload",
 }
 """What names of gangs begin with, and the kind that it stands for."""
 

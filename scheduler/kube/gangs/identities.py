@@ -29,7 +29,7 @@ from dataclasses import replace
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.gangs.owners import group_marks
-from scheduler.kube.objects import pods
+from scheduler.kube.objects import kueue, pods
 from scheduler.model import names
 
 LENGTH = 63
@@ -46,6 +46,9 @@ LATE = {"MPIJob": "launcher", "RayJob": "submitter"}
 
 It may be made only when the others are ready. Up to version 0.7, the MPI operator does not pass Kueue's annotations on to it.
 """
+
+PREBUILT = "Workload"
+"""The kind of a gang that no pod is of: it has the devices of a prebuilt Workload until the job is known."""
 
 _NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*", re.ASCII)
 _OTHER = re.compile(r"[^a-z0-9]+", re.ASCII)
@@ -77,7 +80,7 @@ def of_workload(item: JsonObject) -> observed_gangs.Identity | None:
     """Return the identity that the pods of a Kueue Workload have, or will have.
 
     None where its pods are placed one by one (a StatefulSet's, say), and where it does not name the replica of a
-    LeaderWorkerSet it stands for.
+    LeaderWorkerSet it stands for. A prebuilt Workload stands for itself until it has its job.
     """
     metadata = item["metadata"]
     namespace, owner = metadata.get("namespace", ""), owner_of_workload(metadata)
@@ -94,6 +97,8 @@ def of_workload(item: JsonObject) -> observed_gangs.Identity | None:
             return lws(namespace, owner.name, group) if _DIGITS.fullmatch(group) else None
         case "Pod":
             return lone(namespace, owner.name)
+        case "" if kueue.is_unclaimed(metadata):
+            return prebuilt(namespace, metadata["name"])
         case "":
             return _of_pod_group(namespace, metadata)
         case kind if kind in TOGETHER and not _grows(metadata):
@@ -129,6 +134,11 @@ def lws(namespace: str, name: str, group: str) -> observed_gangs.Identity:
 def lone(namespace: str, name: str) -> observed_gangs.Identity:
     """Return the identity of a pod that stands alone."""
     return _made(namespace, "pod", "Pod", name)
+
+
+def prebuilt(namespace: str, name: str) -> observed_gangs.Identity:
+    """Return the identity of a prebuilt Workload that has no job yet."""
+    return _made(namespace, "workload", PREBUILT, name)
 
 
 def composite(namespace: str, name: str) -> observed_gangs.Identity:

@@ -25,7 +25,8 @@ class Identity:
         Name of the GangPlacement: ``jobset-x``, ``job-x``, ``lws-x-0``, ``podgroup-x``, ``gang-x``, ``pod-x``.
     kind : str
         ``JobSet``, ``Job``, ``LeaderWorkerSet``, ``PodGroup``, ``CompositePodGroup``, ``SigsPodGroup``
-        (scheduling.x-k8s.io), ``KueuePodGroup``, ``Group`` (of another scheduler), ``Annotated``, ``Pod``.
+        (scheduling.x-k8s.io), ``KueuePodGroup``, ``Group`` (of another scheduler), ``Annotated``, ``Pod``,
+        ``Workload`` (a prebuilt one of Kueue without its job).
     owner : str
         Name of the object that describes the gang (the JobSet, say).
     """

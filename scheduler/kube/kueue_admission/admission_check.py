@@ -151,11 +151,7 @@ class CheckedWorkloads:
     @property
     def open(self) -> tuple[str, ...]:
         """Return the UIDs of the Workloads for which something is asked or held."""
-        return tuple(
-            uid
-            for uid, case in self._cases.items()
-            if (case.answer is None and case.again_at is None) or isinstance(case.answer, reservation_answer.Start)
-        )
+        return tuple(uid for uid, case in self._cases.items() if _is_standing(case))
 
     def check_changed(self, check: kueue.AdmissionCheck, now: float) -> list[Effect]:
         """Take over an AdmissionCheck; its Workloads may have been read before it."""
@@ -191,6 +187,10 @@ class CheckedWorkloads:
         if case is None:
             return self._open(workload, now) if states & {"Pending", "Ready"} else []
         before, case.workload = case.workload, workload
+        if before.unclaimed and not workload.unclaimed and _is_standing(case):
+            effects = self._open(workload, now)  # its devices go to the gang of its job
+            self._cases[uid].reworded = True
+            return effects
         scaled = _counts(before) != _counts(workload)
         changed = scaled or (before.priority, before.additions) != (workload.priority, workload.additions)
         if (_is_kept(case) and changed) or (_is_awaited(case) and _assignments(before) != _assignments(workload)):
@@ -378,6 +378,11 @@ class CheckedWorkloads:
             return [Report(case.workload, *self._releases.retry(case.workload, case.answer, now))]
         said = reservation_answer.entry(case.answer, case.workload, now)
         return [Report(case.workload, tuple(_entry(check, said) for check in own))]
+
+
+def _is_standing(case: _Case) -> bool:
+    """Return whether a Workload is Ready, or its answer is on the way."""
+    return (case.answer is None and case.again_at is None) or isinstance(case.answer, reservation_answer.Start)
 
 
 def _is_awaited(case: _Case) -> bool:

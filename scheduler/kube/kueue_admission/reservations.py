@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 
 from scheduler.kube.cluster import mirror, world
 from scheduler.kube.device_requests import needs
-from scheduler.kube.gangs import outlines
-from scheduler.kube.kueue_admission import admission_check, check_controller, workload_gang
+from scheduler.kube.gangs import identities, outlines
+from scheduler.kube.kueue_admission import check_controller, workload_gang
 from scheduler.kube.loop import control_loop, patience
 from scheduler.kube.objects import kueue
 from scheduler.kube.reports import reservation_answer
@@ -38,7 +38,8 @@ class Reservations:
         self._check = check
         for change in self.known.present(kueue.CHECKS, kueue.FLAVORS):
             check.changed(change)
-        for change in sorted(self.known.present(kueue.WORKLOADS), key=lambda change: not self._is_promised(change)):
+        present = self.known.present(kueue.WORKLOADS)
+        for change in sorted(present, key=lambda change: not workload_gang.is_promised(change.after, self.known)):
             check.changed(change)
         self.known.listeners.append(self._changed)
 
@@ -57,6 +58,7 @@ class Reservations:
         runs = workload_gang.runs(workload, self.loop.view)
         self._check.workloads.pods_run(workload.uid, runs)
         if runs and workload.admitted:  # its counts are those of the start, and pods may have succeeded since
+            self._cancel_prebuilt(workload)
             self._check.answer(workload.uid, reservation_answer.Start("", "", "its pods run"))
             self.loop.runs_for(workload_gang.key(workload, self.loop.view), workload.uid)
             return
@@ -69,6 +71,7 @@ class Reservations:
             self._wait(workload, until if problem.passing else 0.0, reservation_answer.Wait(str(problem)))
             return
         except workload_gang.NoGang as note:
+            self._cancel_prebuilt(workload)
             self._check.answer(workload.uid, reservation_answer.Start("", "", str(note)))
             return
         except workload_gang.Outdated as problem:
@@ -78,6 +81,12 @@ class Reservations:
             self._check.answer(workload.uid, reservation_answer.Reject(str(problem)))
             return
         self.loop.reserve(gang, workload.uid)
+
+    def _cancel_prebuilt(self, workload: kueue.Workload) -> None:
+        """Give back what was kept for a prebuilt Workload before it had its job: no pod would get it."""
+        assert self.loop is not None
+        if identities.prebuilt(workload.namespace, workload.name).key in self.loop.tracked:
+            self.loop.cancel(workload.uid)
 
     def _wait(self, workload: kueue.Workload, until: float, answer: reservation_answer.Wait) -> None:
         """Look again in a moment, or give the answer when that has gone on for long enough."""
@@ -94,12 +103,6 @@ class Reservations:
         if uid in self._looks:
             self._looks.pop(uid).cancel()
         self.loop.cancel(uid)
-
-    def _is_promised(self, change: mirror.Change) -> bool:
-        """Return whether a Workload is Ready by a check of ours."""
-        checks = self.known.store[kueue.CHECKS]
-        ours = {name for (_, name), check in checks.items() if check.controller == admission_check.CONTROLLER}
-        return any(check.state == "Ready" and check.name in ours for check in change.after.checks)
 
     def _changed(self, change: mirror.Change) -> None:
         if self._check is not None and change.kind in {kind.name for kind in world.KUEUE_KINDS}:

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
-from scheduler.kube.cluster import fleet, served_pools, webhook_lookup
+from scheduler.kube.cluster import fleet, served_pools, webhook_lookup, world
 from scheduler.kube.cluster.node_choice import label_rules, member_affinity
 from scheduler.kube.gangs import (
     assigned_domains,
@@ -19,14 +19,17 @@ from scheduler.kube.gangs import (
     roles,
     templates,
 )
-from scheduler.kube.gangs.owners import group_rules, jobs, leader_worker_sets
-from scheduler.kube.kueue_admission import coming_pods
+from scheduler.kube.gangs.owners import group_rules, jobs, jobsets, leader_worker_sets
+from scheduler.kube.kueue_admission import admission_check, coming_pods
 from scheduler.kube.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.kube.views import gang_views
 from scheduler.model import annotations, gangs, names, requests
 
 OWNERS = (marks.JOBSET, marks.JOB, marks.LWS)
 """Kinds whose spec says what their pods will be."""
+
+NAMING = {marks.JOBSET: jobsets.API, marks.JOB: "batch/v1"}
+"""Those of them that may name a prebuilt Workload, with their API versions."""
 
 POD_SETS = {leader_worker_sets.BESIDE: leader_worker_sets.WORKER}
 """Pod sets of the roles that are called otherwise."""
@@ -57,7 +60,7 @@ def of(asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compile
     ValueError
         It can't be planned; the message names the pod set and the remedy.
     """
-    raw = view.known.store["workloads.raw"].get((asked.namespace, asked.name))
+    raw = _raw(asked, view)
     if raw is None:
         raise outlines.NotYet(f"Workload {asked.key}")
     try:
@@ -73,7 +76,7 @@ def of(asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compile
 
 def key(asked: kueue.Workload, view: gang_views.GangView) -> str:
     """Return the key of a Workload's gang, or of its first stage; "" for none."""
-    raw = view.known.store["workloads.raw"].get((asked.namespace, asked.name))
+    raw = _raw(asked, view)
     identity = identities.of_workload(raw) if raw is not None else None
     return identity.key if identity is not None else ""
 
@@ -83,6 +86,31 @@ def runs(asked: kueue.Workload, view: gang_views.GangView) -> bool:
     name = key(asked, view)
     members = view.known.gangs.members(name) if name else ()
     return any(pod.node and names.PLANNED_RANK in pod.annotations and not (pod.gone or pod.deleting) for pod in members)
+
+
+def _raw(asked: kueue.Workload, view: gang_views.GangView) -> JsonObject | None:
+    """Return a Workload as the API has it, a prebuilt one with the owner that it will get; None while that watch is behind.
+
+    Kueue may admit a prebuilt Workload long before it looks at the job again.
+    """
+    raw: JsonObject | None = view.known.store["workloads.raw"].get((asked.namespace, asked.name))
+    if raw is None or not kueue.is_unclaimed(raw["metadata"]):
+        return raw
+    if not asked.unclaimed:
+        return None
+    owner = _naming(asked, view)
+    return raw if owner is None else {**raw, "metadata": {**raw["metadata"], "ownerReferences": [owner]}}
+
+
+def _naming(asked: kueue.Workload, view: gang_views.GangView) -> JsonObject | None:
+    """Return the reference to a JobSet or Job that names a prebuilt Workload."""
+    for kind, api_version in NAMING.items():
+        for (namespace, name), item in view.known.store[gang_views.PLURALS[kind]].items():
+            named = outlines.annotations(item).get(kueue.PREBUILT) or outlines.labels(item).get(kueue.PREBUILT)
+            if (namespace, named) == (asked.namespace, asked.name) and "deletionTimestamp" not in item["metadata"]:
+                uid = item["metadata"]["uid"]
+                return {"apiVersion": api_version, "kind": kind, "name": name, "uid": uid, "controller": True}
+    return None
 
 
 def _whole(asked: kueue.Workload, raw: JsonObject) -> kueue.Workload:
@@ -108,7 +136,11 @@ def _gang(
     if not podsets:
         raise NoGang(f"the pods of Workload {asked.key} ask for no devices that Muster plans")
     asked = replace(asked, podsets=_of_gang(identity, podsets, asked) if identity else ())
-    if not (identity and asked.podsets) or _started_singly(asked, raw) or _of_other_gangs(identity, asked, raw, view):
+    if (
+        not (identity and asked.podsets)
+        or _started_singly(asked, raw, view)
+        or _of_other_gangs(identity, asked, raw, view)
+    ):
         raise NoGang(
             f"the pods of {asked.owner.kind or 'Workload'} {asked.owner.name or asked.key} are placed as they come"
         )
@@ -132,9 +164,19 @@ def _gang(
     return _bound(observed_gangs.ObservedGang(identity, owner, gang), asked, view, compiled)
 
 
-def _started_singly(asked: kueue.Workload, raw: JsonObject) -> bool:
-    """Return whether a job runs whose pods belong together, but were not told so: by a release that did not do it."""
-    if not asked.admitted or asked.owner.kind not in identities.TOGETHER:
+def is_promised(asked: kueue.Workload, known: world.World) -> bool:
+    """Return whether a Workload is Ready by a check of ours."""
+    checks = known.store[kueue.CHECKS]
+    ours = {name for (_, name), check in checks.items() if check.controller == admission_check.CONTROLLER}
+    return any(check.state == "Ready" and check.name in ours for check in asked.checks)
+
+
+def _started_singly(asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView) -> bool:
+    """Return whether the pods of a job belong together, and it is too late to tell them so.
+
+    The check was Ready before a prebuilt Workload had its job, or under a release that did not tell them.
+    """
+    if asked.owner.kind not in identities.TOGETHER or not (asked.admitted or is_promised(asked, view.known)):
         return False
     updates = [update for check in raw["status"]["admissionChecks"] for update in check.get("podSetUpdates") or ()]
     notes = [update.get("annotations") or {} for update in updates]

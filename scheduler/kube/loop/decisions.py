@@ -117,7 +117,7 @@ class Decisions:
         gates = {gate for member in gang.workload.members for gate in member.pod.gates} - {names.GATE}
         return bool(gates) if gang.reserver else gang.key in self.declined and marks.KUEUE_ADMISSION_GATE in gates
 
-    def submit(self, workload: observed_gangs.ObservedGang, now: float) -> None:
+    def submit(self, workload: observed_gangs.ObservedGang, now: float, instead_of: str = "") -> None:
         """Queue a gang in its place. It is due from when it got that, and has waited since its pods are there."""
         assert workload.gang is not None
         resumes = self.machine.config.mode == "quick" and self.places.since_s(workload.identity.key) < math.inf
@@ -126,7 +126,7 @@ class Decisions:
         created = pods.newest_created(member.pod for member in workload.members)
         earlier_s = time.time() - timestamps.seconds(created) if created and created < self.places.began else 0.0
         waited_s = self.places.waited_s(workload.identity.key) if resumes else max(0.0, earlier_s)
-        self.decide(events.GangSubmitted(workload.gang, waited_s, queued_us, lasts_s), now)
+        self.decide(events.GangSubmitted(workload.gang, waited_s, queued_us, lasts_s, instead_of), now)
         if waited_s and self._lacks_its_nodes(workload.identity.key):
             self.decide(events.QueueAged(), now)
 

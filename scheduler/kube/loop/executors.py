@@ -13,7 +13,7 @@ import aiohttp
 from scheduler.apiserver import errors
 from scheduler.gang import effects
 from scheduler.kube.cluster import mirror, ownership, shared_claims
-from scheduler.kube.gangs import marks, observed_gangs, outlines, plans
+from scheduler.kube.gangs import identities, marks, observed_gangs, outlines, plans
 from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.loop import patience
 from scheduler.kube.objects import claims, pods
@@ -247,7 +247,8 @@ class Executor(gang_reports.GangReports):
         followed = placement is not None and any(role.followers for role in placement.gang.roles)
         domain = f"{placement.level} {placement.domain}" if placement and not followed else ""
         identity = gang.workload.identity
-        start = reservation_answer.Start(identity.name, decision, text, domain)
+        provisional = identity.kind == identities.PREBUILT
+        start = reservation_answer.Start(identity.name, decision, text, domain, provisional=provisional)
         if identity.kind == "Annotated" and placement is not None:
             podsets = frozenset(role.name for role in placement.gang.roles)
             start = replace(start, shared_name=identity.owner, podsets=podsets)

@@ -91,11 +91,25 @@ class ReservationRequests:
         for workload, reserver in requests:
             if workload is not None:
                 self._reserve(workload, reserver, now)
+                self._end_prebuilt(workload, reserver, now)
                 continue
             for gang in self.core.registry.reserved_for(reserver):
                 self._withdraw(gang, now)
             for key in [key for key, uid in self._growing.items() if uid == reserver]:
                 self._end_growth(key)
+
+    def _prebuilt(self, workload: observed_gangs.ObservedGang, reserver: str) -> tracked_gangs.TrackedGang | None:
+        """Return the gang that has stood for a prebuilt Workload, if its job is known by now."""
+        return next((gang for gang in self.core.registry.reserved_for(reserver) if _is_other_job(gang, workload)), None)
+
+    def _end_prebuilt(self, workload: observed_gangs.ObservedGang, reserver: str, now: float) -> None:
+        """Forget that gang, also where only its record is left to say that it had no room."""
+        if (gang := self._prebuilt(workload, reserver)) is not None:
+            self._withdraw(gang, now)
+        for key, (uid, gang) in list(self.core.declined.items()):
+            if uid == reserver and _is_other_job(gang, workload):
+                del self.core.declined[key]
+                self.core.executor.finished(gang)
 
     def _end_growth(self, key: str) -> None:
         """Have a gang say no more that it has no room to grow: no change of its pods may follow."""
@@ -240,7 +254,8 @@ class ReservationRequests:
             self.core.answers[gang.key] = reservation_answer.Wait(text)
         elif not self.core.machine.knows(gang.key) and workload.gang is not None:
             gang.see(workload)
-            self.core.submit(workload, now)
+            prebuilt = self._prebuilt(workload, reserver)
+            self.core.submit(workload, now, instead_of=prebuilt.key if prebuilt else "")
 
     def _change(
         self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, reserver: str, now: float
@@ -312,6 +327,10 @@ class ReservationRequests:
         self.core.registry.look_again(gang)
 
 
+def _is_other_job(gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:
+    return identities.base(gang.workload.identity).key != identities.base(workload.identity).key
+
+
 def _is_superseded(gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:
     """Return whether another Workload of the job has asked for other pods, which have not come.
 
@@ -359,6 +378,8 @@ def _held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None, suspe
         for gate in pod.gates:
             if gate != names.GATE and not gate.startswith(f"{kueue.GROUP}/"):
                 return f"the gate {gate} of pod {pod.name} has still to be taken away by its owner"
+    if not living and workload is not None and workload.unclaimed and not suspended:
+        return f"no job has named the Workload yet ({kueue.PREBUILT}), or Kueue has still to notice that"
     if not living and workload is not None and workload.admitted:
         if LACKS_PODS in workload.true:
             return "its pods have to be made anew, by their owner or by hand: Kueue makes none"

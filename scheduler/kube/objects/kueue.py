@@ -21,6 +21,12 @@ WORKLOADS, CHECKS, FLAVORS, TOPOLOGIES = "workloads", "admissionchecks", "resour
 MAX_DOMAINS = 100_000
 """Kueue's own limit of domains in one slice of an assignment; ours for all slices together."""
 
+PREBUILT = f"{GROUP}/prebuilt-workload-name"
+"""Annotation or label by which a job names a Workload that Kueue has not made for it."""
+
+_OF_A_JOB = frozenset((f"{GROUP}/job-uid", f"{GROUP}/multikueue-origin"))
+"""Labels of a Workload without owner that has had a job, or is the copy of one that has."""
+
 _PREEMPTOR = re.compile(r"\(UID: ([^,)]+)")
 
 
@@ -135,6 +141,8 @@ class Workload:
         The condition Evicted while it is True.
     completed : frozenset of str
         Pod sets whose pods have all succeeded.
+    unclaimed : bool
+        See `is_unclaimed`.
     """
 
     namespace: str
@@ -155,6 +163,7 @@ class Workload:
     preemptor: str = ""
     eviction: JsonObject = field(default_factory=dict)
     completed: frozenset[str] = frozenset()
+    unclaimed: bool = False
 
     @property
     def key(self) -> str:
@@ -249,7 +258,13 @@ def read_workload(item: JsonObject) -> Workload:
         preemptor=_preemptor(true.get("Preempted", {})),
         eviction=true.get("Evicted", {}),
         completed=frozenset(each["name"] for each in spec["podSets"] if 0 < each["count"] <= done.get(each["name"], 0)),
+        unclaimed=is_unclaimed(metadata),
     )
+
+
+def is_unclaimed(metadata: JsonObject) -> bool:
+    """Return whether a Workload is prebuilt, and Kueue has not yet made a job its owner; it admits one all the same."""
+    return not metadata.get("ownerReferences") and _OF_A_JOB.isdisjoint(metadata.get("labels") or ())
 
 
 def read_check(item: JsonObject) -> AdmissionCheck:

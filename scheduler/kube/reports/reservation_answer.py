@@ -48,6 +48,8 @@ class Start:
         By which annotation the pods belong together; "" where their owner says so.
     podsets : frozenset of str
         Whose pods do.
+    provisional : bool
+        The pods will be of another gang, to which the devices go: they get nothing of this one.
     """
 
     gang: str
@@ -56,6 +58,7 @@ class Start:
     domain: str = ""
     shared_name: str = ""
     podsets: frozenset[str] = frozenset()
+    provisional: bool = False
 
     @property
     def late(self) -> str:
@@ -113,7 +116,7 @@ def entry(answer: Answer, workload: kueue.Workload, now: float, retried: bool = 
         "lastTransitionTime": timestamps.timestamp(now),
         "message": message[:MESSAGE_LENGTH],
     }
-    if isinstance(answer, Start):
+    if isinstance(answer, Start) and not answer.provisional:
         counted = answer.podsets - {answer.late}
         size = sum(podset.count for podset in workload.podsets if podset.name in counted)
         status["podSetUpdates"] = [_update(podset, answer, size) for podset in workload.podsets]

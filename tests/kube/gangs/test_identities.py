@@ -127,7 +127,7 @@ def test_a_later_stage_has_a_name_that_no_other_gang_has() -> None:
         ([("RayService", "r", True)], {}, None),
         ([("TrainJob", "t", True)], {}, "jobset-t JobSet t"),
         ([("PyTorchJob", "t", True)], {}, "gang-pytorchjob-t Annotated pytorchjob-t"),
-        ([], {}, None),
+        ([], {}, "workload-wl Workload wl"),
     ],
 )
 def test_a_workload_names_the_gang_of_its_pods(
