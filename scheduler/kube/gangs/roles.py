@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 
 from scheduler import bad_input
 from scheduler.kube.gangs import observed_gangs, outlines, ranks, topology_requests
+from scheduler.kube.gangs.owners import group_marks
 from scheduler.kube.objects import pod_spreading, pods
 from scheduler.model import annotations, gangs, names, node_admission, reasons, requests
 
@@ -313,7 +314,7 @@ def _spare_last(several: Sequence[Role], owner: topology_requests.Notes) -> tupl
     mixed = [role for role in several if 0 < role.spare < role.count]
     ungrouped = (role for role in mixed if role.part.role or not role.group)
     bound = {role.name for role in ungrouped if len(mixed) > 1 and _has_topology(role, owner)}
-    border = max(mixed, key=lambda role: (role.name in bound, role.spare), default=None)
+    border = max(mixed, key=lambda role: (role.name in bound, _is_protected(role), role.spare), default=None)
     first: list[Role] = []
     last: list[Role] = []
     for role in several:
@@ -327,7 +328,13 @@ def _spare_last(several: Sequence[Role], owner: topology_requests.Notes) -> tupl
             last.append(spare)
         else:
             (last if role.spare else first).append(role)
-    return (*first, *((border,) if border else ()), *last)
+    rest = (*((border,) if border else ()), *sorted(last, key=_is_protected, reverse=True))
+    return (*first, *rest)
+
+
+def _is_protected(role: Role) -> bool:
+    """Return whether a role has a pod that may not leave: a gang gives up no rank before that one."""
+    return any(map(group_marks.is_protected, role.seats.values()))
 
 
 def _has_topology(role: Role, owner: topology_requests.Notes) -> bool:

@@ -212,7 +212,12 @@ def turn(pod: pods.Pod) -> outlines.Turn:
     """Return how early a pod of a group gets its rank: the last ranks start last, and leave first."""
     keys = marks.VOLCANO_TASK, marks.REPLICA_TYPE, marks.JOB_ROLE, marks.RAY_NODE, marks.SPARK_ROLE
     tasks = (pod.annotations.get(marks.VOLCANO_TASK, ""), *(pod.labels.get(key, "") for key in keys))
-    return -pod.priority, not any(LEADING.search(task.lower()) for task in tasks), not protects(_as_item(pod))
+    return -pod.priority, not any(LEADING.search(task.lower()) for task in tasks), not is_protected(pod)
+
+
+def is_protected(pod: pods.Pod) -> bool:
+    """Return whether a pod has a mark of its own that forbids its eviction."""
+    return protects(_as_item(pod))
 
 
 def protects(item: JsonObject) -> bool:

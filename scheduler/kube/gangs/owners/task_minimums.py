@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.kube.gangs import marks, outlines, ranks, topology_requests
-from scheduler.kube.gangs.owners import batch_pod_groups
+from scheduler.kube.gangs.owners import batch_pod_groups, group_marks
 from scheduler.kube.objects import pods
 from scheduler.model import names, reasons
 
@@ -245,6 +245,10 @@ def of_ray(members: Sequence[pods.Pod], least: int) -> Tasks | None:
     # A group that an autoscaler has added since the start is not needed.
     started = any(pod.released for pod in living)
     needed = {_ray_group(pod) for pod in living if not started or pod.released or pod.node}
+    # Nor is one without protection, where the head and the protected workers make up the sum.
+    baseline = [pod for pod in living if pod.labels.get(marks.RAY_NODE) == "head" or group_marks.is_protected(pod)]
+    if len(baseline) >= least and any(pod.labels.get(marks.RAY_NODE) == "worker" for pod in baseline):
+        needed &= set(map(_ray_group, baseline))
     hosts = _ray_hosts(living)
     covered = sum(hosts.get(name, 1) for name in needed) <= least
     if hosts:

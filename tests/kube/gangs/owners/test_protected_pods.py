@@ -71,6 +71,40 @@ def test_other_marks_protect_the_whole_gang(
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
 
+@pytest.mark.parametrize(("workers", "size"), [("xya", 1), ("xyabc", 1), ("xyabc", 3)])
+def test_the_overflow_workers_of_ray_leave_and_its_baseline_stays(lived: Play, workers: str, size: int) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, VOLCANO)
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 3}})
+        for name in f"h{workers}":
+            group = "head" if name == "h" else "baseline" if name in "xy" else "overflow"
+            labels = {marks.RAY_GROUP: group, marks.RAY_NODE: "head" if name == "h" else "worker"}
+            notes = {names.VOLCANO_GROUPS[0]: "g"} | (MARK if group == "baseline" else {})
+            make(town, name, {"annotations": notes, "labels": labels})
+        await asyncio.sleep(10)
+        await job(town, "urgent", size, priority=100)
+        await asyncio.sleep(60)
+        assert running(town, "urgent") == size and len(started(town)) == 1 + len(workers) - size
+        assert set("hxy") <= set(started(town))
+
+    lived(play, 1 + len(workers))
+
+
+def test_protected_pods_above_the_minimum_of_their_task_come_before_those_of_other_tasks(lived: Play) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, VOLCANO)
+        spec = {"minMember": 2, "minTaskMember": {"a": 1, "z": 1}}
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": spec})
+        for number, task in enumerate("aaazz"):
+            notes = marked(VOLCANO, task)["annotations"] | (MARK if task == "z" else {})
+            make(town, f"{task}-{number}", {"annotations": notes})
+        await job(town, "urgent", 2, priority=100)
+        await asyncio.sleep(60)
+        assert started(town) == "azz" and running(town, "urgent") == 2
+
+    lived(play, 5)
+
+
 def test_they_leave_for_a_gang_that_waited_while_no_leader_evicted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
