@@ -280,7 +280,7 @@ class GangEnding:
 
 @dataclass(frozen=True, slots=True)
 class GangHangs:
-    """The pods of a running gang would not end if they were deleted, so that its leaving frees nothing; or they would again."""
+    """A running gang may not leave for now, or it may again: its pods would not end if deleted, or its cooldown lasts."""
 
     name: str
     hangs: bool = True

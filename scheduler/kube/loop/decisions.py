@@ -24,7 +24,7 @@ from scheduler.kube.reports import (
     silent_nodes,
     true_reasons,
 )
-from scheduler.kube.tracking import gang_registry, messages, overdue_pods, queue_places, tracked_gangs
+from scheduler.kube.tracking import cooldowns, gang_registry, messages, overdue_pods, queue_places, tracked_gangs
 from scheduler.kube.views import gang_views, node_demand, plan_builder, remade_gangs
 from scheduler.kube.writer import pins
 from scheduler.model import names, reasons
@@ -308,8 +308,12 @@ class Decisions:
         overdue = self.overdue.in_the_way(asked, self.compiled.topology) if asked else self.overdue.text()
         closed = "" if refusal.reason in NOT_FOR_ROOM else messages.closed(self.compiled, asked)
         kept = true_reasons.kept_nodes(self.machine, refusal)
-        staying = eviction_advice.text(self.machine, gang.workload, refusal, self.view.object)
+        staying = eviction_advice.text(self.machine, gang.workload, refusal, self.view.object, self._cooldown_end)
         return f"{holders}{empty}{kept}{staying}{closed}{overdue}{self._advice(gang, refusal)}"
+
+    def _cooldown_end(self, key: str) -> float:
+        gang = self.registry.gangs.get(key)
+        return 0.0 if gang is None else cooldowns.ends_at(gang.workload)
 
     def keeps_for_kueue(self, key: str) -> bool:
         """Return whether a gang has devices that Kueue's check keeps for its pods."""

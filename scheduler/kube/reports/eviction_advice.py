@@ -1,6 +1,7 @@
-"""Why a gang waits beside less important ones although Muster evicts for others."""
+"""Why a gang waits beside less important ones or borrowers although Muster evicts for others."""
 
 import time
+from collections.abc import Callable
 
 from scheduler.apiserver import timestamps
 from scheduler.gang import decision_machine
@@ -14,15 +15,32 @@ from scheduler.snapshot import admissions
 NAMED = 3
 """Gangs that are named."""
 
+LACKS_ROOM = true_reasons.SHORTAGES | {reasons.Reason.DOMAIN}
+
 
 def text(
     machine: decision_machine.Machine,
     workload: observed_gangs.ObservedGang,
     refusal: reasons.Rejection,
     objects: outlines.Objects,
+    ends_at: Callable[[str], float],
+) -> str:
+    """Name the gangs that stay although a gang needs their room; `ends_at` is as for `_cooling`."""
+    gang = workload.gang
+    if gang is None:
+        return ""
+    cooling = _cooling(machine, gang, ends_at) if refusal.reason in LACKS_ROOM and not _has_room(machine, gang) else ""
+    return (_less_important(machine, workload, refusal, objects) or _borrowers(machine, gang, refusal)) + cooling
+
+
+def _less_important(
+    machine: decision_machine.Machine,
+    workload: observed_gangs.ObservedGang,
+    refusal: reasons.Rejection,
+    objects: outlines.Objects,
 ) -> str:
     """Name the less important gangs on the nodes of a gang that may not leave for it; "" where it would wait anyway."""
-    gang, lacks_room = workload.gang, refusal.reason in true_reasons.SHORTAGES | {reasons.Reason.DOMAIN}
+    gang, lacks_room = workload.gang, refusal.reason in LACKS_ROOM
     if gang is None or not (machine.config.preempt and lacks_room):
         return ""
     if _has_room(machine, gang):  # others have made it since the refusal
@@ -50,6 +68,56 @@ def text(
     if delayed and not never and any(each.gang.preemptible for each in staying if each.gang.name in names):
         why = f"its preemption delay lasts until {timestamps.timestamp(evicts_from)}"
     return f"; less important gangs stay ({why}): {reasons.some(names, NAMED)}"
+
+
+def _borrowers(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:
+    """Name the gangs that keep what they borrow from one within its own quota; "" where it would wait anyway."""
+    lacks_quota = refusal.reason is reasons.Reason.QUOTA
+    if not machine.config.preempt or not (lacks_quota or refusal.reason in LACKS_ROOM) or gang.name in machine.held:
+        return ""
+    if refusal.permanent or not (gang.preempts and machine.ledger.entitled(gang)):
+        return ""
+
+    def stays(other: gangs.Gang) -> bool:
+        return other.as_victim > gang.priority or not other.preemptible
+
+    others = (each.counted(machine.config.edition) for each in sorted(machine.held, key=lambda each: -each.decision))
+    # As where victims are chosen, the gangs that stay are the first to count for their tenant's own quota.
+    borrowed = machine.ledger.borrowed(sorted(others, key=lambda other: (stays(other), other.priority)))
+    names = {other.name for other in borrowed if stays(other) and not machine.held[other.name].ending}
+    every = {other.name for other in borrowed} | {each.gang.name for each in machine.held if each.ending}
+    if not names or not _fits_without(machine, gang, every):
+        return ""
+    if every - names if lacks_quota else _fits_without(machine, gang, every - names):
+        return ""
+    listed = reasons.some(sorted(names), NAMED)
+    return f"; gangs that borrow quota stay (they are more important, or not preemptible): {listed}"
+
+
+def _cooling(machine: decision_machine.Machine, gang: gangs.Gang, ends_at: Callable[[str], float]) -> str:
+    """Name the gangs that may leave for one when their cooldown ends; "" where it would wait anyway.
+
+    Parameters
+    ----------
+    ends_at : callable
+        Returns by the name of a gang the time of the wall clock at which its cooldown ends.
+    """
+    if not (machine.config.preempt and gang.preempts) or not any(each.hangs for each in machine.held):
+        return ""
+    ledger, usable = machine.ledger, admissions.of_any_pod(machine.scoring.topology, gang).both
+
+    def yields(other: gangs.Gang) -> bool:
+        if not ledger.quotas or other.tenant == gang.tenant:
+            return other.as_victim < gang.priority
+        return other.as_victim <= gang.priority and ledger.entitled(gang) and ledger.borrows(other.tenant)
+
+    leaving = [each for each in machine.held if each.ending or (each.gang.preemptible and yields(each.gang))]
+    near = (each for each in leaving if each.hangs and any(usable[grant.node] for grant in each.placement.grants))
+    ends = {name: at for name in (each.gang.name for each in near) if (at := ends_at(name)) > time.time()}
+    if not ends or not _fits_without(machine, gang, {each.gang.name for each in leaving}):
+        return ""
+    listed = [f"{name} until {timestamps.timestamp(at)}" for name, at in sorted(ends.items())]
+    return f"; gangs stay for their cooldown: {reasons.some(listed, NAMED)}"
 
 
 def _has_room(machine: decision_machine.Machine, gang: gangs.Gang) -> bool:

@@ -5,11 +5,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 
 from scheduler import eviction
 from scheduler.model import names
 from tests.kube import live
-from tests.kube.days import test_later_runs, towns
+from tests.kube.days import test_later_runs, towns, truths
 from tests.kube.tracking.groups import job
 from tests.kube.views.test_batch_pod_groups import STORAGE, VOLCANO, marked, said, serve, started
 
@@ -43,6 +44,7 @@ def test_a_gang_stays_until_its_cooldown_ends(
         await asyncio.sleep(250)
         assert started(town, "z") and not started(town, "a")
         assert "is not read" not in said(town)
+        assert "stay for their cooldown: default/gang-z until" in truths.records(town)["gang-a"][2]
         assert town.home.scheduler is not None and town.home.scheduler.loop is not None
         assert town.pods("z")[0]["metadata"]["uid"] not in eviction.HoldersByPod(town.home.scheduler.loop)
         await asyncio.sleep(90)
@@ -101,3 +103,30 @@ def test_a_job_starts_with_its_minimum_for_kai(
         assert len(started(town)) == 4
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+@pytest.mark.parametrize(("idle", "size", "named"), [(0, 1, True), (64, 1, True), (64, 2, False)])
+def test_the_owner_of_a_quota_learns_which_borrower_stays(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, idle: int, size: int, named: bool
+) -> None:
+    tenants = [
+        {"name": "a", "nominal": 8, "borrow": 8},
+        {"name": "b", "nominal": 8 * size},
+        {"name": "c", "nominal": idle},
+    ]
+    quotas = tmp_path / "own.yaml"
+    quotas.write_text(yaml.safe_dump({"apiVersion": names.API_VERSION, "kind": "Quotas", "spec": {"tenants": tenants}}))
+
+    async def play(town: towns.Town) -> None:
+        town.settings["quotas"] = str(quotas)
+        await town.restart()
+        for gang in ("first", "second"):
+            town.submit(towns.Gang(gang, "job", 1, 8, priority=9, tenant="a"))
+            await asyncio.sleep(10)
+        town.submit(towns.Gang("owner", "job", size, 8, tenant="b"))
+        await asyncio.sleep(30)
+        phase, _, text = truths.records(town)["job-owner"]
+        assert phase == "Waiting"
+        assert ("borrow quota stay (they are more important, or not preemptible): default/job-second" in text) == named
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
