@@ -93,7 +93,7 @@ async def test_a_job_that_comes_later_gets_the_devices_before_gangs_that_wait(
     await prebuilt(home, 3)
     assert not (await state(home, "ring", "Ready")).get("podSetUpdates")
     await admitted(home)
-    await home.create(*(live.pod(f"next-{rank}", "next", 2) for rank in range(2)))
+    await home.create(*(live.pod(f"next-{rank}", "next", 3) for rank in range(3)))
     if restarts:
         await home.stop()
         await home.start(preempt=preempt)
