@@ -49,6 +49,10 @@ cluster-autoscaler keeps such nodes for as long.
 SCALED = "the job was scaled after its admission; its GangPlacement says where it runs"
 GOES_ON = "a part of the job has completed; its GangPlacements say where the other pods run"
 NO_QUOTA = "the Workload has lost its quota, and no devices are kept for it"
+NOT_STOPPED = (
+    "the Workload lost its quota while its job waited to grow, and Kueue stops no pods for that, not even in a queue "
+    "that is drained: deactivate the Workload (spec.active: false) to stop them"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,6 +150,7 @@ class CheckedWorkloads:
         self.workloads: dict[str, kueue.Workload] = {}
         self._cases: dict[str, _Case] = {}
         self._without_quota: set[str] = set()
+        self._lost: dict[str, str] = {}  # what a check that was Pending says since its Workload has lost its quota
         self._releases = quota_releases.QuotaReleases(self.checks)
 
     @property
@@ -180,7 +185,11 @@ class CheckedWorkloads:
         self.workloads[uid] = workload
         self._releases.changed(workload)
         case = self._cases.get(uid)
-        if "Ready" in states and not workload.reserved:
+        if not workload.true.isdisjoint(("QuotaReserved", "Evicted", "Finished")):
+            self._lost.pop(uid, None)
+        elif case is not None and (case.runs or case.pending):
+            self._lost[uid] = NOT_STOPPED if case.runs and not case.workload.admitted else NO_QUOTA
+        if uid in self._lost or ("Ready" in states and not workload.reserved):
             self._without_quota.add(uid)
         if not states or not workload.reserved:
             return self._close(uid, _ended(workload))
@@ -218,6 +227,7 @@ class CheckedWorkloads:
     def gone(self, uid: str) -> list[Effect]:
         """Take note that a Workload was deleted."""
         self.workloads.pop(uid, None)
+        self._lost.pop(uid, None)
         return self._close(uid, "the Workload was deleted")
 
     def listed(self, workloads: Iterable[kueue.Workload], now: float) -> list[Effect]:
@@ -283,10 +293,13 @@ class CheckedWorkloads:
 
     def _reset(self, uid: str, now: float) -> Iterator[Reset]:
         workload = self.workloads[uid]
-        ready = [check for check in workload.checks if check.name in self.checks and check.state == "Ready"]
-        if ready and not (workload.deleting or {"QuotaReserved", "Finished"} & workload.true):
-            entry = {"state": "Pending", "lastTransitionTime": timestamp(now), "message": NO_QUOTA}
-            yield Reset(workload, tuple({"name": check.name, **entry} for check in ready))
+        message = self._lost.get(uid, NO_QUOTA)
+        outdated = ("Ready", "Pending") if uid in self._lost else ("Ready",)
+        own = [check for check in workload.checks if check.name in self.checks and check.state in outdated]
+        stale = [check for check in own if (check.state, check.message) != ("Pending", message)]
+        if stale and not (workload.deleting or {"QuotaReserved", "Finished"} & workload.true):
+            entry = {"state": "Pending", "lastTransitionTime": timestamp(now), "message": message}
+            yield Reset(workload, tuple({"name": check.name, **entry} for check in stale))
 
     def _states(self, workload: kueue.Workload) -> set[str]:
         return {check.state for check in workload.checks if check.name in self.checks}

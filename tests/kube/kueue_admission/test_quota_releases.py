@@ -149,3 +149,30 @@ def test_kueue_is_made_to_look_when_the_retry_of_another_check_ends(desk: Desk, 
         assert (condition["type"], condition["lastTransitionTime"]) == ("Requeued", timestamp(now))
     desk.changed(evicted(after, True, written([write]).checks[0].since_s), 12)
     assert desk.tick(12) == []
+
+
+@pytest.mark.parametrize(
+    ("runs", "true", "words"),
+    [
+        (True, frozenset(), "deactivate the Workload"),
+        (False, frozenset(), "has lost its quota, and no devices are kept"),
+        (True, frozenset({"Evicted"}), ""),
+    ],
+)
+def test_a_pending_check_says_what_a_stopped_queue_has_done(
+    desk: Desk, runs: bool, true: frozenset[str], words: str
+) -> None:
+    desk.changed(workload(checks=(kueue.Check("place", "Pending"), kueue.Check("budget", "Pending"))), 0)
+    desk.pods_run("u", runs)
+    desk.answered("u", WAIT, 0)
+    stopped = workload(checks=written(desk.tick(1)).checks, true=true)
+    desk.changed(stopped, 2)
+    effects = desk.tick(2)
+    assert bool(effects) == bool(words)
+    if words:
+        desk.changed(stopped, 3)  # the write has met a conflict
+        [check] = written(desk.tick(3)).checks
+        assert check.state == "Pending" and words in check.message
+        assert desk.changed(workload(checks=(check,), true=true), 4) + desk.tick(4) == []
+        again = workload(checks=(check,))
+        assert desk.changed(again, 5) + desk.tick(5) == [admission_check.Reserve(again)]
