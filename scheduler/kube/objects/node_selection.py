@@ -70,12 +70,29 @@ def label_requirements(selector: JsonObject) -> Iterator[node_admission.Requirem
 def tolerations(items: Any) -> tuple[node_admission.Toleration, ...]:
     """Return the tolerations that let a pod start on a node, or have it like one no less."""
     kept: list[node_admission.Toleration] = []
+    fleeting: list[node_admission.Toleration] = []
     for item in filter(_counts, items):
-        toleration = _toleration(item)
+        toleration = replace(_toleration(item), timed=_is_timed(item))
         # The first toleration that matches a taint says how long the pod stays.
-        if not (_is_timed(item) and any(earlier.includes(toleration) for earlier in kept)):
-            kept.append(replace(toleration, timed=_is_timed(item)))
+        if toleration.timed and any(earlier.includes(toleration) for earlier in kept):
+            continue
+        if toleration.timed and item["tolerationSeconds"] <= 0:
+            fleeting.append(toleration)
+        else:
+            kept += [toleration, *_cut_short(toleration, fleeting)]
     return tuple(sorted(set(kept)))
+
+
+def _cut_short(
+    toleration: node_admission.Toleration, fleeting: list[node_admission.Toleration]
+) -> Iterator[node_admission.Toleration]:
+    """Yield what a toleration shares with earlier ones of 0 seconds. Those open no node, but evict from those that it opens."""
+    for earlier in fleeting:
+        if toleration.includes(earlier):
+            yield earlier
+        elif not toleration.effect or toleration.effect == earlier.effect:
+            own = replace(toleration, effect=earlier.effect, timed=True)
+            yield from [own] if earlier.includes(own) else []
 
 
 def device_tolerations(items: Any) -> tuple[node_admission.Toleration, ...]:
@@ -99,8 +116,7 @@ def both(admission: node_admission.Admission, other: node_admission.Admission) -
 
 def _counts(item: JsonObject) -> bool:
     lifecycle, effect = (item.get("key") or "").startswith(LIFECYCLE), item.get("effect")
-    at_once = _is_timed(item) and item["tolerationSeconds"] <= 0
-    return effect in (None, "", ASKING, *BARRING) and not (lifecycle and effect == "NoExecute") and not at_once
+    return effect in (None, "", ASKING, *BARRING) and not (lifecycle and effect == "NoExecute")
 
 
 def _is_timed(item: JsonObject) -> bool:

@@ -15,6 +15,7 @@ KEY = "example.com/repair"
 ANY_EFFECT = {"key": KEY, "operator": "Exists"}
 FOR_GOOD = ANY_EFFECT | {"effect": "NoExecute"}
 TIMED = FOR_GOOD | {"tolerationSeconds": 60}
+AT_ONCE = FOR_GOOD | {"tolerationSeconds": 0}
 
 
 @pytest.mark.parametrize(
@@ -57,7 +58,15 @@ async def taint(home: live.Cluster, node: str) -> None:
 
 @pytest.mark.parametrize(
     ("tolerations", "stays"),
-    [([TIMED], False), ([TIMED, FOR_GOOD], False), ([ANY_EFFECT, TIMED], True), ([FOR_GOOD], True)],
+    [
+        ([TIMED], False),
+        ([TIMED, FOR_GOOD], False),
+        ([ANY_EFFECT, TIMED], True),
+        ([FOR_GOOD], True),
+        ([AT_ONCE, {"operator": "Exists"}], False),
+        ([AT_ONCE | {"key": ""}, ANY_EFFECT], False),
+        ([FOR_GOOD, AT_ONCE | {"key": ""}], True),
+    ],
 )
 async def test_a_node_that_would_evict_a_pod_is_its_last_choice(
     tmp_path: Path, tolerations: list[Any], stays: bool
