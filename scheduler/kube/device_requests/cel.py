@@ -27,6 +27,8 @@ MAX_LENGTH = 10 * 1024
 MAX_TOKENS = 4000
 MAX_DEPTH = 40
 MAX_CHAIN = 32
+TOKENS_PER_STEP = 20
+"""Of a loop's terms, in each turn. To the API server constants cost nothing, so it accepts loops over thousands of them."""
 
 TOKEN = re.compile(
     r"""(?:\s|//[^\n]*(?:\n|\Z))*(?:
@@ -103,7 +105,7 @@ def _tokens(text: str) -> list[tuple[str, str]]:
     while at < end:
         match = TOKEN.match(text, at)
         if match is None:
-            if re.fullmatch(r"(?:\s*//[^\n]*)+", text[at:end]):
+            if all(line.lstrip()[:2] in ("", "//") for line in text[at:end].split("\n")):
                 break
             raise CelError(f"{text[at : at + 20].strip()!r} is not understood")
         tokens.append((str(match.lastgroup), match[str(match.lastgroup)]))
@@ -234,12 +236,17 @@ class _Parser:
             return self.named(self.name("."))
         kind, word = self.kind, self.take()
         if kind == "name":
-            is_variable = word in self.variables and self.word != "(" and word + "".join(self.ahead(2)) not in _DOTTED
+            is_call = self.word == "(" or (word in cel_methods.LIBRARIES and self.names_function(word))
+            is_variable = word in self.variables and not is_call
             return cel_macros.variable(word) if is_variable else self.named(word)
         if kind not in ("text", "number"):
             raise CelError(f"{word or 'the end'!r} is not expected")
         value = cel_terms.literal(word)
         return lambda _: value
+
+    def names_function(self, library: str) -> bool:
+        """Return whether a call such as ``sets.contains(`` goes on here. Without the call, a variable hides the library."""
+        return library + "".join(self.ahead(2)) in _DOTTED and self.ahead(3)[2:] == ["("]
 
     def entry(self) -> tuple[bool, Run, Run]:
         """Read an entry of a map."""
@@ -311,11 +318,13 @@ class _Parser:
         while len(variables) < min(counts) or (len(variables) < max(counts) and self.ahead(2)[1:] == [","]):
             variables.append(self.name(f"{name}("))
             self.expect(",")
+        start = self.at
         with self.binding(*variables):
             terms = self.arguments(")")
         if not 1 <= len(terms) <= most:
             raise CelError(f"{name}: variables and {most} terms at most are expected, got {len(terms)} terms")
-        return macro(of, variables, terms)
+        first, *others = terms
+        return macro(of, variables, [cel_terms.costing((self.at - start) // TOKENS_PER_STEP, first), *others])
 
     def bound(self) -> Run:
         """Read ``cel.bind(variable, value, term)``."""
@@ -340,6 +349,7 @@ class _Parser:
     def several(self, read: Callable[[], Item], end: str) -> list[Item]:
         """Read what commas part, up to a closing sign."""
         parts: list[Item] = []
+        self.at += self.ahead(2) == [",", end]  # the last comma may stand alone
         while not self.accept(end):
             parts.append(read())
             if not self.accept(","):

@@ -6,6 +6,7 @@ k8s.io/dynamic-resource-allocation/cel: ``device.driver``, ``device.attributes``
 ``device.allowMultipleAllocations``; k8s.io/apiserver/pkg/cel/library: quantity and semver.
 """
 
+import math
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
@@ -119,7 +120,7 @@ Counts = int | tuple[int, ...]
 Function = tuple[Counts, Callable[..., Any]]
 
 MAX_STEPS = 100_000
-"""Of one evaluation: each turn of a loop, and every `ITEMS_PER_STEP` items or characters that functions work on."""
+"""Of one evaluation: each turn of a loop, and every `ITEMS_PER_STEP` items or characters that are worked on or made."""
 
 ITEMS_PER_STEP = 10
 
@@ -138,7 +139,10 @@ BROKEN = object()
 PRODUCTS = {model.name: product for product, model in gpu_models.PRODUCTS.items()}
 """Names that NVML reports, by ours."""
 
-SEMVER = re.compile(r"(\d{1,18})\.(\d{1,18})\.(\d{1,18})(?:-([0-9A-Za-z.-]{1,64}))?(?:\+[0-9A-Za-z.-]{1,64})?")
+SEMVER = re.compile(r"(\d{1,20})\.(\d{1,20})\.(\d{1,20})(?:-([0-9A-Za-z.-]+))?(?:\+[0-9A-Za-z.-]+)?", re.ASCII)
+
+_NO_DIGITS = re.compile(r"[-+]?+\.?+(?![0-9.])")
+_NANO = Fraction(1, 10**9)
 
 
 def device(driver: str, entry: Mapping[str, Any]) -> Device:
@@ -201,12 +205,22 @@ def _capacity(value: Mapping[str, Any]) -> Any:
 
 
 def to_quantity(text: Any) -> Quantity:
-    """Parse a quantity."""
+    """Parse a quantity. Kubernetes rounds it up to billionths, reads ``Gi`` as 0, and lets no binary one pass 64 bits."""
+    written = str(text)
+    if not written or not written.isascii():
+        raise CelError(f"{text!r} is no quantity")
+    if start := _NO_DIGITS.match(written):
+        written = f"{start[0]}0{written[start.end() :]}"
     try:
-        value = quantities.parse(text)
+        value = quantities.parse(written)
     except quantities.QuantityError as error:
-        raise CelError(str(error)) from error
-    return Quantity(value) if _is_kept_whole(str(text)) else DecimalQuantity(value)
+        raise CelError(f"{text!r} is no quantity") from error
+    if _is_kept_whole(written):
+        return Quantity(value)
+    size = math.ceil(abs(value) / _NANO) * _NANO
+    return DecimalQuantity(
+        (min(size, Fraction((1 << 63) - 1)) if written.endswith("i") else size) * (-1 if value < 0 else 1)
+    )
 
 
 def _is_kept_whole(text: str) -> bool:
@@ -223,8 +237,8 @@ def to_version(text: Any) -> Version:
     match = SEMVER.fullmatch(text) if isinstance(text, str) else None
     if match is None:
         raise CelError(f"{text!r} is no semantic version")
-    pre = tuple((0, int(p), "") if p.isdigit() else (1, 0, p) for p in (match[4] or "").split(".") if p)
-    return Version((int(match[1]), int(match[2]), int(match[3]), not pre, pre))
+    pre = tuple((0, integer(int(p), Uint), "") if p.isdigit() else (1, 0, p) for p in (match[4] or "").split(".") if p)
+    return Version((*(int(integer(int(match[part]), Uint)) for part in (1, 2, 3)), not pre, pre))
 
 
 def known(device: Device, value: Any, name: str) -> Any:
@@ -256,7 +270,7 @@ def readable(value: Any) -> Any:
 def same(a: Any, b: Any) -> bool:
     """Compare as CEL does: values of different types differ."""
     if type(readable(a)) in NUMBERS and type(b) in NUMBERS:
-        return bool(a == b)
+        return bool(float(a) == float(b) if float in (type(a), type(b)) else a == b)
     if isinstance(a, Optional) and isinstance(b, Optional):
         return same(list(a.content), list(b.content))
     if isinstance(a, list) and isinstance(b, list):
@@ -277,6 +291,8 @@ def compare(a: Any, b: Any) -> int:
     numbers = type(a) in NUMBERS and type(b) in NUMBERS
     if not numbers and (type(a) is not type(b) or not isinstance(a, (bool, str, bytes, Duration, Timestamp))):
         raise CelError(f"no order between {kind_of(a)} and {kind_of(b)}")
+    if numbers and float in (type(a), type(b)):  # CEL rounds the integer, and Python would not
+        a, b = float(a), float(b)
     if not (a <= b or a > b):
         raise CelError("NaN has no order")
     return int(a > b) - int(a < b)
@@ -289,7 +305,7 @@ def holds(item: Any, of: Any) -> bool:
     if isinstance(of, Map):
         return isinstance(item, (str, int, float)) and item in of
     if isinstance(of, Mapping):
-        if not isinstance(item, str):
+        if not isinstance(item, (str, int, float)):
             raise CelError(f"names of attributes are strings, not {kind_of(item)}")
         return item in of
     raise CelError(f"`in` needs a list or a map, got {kind_of(of)}")
@@ -337,6 +353,12 @@ def succeeds(parse: Callable[..., Any]) -> Callable[..., bool]:
     return run
 
 
+def parses(parse: Callable[..., Any]) -> Callable[..., bool]:
+    """Return a function such as ``isIP``: it says whether another one takes a string, and fails on other values."""
+    takes = succeeds(parse)
+    return lambda text, *more: takes(string(text), *more)
+
+
 def check_size(size: int) -> None:
     """Refuse to make a list or a text that is too long."""
     if size > MAX_SIZE:
@@ -348,6 +370,13 @@ def spend(device: Device, steps: int) -> None:
     device.steps[0] += steps
     if device.steps[0] > MAX_STEPS:
         raise CelError(f"Muster ends a selector after {MAX_STEPS} steps")
+
+
+def made(device: Device, value: Any) -> Any:
+    """Return a new value, and count the steps of making it: a loop may keep many."""
+    if isinstance(value, (str, bytes, list)):
+        spend(device, len(value) // ITEMS_PER_STEP)
+    return value
 
 
 def weigh(device: Device, values: list[Any], times: int = 1) -> None:

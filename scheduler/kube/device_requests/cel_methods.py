@@ -6,12 +6,13 @@ k8s.io/apiserver/pkg/cel/environment: which libraries there are. k8s.io/apiserve
 """
 
 import functools
+import math
 import re
 from collections.abc import Callable, Mapping
 from fractions import Fraction
-from typing import Any
+from typing import Any, get_args
 
-from scheduler.kube.device_requests import cel_device
+from scheduler.kube.device_requests import cel_device, linear_regex
 from scheduler.kube.device_requests.cel_device import CelError, Counts, DecimalQuantity, Optional, Quantity, Version
 from scheduler.kube.device_requests.cel_libraries import (
     addresses,
@@ -24,8 +25,8 @@ from scheduler.kube.device_requests.cel_libraries import (
 )
 
 
-def call(receiver: Any, name: str, arguments: list[Any]) -> Any:
-    """Call a method.
+def call(receiver: Any, name: str, arguments: list[Any], count: linear_regex.Count | None = None) -> Any:
+    """Call a method; one that searches for a pattern tells `count` of its work.
 
     Raises
     ------
@@ -35,6 +36,7 @@ def call(receiver: Any, name: str, arguments: list[Any]) -> Any:
     for kind, methods in METHODS:
         if isinstance(receiver, kind) and name in methods:
             counts, run = methods[name]
+            run = functools.partial(run, count=count) if methods is texts.SEARCHES else run
             return _called(name, counts, run, [receiver, *arguments], 1)
     raise CelError(f"{cel_device.kind_of(receiver)} has no {name}() here")
 
@@ -92,10 +94,18 @@ def _added(sign: int) -> Callable[[Quantity, Any], Quantity]:
     def run(quantity: Quantity, other: Any) -> Quantity:
         if not isinstance(other, Quantity) and type(other) is not int:
             raise CelError(f"a quantity or an integer is expected, got {cel_device.kind_of(other)}")
-        kind = DecimalQuantity if DecimalQuantity in (type(quantity), type(other)) else Quantity
-        return kind(Fraction(quantity) + sign * Fraction(other))
+        total = Fraction(quantity) + sign * Fraction(other)
+        is_decimal = any(isinstance(each, DecimalQuantity) and each for each in (quantity, other))
+        return (DecimalQuantity if is_decimal or not -(1 << 63) <= total < 1 << 63 else Quantity)(total)
 
     return run
+
+
+def _approximate(quantity: Quantity) -> float:
+    try:
+        return float(quantity)
+    except OverflowError:
+        return math.inf * _sign(quantity)
 
 
 def _sign(quantity: Quantity) -> int:
@@ -107,7 +117,7 @@ def _version(text: Any, normalized: bool = False) -> Version:
         parts = cel_device.string(text).removeprefix("v").split(".", 2)
         if len(parts) < 3 and set(parts[-1]) & set("+-"):
             raise CelError(f"{text!r} is short and has a prerelease or build")
-        parts = [re.sub("^0+(?=[0-9])", "", part) for part in parts]
+        parts = [re.sub("^0*(?=[-+].)", "0", re.sub("^0+(?=[0-9])", "", part)) for part in parts]
         text = ".".join([*parts, "0", "0"][:3])
     version = cel_device.to_version(text)
     before, plus, build = text.partition("+")
@@ -121,6 +131,9 @@ def _unless_zero(value: Any) -> Optional:
     zeros = (cel_device.Duration(0), cel_device.Timestamp(times.FIRST_S * times.SECOND))
     return Optional((value,) if isinstance(value, Quantity) or (value and value not in zeros) else ())
 
+
+ADDRESS = get_args(addresses.Address)
+NETWORK = (addresses.Cidr,)
 
 _ORDER = {
     "compareTo": lambda a, b: (a > b) - (a < b),
@@ -138,7 +151,7 @@ METHODS: tuple[tuple[Any, dict[str, tuple[Counts, Callable[..., Any]]]], ...] = 
             "sub": (1, _added(-1)),
             "isInteger": (0, cel_device.succeeds(_integer)),
             "asInteger": (0, _integer),
-            "asApproximateFloat": (0, float),
+            "asApproximateFloat": (0, _approximate),
         },
     ),
     (Version, {name: _ordered(Version, answer) for name, answer in _ORDER.items()}),
@@ -147,12 +160,13 @@ METHODS: tuple[tuple[Any, dict[str, tuple[Counts, Callable[..., Any]]]], ...] = 
         {"major": (0, lambda v: v.order[0]), "minor": (0, lambda v: v.order[1]), "patch": (0, lambda v: v.order[2])},
     ),
     (str, texts.METHODS),
+    (str, texts.SEARCHES),
     (list, lists.METHODS),
     (Optional, {"hasValue": (0, lambda optional: bool(optional.content)), "value": (0, _value_of)}),
     (cel_device.Duration, times.OF_DURATIONS),
     (cel_device.Timestamp, times.OF_TIMESTAMPS),
-    (addresses.Address, addresses.OF_ADDRESSES),
-    (addresses.Cidr, addresses.OF_RANGES),
+    (ADDRESS, addresses.OF_ADDRESSES),
+    (NETWORK, addresses.OF_RANGES),
     (urls.Url, urls.METHODS),
     (named_formats.Format, {"validate": (1, named_formats.validate)}),
     ((str, bytes, list, Mapping), {"size": (0, len)}),
@@ -162,11 +176,11 @@ METHODS: tuple[tuple[Any, dict[str, tuple[Counts, Callable[..., Any]]]], ...] = 
 FUNCTIONS: dict[str, cel_device.Function] = {
     "size": (1, lambda value: call(value, "size", [])),
     "matches": (2, lambda text, pattern: call(text, "matches", [pattern])),
-    "quantity": (1, cel_device.to_quantity),
-    "isQuantity": (1, cel_device.succeeds(cel_device.to_quantity)),
+    "quantity": (1, lambda text: cel_device.to_quantity(cel_device.string(text))),
+    "isQuantity": (1, cel_device.parses(cel_device.to_quantity)),
     "sign": (1, lambda quantity: call(quantity, "sign", [])),
     "semver": ((1, 2), _version),
-    "isSemver": ((1, 2), cel_device.succeeds(_version)),
+    "isSemver": ((1, 2), cel_device.parses(_version)),
     "int": (1, conversions.to_int),
     "uint": (1, conversions.to_uint),
     "double": (1, conversions.to_double),
@@ -178,12 +192,12 @@ FUNCTIONS: dict[str, cel_device.Function] = {
     "duration": (1, times.duration),
     "timestamp": (1, times.timestamp),
     "ip": (1, addresses.ip),
-    "isIP": (1, cel_device.succeeds(addresses.ip)),
+    "isIP": (1, cel_device.parses(addresses.ip)),
     "ip.isCanonical": (1, lambda text: str(addresses.ip(text)) == text),
     "cidr": (1, addresses.cidr),
-    "isCIDR": (1, cel_device.succeeds(addresses.cidr)),
+    "isCIDR": (1, cel_device.parses(addresses.cidr)),
     "url": (1, urls.url),
-    "isURL": (1, cel_device.succeeds(urls.check)),
+    "isURL": (1, cel_device.parses(urls.check)),
     "format.named": (1, named_formats.named),
     **{f"format.{name}": (0, functools.partial(named_formats.Format, name)) for name in named_formats.TESTS},
     "strings.quote": (1, texts.quote),
@@ -196,6 +210,9 @@ FUNCTIONS: dict[str, cel_device.Function] = {
     "optional.none": (0, Optional),
     "optional.unwrap": (1, lists.unwrapped),
 }
+
+LIBRARIES = tuple(sorted({"cel", *(name.partition(".")[0] for name in FUNCTIONS if "." in name)}))
+"""First names of functions that have two."""
 
 PAIRWISE = frozenset({"distinct", "sets.contains", "sets.intersects", "sets.equivalent", "matches", "find", "findAll"})
 """These hold each item or character of their first value against each of their last."""

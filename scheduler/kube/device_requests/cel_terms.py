@@ -9,12 +9,21 @@ from typing import Any
 
 from scheduler.kube.device_requests import cel_device, cel_methods
 from scheduler.kube.device_requests.cel_device import CelError, Device, Uint
-from scheduler.kube.device_requests.cel_libraries import times
+from scheduler.kube.device_requests.cel_libraries import addresses, named_formats, times, urls
 
 Run = Callable[[Device], Any]
 
 
 ESCAPES = dict(zip("abfnrtv\\'\"`?", "\a\b\f\n\r\t\v\\'\"`?", strict=True))
+
+_EQUAL_TO_THEIR_LIKE: tuple[Any, ...] = (
+    cel_device.Quantity,
+    cel_device.Version,
+    addresses.Address,
+    addresses.Cidr,
+    urls.Url,
+    named_formats.Format,
+)
 
 _PIECE = re.compile(r"\\([xX][0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|[0-3][0-7]{2}|.)|[^\\]+", re.DOTALL)
 
@@ -61,7 +70,7 @@ def arithmetic(sign: str, a: Run, b: Run) -> Run:
             return _calculated(sign, left, other)
         if sign == "+" and type(left) is type(other) and isinstance(left, (str, bytes, list)):
             cel_device.check_size(len(left) + len(other))
-            return left + other
+            return cel_device.made(device, left + other)
         timed = all(isinstance(each, (cel_device.Duration, cel_device.Timestamp)) for each in (left, other))
         if timed and sign in "+-" and (total := times.added(1 if sign == "+" else -1, left, other)):
             return total
@@ -76,7 +85,7 @@ def _calculated(sign: str, a: Any, b: Any) -> Any:
         if not b:
             raise CelError("division by zero")
         quotient = abs(a) // abs(b) * (1 if (a < 0) is (b < 0) else -1)
-        value = quotient if sign == "/" else a - quotient * b
+        value = quotient if sign == "/" else a - cel_device.integer(quotient, type(a)) * b
     elif sign == "%":
         raise CelError("no '%' between fractions")
     elif sign == "/":
@@ -91,11 +100,23 @@ def negative(run: Run) -> Run:
 
     def negate(device: Device) -> Any:
         value = run(device)
+        if isinstance(value, cel_device.Duration):
+            return cel_device.Duration(cel_device.integer(-value.ns))
         if type(value) not in (int, float):
             raise CelError(f"- is for numbers, not for {cel_device.kind_of(value)}")
         return cel_device.integer(-value) if isinstance(value, int) else -value
 
     return negate
+
+
+def costing(steps: int, term: Run) -> Run:
+    """Return a term that counts as some steps each time."""
+
+    def run(device: Device) -> Any:
+        cel_device.spend(device, steps)
+        return term(device)
+
+    return run if steps else term
 
 
 def logic(terms: Sequence[Run], decisive: bool) -> Run:
@@ -133,7 +154,7 @@ def relation(sign: str, a: Run, b: Run) -> Run:
 
 def _equal(device: Device, a: Any, b: Any, is_strict: bool) -> bool:
     """Return whether two values are the same. To Kubernetes, ``version == 'text'`` is an error, and ``!=`` is true."""
-    for kind in (cel_device.Quantity, cel_device.Version) if is_strict else ():
+    for kind in _EQUAL_TO_THEIR_LIKE if is_strict else ():
         if isinstance(a, kind) and not isinstance(b, kind) and b is not None:
             raise CelError(f"no '==' between {cel_device.kind_of(a)} and {cel_device.kind_of(b)}")
     if isinstance(b, (list, dict, cel_device.Optional)):
@@ -197,21 +218,28 @@ def _item(device: Device, value: Any, key: Any) -> Any:
         return value[key] if cel_device.holds(key, value) else {}
     if isinstance(value, list):
         if not _is_index(key, value):
-            raise CelError(f"a list of {len(value)} has no item {key!r}")
+            raise CelError(f"a list of {len(value)} has no item {_shown(key)}")
         return value[int(key)]
     if not isinstance(value, dict):
-        raise CelError(f"{key!r}: only attributes and capacities have members here")
+        raise CelError(f"{_shown(key)}: only attributes and capacities have members here")
     if isinstance(value, cel_device.Map):
         if not cel_device.holds(key, value):
-            raise cel_device.MissingField(f"the map has no key {key!r}")
+            raise cel_device.MissingField(f"the map has no key {_shown(key)}")
         return value[key]
     if not cel_device.holds(key, value):
         raise cel_device.MissingField(f"device {device.name} has no attribute or capacity {key}")
     return cel_device.known(device, value[key], key)
 
 
+def _shown(key: Any) -> str:
+    """Return a key for a message. Written out, a list that holds another one often would have no end."""
+    return repr(key) if isinstance(key, (str, int, float)) else f"({cel_device.kind_of(key)})"
+
+
 def _is_index(key: Any, values: list[Any]) -> bool:
-    return type(key) in cel_device.NUMBERS and 0 <= key < len(values) and key == int(key)
+    if type(key) not in cel_device.NUMBERS or key % 1:
+        raise CelError(f"{_shown(key)} is no index of a list")
+    return bool(0 <= key < len(values))
 
 
 def optional(of: Run, name: str) -> Run:
@@ -229,8 +257,8 @@ def _optional(device: Device, value: Any, key: Any) -> cel_device.Optional:
         return _optional(device, value.content[0], key) if value.content else value
     if isinstance(value, list):
         return cel_device.Optional((value[int(key)],) if _is_index(key, value) else ())
-    if not isinstance(value, dict):
-        raise CelError(f"?{key}: only attributes and capacities have members here")
+    if not isinstance(cel_device.readable(value), dict):
+        return cel_device.Optional()
     there = cel_device.holds(key, value) or isinstance(value, cel_device.Domains)
     return cel_device.Optional((_item(device, value, key),) if there else ())
 
@@ -267,14 +295,20 @@ def call(of: Run, name: str, arguments: list[Run]) -> Run:
 
     def run(device: Device) -> Any:
         receiver, *others = _arguments(device, name, [of, *arguments])
-        return cel_methods.call(receiver, name, others)
+        return cel_device.made(device, cel_methods.call(receiver, name, others, _counter(device)))
 
     return run
 
 
 def function(name: str, arguments: list[Run]) -> Run:
     """Return ``name(arguments)``."""
-    return lambda device: cel_methods.function(name, _arguments(device, name, arguments))
+    if name == "matches" and arguments:
+        return call(arguments[0], name, arguments[1:])
+    return lambda device: cel_device.made(device, cel_methods.function(name, _arguments(device, name, arguments)))
+
+
+def _counter(device: Device) -> Callable[[int], None]:
+    return lambda work: cel_device.spend(device, work // cel_device.ITEMS_PER_STEP)
 
 
 def _arguments(device: Device, name: str, terms: list[Run]) -> list[Any]:
@@ -282,9 +316,7 @@ def _arguments(device: Device, name: str, terms: list[Run]) -> list[Any]:
     values = [term(device) for term in terms]
     if name in cel_methods.PAIRWISE and values and isinstance(other := values[:2][-1], (str, list)):
         cel_device.weigh(device, values[:1], len(other) or 1)
-    elif name == "lists.range" and values and type(values[0]) is int:
-        cel_device.spend(device, max(0, min(values[0], cel_device.MAX_SIZE)) // cel_device.ITEMS_PER_STEP)
-    elif name != "size":
+    if name != "size":
         cel_device.weigh(device, values)
     return values
 
@@ -307,12 +339,9 @@ def _has(argument: Run, device: Device) -> bool:
         return True
     of, key = argument.of(device), argument.key(device)
     try:
-        value = _item(device, of, key)
+        return bool(_optional(device, of, key).content)
     except cel_device.IdentityRead:
         return True
-    except cel_device.MissingField:
-        return False
-    return bool(value.content) if isinstance(of, cel_device.Optional) else True
 
 
 def whole_device(device: Device) -> cel_device.Map:

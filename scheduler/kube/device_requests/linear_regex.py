@@ -20,7 +20,12 @@ MAX_REPEAT = 1000
 MAX_WORK = 1_000_000
 """Steps that are taken for one text. A search for all matches may read the rest of the text again after each."""
 
+MAX_LENGTH = 10 * 1024
+"""Characters of a pattern. A selector can put together a longer one than it can spell."""
+
 Suits = Callable[[str], bool]
+Count = Callable[[int], None]
+"""Is told how many steps a search has written and taken, also where it fails."""
 
 
 class PatternError(ValueError):
@@ -63,12 +68,13 @@ NAMED: dict[str, Suits] = {
 
 _CATEGORY = re.compile("C[cfnos]?|L[lmotu]?|M[cen]?|N[dlo]?|P[cdefios]?|S[ckmo]?|Z[lps]?")
 _CODE = re.compile(r"x([0-9A-Fa-f]{2})|x\{0*([0-9A-Fa-f]{1,5}|10[0-9A-Fa-f]{4})\}|(0[0-7]{0,2}|[1-7][0-7]{1,2})")
+_COUNTED = re.compile(r"\{(0|[1-9][0-9]*)(?:(,)(0|[1-9][0-9]*)?)?\}")
 _GROUP = re.compile(r"\?(?:P?<\w+>|([imsU]*)(?:-([imsU]+))?([:)]))")
 _PROPERTY = re.compile(r"([pP])(?:\{(\^?)([^}]*)\}|(\w))")
 _QUOTED = re.compile(r"\\Q(.*?)(?:\\E|\Z)|\\.", re.DOTALL)
 
 
-def search(pattern: str, text: str) -> bool:
+def search(pattern: str, text: str, count: Count | None = None) -> bool:
     """Return whether a text has a match.
 
     Raises
@@ -80,10 +86,10 @@ def search(pattern: str, text: str) -> bool:
     >>> search("^(H|A)100(-[0-9]+GB)?$", "H100-80GB"), search("(a+)+$", "a" * 60 + "b")
     (True, False)
     """
-    return bool(find_all(pattern, text, 1))
+    return bool(find_all(pattern, text, 1, count))
 
 
-def find_all(pattern: str, text: str, most: int = -1) -> list[str]:
+def find_all(pattern: str, text: str, most: int = -1, count: Count | None = None) -> list[str]:
     """Return the first matches that do not overlap, all if `most` is negative. An empty one right after another is none.
 
     Raises
@@ -95,14 +101,13 @@ def find_all(pattern: str, text: str, most: int = -1) -> list[str]:
     >>> find_all("[0-9]+", "H100-80GB"), find_all("a*?b|a", "aaba"), find_all("a*", "baac")
     (['100', '80'], ['aab', 'a'], ['', 'aa', ''])
     """
-    matcher, at, end = _Matcher(_compiled(pattern), text), 0, -1
-    matches: list[str] = []
-    while len(matches) != most and at <= len(text) and (span := matcher.first(at)):
-        if span[1] != end:
-            matches.append(text[span[0] : span[1]])
-        end = span[1]
-        at = end + (end == at)
-    return matches
+    matcher = None
+    try:
+        matcher = _Matcher(_compiled(pattern), text)
+        return matcher.matches(most)
+    finally:
+        if count is not None:
+            count(len(matcher.program) + matcher.work if matcher else MAX_STEPS)
 
 
 @dataclass(slots=True)
@@ -112,6 +117,17 @@ class _Matcher:
     program: list[_Step]
     text: str
     work: int = 0
+
+    def matches(self, most: int) -> list[str]:
+        """Return what `find_all` does."""
+        matches: list[str] = []
+        at, end = 0, -1
+        while len(matches) != most and at <= len(self.text) and (span := self.first(at)):
+            if span[1] != end:
+                matches.append(self.text[span[0] : span[1]])
+            end = span[1]
+            at = end + (end == at)
+        return matches
 
     def first(self, start: int) -> tuple[int, int] | None:
         """Return where the preferred one of the leftmost matches from some place on begins and ends."""
@@ -160,8 +176,10 @@ def _holds(place: str, text: str, at: int) -> bool:
     return border is (place == "b")
 
 
-@lru_cache(maxsize=256)
+@lru_cache(maxsize=32)  # one may take megabytes
 def _compiled(pattern: str) -> list[_Step]:
+    if len(pattern) > MAX_LENGTH:
+        raise PatternError(f"Muster reads no pattern of more than {MAX_LENGTH} characters")
     parser = _Parser(_QUOTED.sub(lambda match: match[0] if match[1] is None else re.escape(match[1]), pattern))
     emit = parser.either()
     if parser.peek():
@@ -215,13 +233,13 @@ class _Parser:
 
     def repeated(self, part: _Emit) -> _Emit:
         """Read the repetition after a part."""
-        counted = re.compile(r"\{(\d{1,4})(?:(,)(\d{0,4}))?\}").match(self.text, self.at)
+        counted = _COUNTED.match(self.text, self.at)
         if self.peek() not in ("*", "+", "?") and not counted:
             return part
         if counted:
             self.at = counted.end()
-            least = int(counted[1])
-            most = (int(counted[3]) if counted[3] else None) if counted[2] else least
+            least = int(counted[1][:5])
+            most = (int(counted[3][:5]) if counted[3] else None) if counted[2] else least
             if max(least, most or 0) > MAX_REPEAT or (most is not None and most < least):
                 raise PatternError(f"bad repetition {counted[0]}")
         else:
@@ -235,6 +253,8 @@ class _Parser:
         return _nothing if most == 0 else lambda program: _repeat(program, part, least, most, lazy)
 
     def atom(self) -> _Emit:
+        if counted := self.read(_COUNTED):
+            raise PatternError(f"nothing to repeat is before {counted[0]}")
         char = self.take()
         if char == "(":
             return self.group()
@@ -291,7 +311,8 @@ class _Parser:
         while not parts or self.peek() != "]":
             parts.append(self.class_part())
         self.at += 1
-        return lambda char: any(part(char) for part in parts) is not negated
+        # Each step of a repetition asks about the same character, and a class may have thousands of parts.
+        return lru_cache(maxsize=1)(lambda char: any(part(char) for part in parts) is not negated)
 
     def class_part(self) -> Suits:
         if named := self.read(re.compile(r"\[:(\^?)(\w+):\]")):
@@ -317,7 +338,7 @@ class _Parser:
         escaped = self.take()
         if escaped in ESCAPES:
             return ESCAPES[escaped]
-        if escaped.isalnum():
+        if escaped.isalnum() or not escaped.isascii():
             raise PatternError(f"\\{escaped} is not understood")
         return escaped
 

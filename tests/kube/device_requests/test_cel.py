@@ -1,12 +1,16 @@
 """What expressions in CEL say, and that what is not understood is refused."""
 
+import contextlib
+import itertools
+import random
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from hypothesis import given, strategies
 
-from scheduler.kube.device_requests import cel, cel_device
+from scheduler.kube.device_requests import cel, cel_device, cel_macros, cel_methods
 from scheduler.kube.objects import resource_slices
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
@@ -145,7 +149,7 @@ REFUSED = [
     ("lists.range(5000).distinct().size() > 0", "Muster ends a selector"),
     ("'%.999999999f'.format([1.0]) == ''", "longer than"),
     ("'a'.matches('(((){1000}){1000}){1000}')", "more than 5000 steps"),
-    ("'" + "a" * 5000 + "'.findAll('a*b|a').size() > 0", "Muster ends a search"),
+    ("'" + "a" * 5000 + "'.findAll('a*b|a').size() > 0", "Muster ends a selector"),
     (f"{OURS}.exists(name, value, value == 'a')", "uuid tells apart"),
     (f"{OURS}.nothing == 1 || {OURS}.uuid == 'a'", "uuid tells apart"),
     (f"{OURS} == {OURS}", "tells apart"),
@@ -159,13 +163,13 @@ REFUSED = [
     (f"{OURS}.nothing == 1", "device gpu-2 has no attribute or capacity nothing"),
     (f"{OURS}.uuid == 'a'", "uuid tells apart"),
     (f"{OURS}.?uuid.orValue('') == 'a'", "uuid tells apart"),
-    (f"has({OURS}.type.x)", "only attributes and capacities have members"),
+    (f"{OURS}.type.x == 1", "only attributes and capacities have members"),
     ("has(device.nothing)", "device.nothing is not understood"),
     ("(" * 50 + "true" + ")" * 50, "nested deeper"),
     (OURS + ".type" * 33, "members in a row"),
     ("1" + " == 1" * 33, "comparisons in a row"),
     ("device.attributes[[1]].x == 1", "names of attributes are strings, not a list"),
-    (f"{OURS}[1] == 1", "names of attributes are strings, not an integer"),
+    (f"{OURS}[1] == 1", "has no attribute or capacity 1"),
     (f"[1] in {OURS}", "names of attributes are strings, not a list"),
     (f"{OURS}.nothing == 1 || false", "no attribute or capacity nothing"),
     (f"{OURS}.nothing == 1 && true && {OURS}.type == 'gpu'", "no attribute or capacity nothing"),
@@ -178,6 +182,41 @@ REFUSED = [
 def test_refused(text: str, problem: str) -> None:
     with pytest.raises(cel_device.CelError, match=problem):
         cel.compile_expression(text).holds(cel_device.device("gpu.muster.dev", ENTRY))
+
+
+def looped(term: str, macro: str = "exists") -> str:
+    """Return 10,000 turns of a term."""
+    return f"[0,1,2,3,4,5,6,7,8,9].{macro}(i, " * 4 + term + ")" * 4
+
+
+def doubled(term: str) -> str:
+    """Return a term in which ``a`` is a list of a billion lists, if it is written out."""
+    return "cel.bind(a, [1], " + "cel.bind(a, [a, a], " * 30 + term + ")" * 31
+
+
+COSTLY = {
+    "constants": (looped("[" + "0," * 1800 + "i].size() == 0"), "ends a selector"),
+    "sums of lists": (f"cel.bind(l, lists.range(2000), {looped('l + l', 'map')}.size() > 0)", "ends a selector"),
+    "long results": (looped("'%.9999f'.format([1.0])", "map") + ".size() > 0", "ends a selector"),
+    "short patterns": (looped("''.matches('(a?){999}b')"), "ends a selector"),
+    "the function matches": (looped("matches('', '(a?){999}b')"), "ends a selector"),
+    "patterns that fail": (looped("''.matches('(abcdef){1000}')"), "ends a selector"),
+    "wide classes": (f"'{'b' * 300}'.matches('[{'a' * 2000}b]{{300}}c') || 1 / 0 == 1", "division by zero"),
+    "long patterns": (f"cel.bind(p, '{'a' * 6000}', ''.matches('[' + p + p + ']'))", "characters"),
+    "an index in a message": (doubled(f"[1][true ? a : {OURS}.index] == 1"), r"\(a list\) is no index"),
+    "a key in a message": (doubled(f"{{'a': 1}}[true ? a : {OURS}.type] == 1"), r"no key \(a list\)"),
+    "a member in a message": (doubled(f"{OURS}.index[a] == 1"), r"\(a list\): only"),
+    "slashes in a comment": ("true " + "/" * 80 + "\n$", "is not understood"),
+}
+"""Little text for much work. The API server's estimate of costs lets such selectors pass."""
+
+
+@pytest.mark.parametrize("name", COSTLY)
+def test_no_selector_takes_long(name: str) -> None:
+    (text, problem), begin = COSTLY[name], time.process_time()
+    with pytest.raises(cel_device.CelError, match=problem):
+        cel.compile_expression(text).holds(cel_device.device("gpu.muster.dev", ENTRY))
+    assert time.process_time() - begin < 3
 
 
 PIECES = [
@@ -211,6 +250,54 @@ def test_any_text_is_answered_or_refused(pieces: list[str]) -> None:
     except cel_device.CelError:
         pass
     assert time.process_time() - begin < 1
+
+
+VALUES = [
+    *("0", "1", "2", "-1", "9223372036854775807", "1u", "1.5", "1e308", "double('NaN')", "true", "null", "b'\\xff'"),
+    *("''", "'a'", "'1'", "'é,a'", "'(a|b)*'", "'%s %d'", "'1.5Gi'", "'1.2.3'", "'1h'", "'UTC'", "'-23:59'", "'uuid'"),
+    *("'::1'", "'10.0.0.0/8'", "'https://a:1/b?c=d'", "'0001-01-01T00:00:00Z'", "[]", "[2, 1]", "['a', 'b']", "[[1]]"),
+    *("[optional.none()]", "{'a': 1}", "optional.of(1)", "optional.none()", "quantity('1')", "quantity('1e999')"),
+    *("semver('1.2.3')", "duration('1h')", "timestamp(0)", "ip('::1')", "cidr('10.0.0.0/8')", "url('/a?b')"),
+    *("format.uuid()", "type(1)", "device", OURS, f"{OURS}.uuid", "format.uri().validate('').value()"),
+]
+FORMS = [f"({{}} {sign} {{}})" for sign in ("+", "-", "*", "/", "%", "<", "==", "in", "||")]
+FORMS += ["(-{})", "({})[{}]", "({})[?{}]", "has(({}).a)", "[{}, ?{}]", "{{{}: {}}}", "({}).orValue({})"]
+
+
+def calls() -> Iterator[tuple[str, str]]:
+    """Yield each function, method and macro by name, with each form of its call."""
+    tables = [("({}).", methods) for _, methods in cel_methods.METHODS]
+    for receiver, table in [("", cel_methods.FUNCTIONS), *tables]:
+        for name, (counts, _) in table.items():
+            for count in (counts,) if isinstance(counts, int) else counts:
+                yield receiver + name, f"{receiver}{name}({', '.join(['{}'] * count)})"
+    for name, (_, counts, _) in cel_macros.MACROS.items():
+        for count in counts:
+            yield name, f"({{}}).{name}({', '.join('xy'[:count])}, [x, {{}}][1])"
+
+
+def test_each_function_answers_or_refuses_any_values() -> None:
+    """Values of all types go into all functions, and what they give goes into others."""
+    draw, device = random.Random(1), cel_device.device("gpu.muster.dev", ENTRY)
+    made: list[str] = []
+    answered = set()
+    every = [*calls(), *((form, form) for form in FORMS)]
+
+    def attempt(name: str, text: str) -> None:
+        with contextlib.suppress(cel_device.CelError):
+            assert cel.compile_expression(f"[{text}].size() == 1").holds(device), text
+            answered.add(name)
+            made.append(text)
+
+    for name, form in every:
+        for first, _ in itertools.product(VALUES, range(2)):
+            attempt(name, form.format(first, *draw.choices(VALUES, k=3)))
+        for values in itertools.product(VALUES, repeat=min(form.count("{}"), 2)):
+            if name not in answered:
+                attempt(name, form.format(*values, "'a'" if "replace" in name else "1", "1"))
+    assert answered == {name for name, _ in every}
+    for name, form in draw.choices(every, k=3000):
+        attempt(name, form.format(*draw.choices(made, k=4)))
 
 
 def test_reads_are_noted() -> None:

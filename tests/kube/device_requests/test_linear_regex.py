@@ -42,6 +42,11 @@ def test_no_pattern_takes_long(pattern: str) -> None:
     assert time.process_time() - begin < 1
 
 
+def test_a_search_that_reads_the_text_again_and_again_is_ended() -> None:
+    with pytest.raises(linear_regex.PatternError, match="ends a search"):
+        linear_regex.find_all("a*b|a", "a" * 5000)
+
+
 @pytest.mark.parametrize("pattern", ["(", "a)", "*a", "[a", "a{2,1}", "\\q", "(?x)a", "a{1001}", "[b-a]"])
 def test_what_is_no_pattern_is_refused(pattern: str) -> None:
     with pytest.raises(linear_regex.PatternError):

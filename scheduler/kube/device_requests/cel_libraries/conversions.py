@@ -65,6 +65,8 @@ def to_int(value: Any) -> int:
     """Return ``int(value)``."""
     if isinstance(value, (Duration, Timestamp)):
         return value.ns if isinstance(value, Duration) else value.ns // times.SECOND
+    if isinstance(value, float) and value <= -(1 << 63):
+        raise CelError(f"{value} does not fit into 64 bits")
     if type(value) in cel_device.NUMBERS or (isinstance(value, str) and re.fullmatch("[-+]?[0-9]+", value)):
         return cel_device.integer(int(value))
     raise _impossible(value, "int")
@@ -81,7 +83,7 @@ def to_double(value: Any) -> float:
     """Return ``double(value)``."""
     if type(value) in cel_device.NUMBERS:
         return float(value)
-    if isinstance(value, str) and re.fullmatch("[-+.A-Za-z0-9]+", value):
+    if isinstance(value, str) and re.fullmatch("(?![-+][nN])[-+._A-Za-z0-9]+", value):
         number = float.fromhex(value) if "p" in value.lower() and "0x" in value.lower() else float(value)
         if not math.isinf(number) or "inf" in value.lower():
             return number

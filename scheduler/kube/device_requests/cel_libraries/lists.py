@@ -38,10 +38,9 @@ def sorted_by(values: list[Any], keys: list[Any]) -> list[Any]:
     """Return values in the order of their keys, which have one type."""
     if len(set(map(type, keys))) > 1:
         raise CelError("what is sorted has to be of one type")
-    for key in keys[:1]:
-        cel_device.compare(key, key)  # a single value needs an order too
-    rank = functools.cmp_to_key(cel_device.compare)
-    return [values[at] for at in sorted(range(len(keys)), key=lambda at: rank(keys[at]))]
+    for key in keys:
+        cel_device.compare(key, key)  # each needs an order
+    return [values[at] for at in sorted(range(len(keys)), key=keys.__getitem__)]
 
 
 def unwrapped(values: Any) -> list[Any]:
@@ -73,6 +72,7 @@ def _extreme(pick: Callable[..., Any]) -> cel_device.Function:
     def run(values: list[Any]) -> Any:
         if not values:
             raise CelError("the list is empty")
+        cel_device.compare(values[0], values[0])  # a single value needs an order too
         return pick(values, key=functools.cmp_to_key(cel_device.compare))
 
     return 0, run

@@ -26,7 +26,7 @@ _UPPER = str.maketrans(string.ascii_lowercase, string.ascii_uppercase)
 
 def _text(answer: Callable[..., Any], counts: cel_device.Counts = 1) -> cel_device.Function:
     """Return a method whose first argument is a string."""
-    return counts, lambda text, other, *more: answer(text, cel_device.string(other), *more)
+    return counts, lambda text, other, *more, **named: answer(text, cel_device.string(other), *more, **named)
 
 
 def _part(text: str, start: int, end: int | None = None) -> str:
@@ -57,11 +57,14 @@ def _index(text: str, part: str, start: int = 0) -> int:
 
 
 def _last_index(text: str, part: str, start: int | None = None) -> int:
-    if start is None:
-        return text.rfind(part)
-    if start < 0:
-        raise CelError(f"a text has no index {start}")
-    return -1 if part and start >= len(text) else text.rfind(part, 0, start + len(part))
+    if start is not None:
+        if start < 0:
+            raise CelError(f"a text has no index {start}")
+        if part and start >= len(text):
+            return -1
+        text = text[: start + len(part)]
+    behind = text[::-1].find(part[::-1])  # rfind may take time in the product of the two lengths
+    return -1 if behind < 0 else len(text) - len(part) - behind
 
 
 def quote(text: Any) -> str:
@@ -149,9 +152,6 @@ METHODS: dict[str, cel_device.Function] = {
     "startsWith": _text(str.startswith),
     "endsWith": _text(str.endswith),
     "contains": _text(lambda text, part: part in text),
-    "matches": _text(lambda text, pattern: linear_regex.search(pattern, text)),
-    "find": _text(lambda text, pattern: "".join(linear_regex.find_all(pattern, text, 1))),
-    "findAll": _text(lambda text, pattern, most=-1: linear_regex.find_all(pattern, text, most), (1, 2)),
     "lowerAscii": (0, lambda text: text.translate(_LOWER)),
     "upperAscii": (0, lambda text: text.translate(_UPPER)),
     "trim": (0, lambda text: text.strip(SPACES)),
@@ -163,3 +163,12 @@ METHODS: dict[str, cel_device.Function] = {
     "substring": ((1, 2), _part),
     "format": (1, lambda text, values: formatted(text, cel_device.listed(values))),
 }
+
+SEARCHES: dict[str, cel_device.Function] = {
+    "matches": _text(lambda text, pattern, count: linear_regex.search(pattern, text, count)),
+    "find": _text(lambda text, pattern, count: "".join(linear_regex.find_all(pattern, text, 1, count))),
+    "findAll": _text(
+        lambda text, pattern, most=-1, *, count: linear_regex.find_all(pattern, text, most, count), (1, 2)
+    ),
+}
+"""Their work does not show in their arguments: a short pattern may repeat a part a thousand times."""

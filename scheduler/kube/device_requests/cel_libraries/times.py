@@ -23,7 +23,7 @@ FIRST_S, LAST_S = -62_135_596_800, 253_402_300_799
 """Of the years 1 and 9999."""
 
 _PART = re.compile(rf"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)({'|'.join(UNITS)})")
-_MOMENT = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:[.,](\d+))?(Z|[-+]\d\d:\d\d)", re.ASCII)
+_MOMENT = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:[.,](\d+))?(Z|[-+]\d\d:[0-5]\d)", re.ASCII)
 
 
 def duration(value: Any) -> Duration:
@@ -112,6 +112,11 @@ def _whole(unit: str) -> cel_device.Function:
     return 0, lambda value: int(Fraction(value.ns, UNITS[unit]))
 
 
+def _milliseconds(value: Timestamp, zone: str = "") -> int:
+    _zone(zone)  # no zone changes them, but an unknown one is an error
+    return value.ns % SECOND // UNITS["ms"]
+
+
 OF_DURATIONS = {"getHours": _whole("h"), "getMinutes": _whole("m"), "getSeconds": _whole("s")}
 OF_DURATIONS["getMilliseconds"] = _whole("ms")
 
@@ -125,5 +130,5 @@ OF_TIMESTAMPS: dict[str, cel_device.Function] = {
     "getHours": _field(lambda moment: moment.hour),
     "getMinutes": _field(lambda moment: moment.minute),
     "getSeconds": _field(lambda moment: moment.second),
-    "getMilliseconds": ((0, 1), lambda value, zone="": value.ns % SECOND // UNITS["ms"]),
+    "getMilliseconds": ((0, 1), _milliseconds),
 }
