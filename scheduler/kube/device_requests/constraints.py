@@ -1,17 +1,18 @@
 """Constraints of claims: devices that agree, or differ, in an attribute.
 
 Where every choice that a plan can make fulfils a constraint, nothing is left to do. Otherwise the plan chooses devices that
-fulfil it, by the attributes that the engine knows.
+fulfil it, by the attributes that the engine knows. A constraint on only some GPUs of a pod is left to `gpu_layouts`.
 """
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from scheduler.kube.device_requests import cel_device, device_catalog, needs
 from scheduler.kube.objects import claims, device_classes, node_devices, resource_slices
 from scheduler.model import reasons, requests
+from scheduler.model.devices import WHOLE_GPU_MILLI
 
 Values = list[Any]
 
@@ -20,6 +21,25 @@ PLANNED = {"pcieRoot": "pcie_root", "numaNode": "numa", "productName": "model", 
 
 Devices = tuple[str, bool, int, int]
 """Attribute, whether devices differ in it, and the numbers of GPUs and NICs that it is about."""
+
+
+@dataclass(frozen=True, slots=True)
+class Narrowing:
+    """A constraint that not every choice of devices fulfils, with the needs that it is about."""
+
+    claim: str
+    constraint: Mapping[str, Any]
+    concerned: tuple[needs.Need, ...]
+
+    @property
+    def attribute(self) -> str:
+        """Return the published name of the attribute."""
+        return _attribute(self.constraint)
+
+    @property
+    def distinct(self) -> bool:
+        """Return whether the devices have to differ in it."""
+        return bool(self.constraint.get("distinctAttribute"))
 
 
 def check(name: str, spec: claims.Spec, wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> None:
@@ -40,14 +60,12 @@ def of(
     Raises
     ------
     RequestError
-        A constraint is about an attribute that plans do not know, or about some of the pod's devices only.
+        A constraint is about an attribute that plans do not know, or about some of the pod's NICs or partitions only.
     """
+    every = _narrowing(specs, wanted, catalog)
+    apart = _apart(every, wanted)
     sets = Counter(
-        _devices(name, constraint, concerned, catalog)
-        for name, spec in specs.items()
-        for constraint in spec.constraints
-        for concerned in ([need for need in wanted if need.claim == name and concerns(constraint, need.request)],)
-        if not _always(constraint, concerned, catalog)
+        _devices(each.claim, each.constraint, each.concerned, catalog) for each in every if each not in apart
     )
     gpus = sum(need.count for need in wanted if need.kind in ("gpu", "mig"))
     nics = sum(need.count for need in wanted if need.kind == "nic")
@@ -69,6 +87,55 @@ def of(
             requests.DeviceConstraint(attribute, distinct, some_gpus > 0, some_nics > 0, count)
             for (attribute, distinct, some_gpus, some_nics), count in sets.items()
         )
+    )
+
+
+def for_layouts(
+    specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
+) -> list[Narrowing]:
+    """Return the constraints that `of` leaves out: a layout has to say which GPUs suit for each request."""
+    return _apart(_narrowing(specs, wanted, catalog), wanted)
+
+
+def _narrowing(
+    specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
+) -> list[Narrowing]:
+    return [
+        Narrowing(name, constraint, concerned)
+        for name, spec in specs.items()
+        for constraint in spec.constraints
+        for concerned in (tuple(need for need in wanted if need.claim == name and concerns(constraint, need.request)),)
+        if not _always(constraint, concerned, catalog)
+    ]
+
+
+def _apart(every: Sequence[Narrowing], wanted: Sequence[needs.Need]) -> list[Narrowing]:
+    """Return those on GPUs alone that the engine can't keep to, where any is about only some GPUs of the pod."""
+    gpus = [need for need in wanted if need.kind in ("gpu", "mig")]
+    if any(need.kind == "mig" or not need.claim for need in gpus):
+        return []
+    own = [
+        each
+        for each in every
+        if each.attribute.rpartition("/")[2] in PLANNED and all(need.kind == "gpu" for need in each.concerned)
+    ]
+    some = [each for each in own if len(each.concerned) < len(gpus)]
+    if not some or (len(some) == len(every) and _are_equal_sets(some, gpus)):
+        return []
+    return [each for each in own if each.distinct or each in some]
+
+
+def _are_equal_sets(some: Sequence[Narrowing], gpus: Sequence[needs.Need]) -> bool:
+    """Return whether constraints deal whole GPUs that are alike to equal sets, the same ones for each attribute."""
+    sets = {each.concerned for each in some}
+    return (
+        not any(each.distinct for each in some)
+        and {(need.milli, need.models, need.closed) for need in gpus}
+        == {(WHOLE_GPU_MILLI, gpus[0].models, gpus[0].closed)}
+        and Counter(need for concerned in sets for need in concerned) == Counter(gpus)
+        and len({sum(need.count for need in concerned) for concerned in sets}) == 1
+        and len(some) == len({(each.attribute, each.concerned) for each in some})
+        and set(Counter(each.attribute for each in some).values()) == {len(sets)}
     )
 
 

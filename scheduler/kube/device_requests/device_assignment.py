@@ -244,6 +244,8 @@ def _matched(
         device = node.shape.devices.get(name)
         if device is None or (gpu_layouts.is_shared(load) and not device.seen.multiple):
             return False
+        if name in gpu_layouts.closed_on(load, node.own.topology.name):
+            return False
         able = (need for need in load if need.models is None or device.sort in need.models)
         return sum(_selected(need, device.seen, node.own) for need in able) == len(load)
 

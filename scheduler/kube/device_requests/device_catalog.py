@@ -174,6 +174,8 @@ class Catalog:
         The same of `claim_drivers`.
     shares : dict of (DeviceFilter, milli) to dict of model to milli
         The same of how large a share of each GPU model is.
+    groups : dict of attribute to dict of node to tuple of frozenset of str
+        The same of which GPUs agree in an attribute.
     """
 
     shapes: tuple[Shape, ...]
@@ -187,6 +189,7 @@ class Catalog:
     _matches: dict[DeviceFilter, Match] = field(default_factory=dict)
     supplies: dict[Key, object] = field(default_factory=dict)
     shares: dict[tuple[DeviceFilter, int], dict[str, int]] = field(default_factory=dict)
+    groups: dict[str, dict[str, tuple[frozenset[str], ...]]] = field(default_factory=dict)
 
     def shape(self, machine: node_devices.NodeDevices) -> Shape | None:
         """Return the shape of a machine, None for one that publishes nothing."""

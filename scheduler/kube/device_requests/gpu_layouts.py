@@ -2,15 +2,32 @@
 
 As in Kubernetes, the devices of one request differ, and shares of different requests may be of one GPU. A plan holds the same
 part of each GPU of a pod, which is what the pod takes of the fullest.
+
+A constraint on only some GPUs makes several layouts of one. The GPUs of each node are numbered in groups that agree in the
+attribute, and each layout keeps the concerned GPUs to other groups.
 """
 
+import itertools
 from collections import Counter
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 
 from scheduler.kube.device_requests import constraints, device_catalog, needs
-from scheduler.kube.objects import claims
-from scheduler.model import devices, requests
+from scheduler.kube.objects import claims, resource_slices
+from scheduler.model import devices, node_admission, requests
+from scheduler.placement.feasibility import matchings
+
+MAX_WAYS = 32
+"""Layouts that are kept of those which fulfil constraints."""
+
+MAX_TRIED = 1024
+"""Ways to fulfil constraints that are looked at for one layout."""
+
+Groups = dict[str, tuple[frozenset[str], ...]]
+"""By node its GPUs that agree in an attribute, group by group."""
+
+Way = tuple[tuple[int, str, range], ...]
+"""For some loads, by their place: an attribute, and the numbers of its groups from which the GPU may be."""
 
 Load = tuple[needs.Need, ...]
 """The requests that have one GPU, or a share of it each."""
@@ -46,7 +63,8 @@ def of(
     if total < 2 or any(need.kind == "mig" or not need.claim for need in gpus):
         return ()
     common = _have_a_model(gpus)
-    differ = not common or len({_closed((need,)) for need in gpus}) > 1
+    rules = constraints.for_layouts(specs, wanted, catalog)
+    differ = bool(rules) or not common or len({_closed((need,)) for need in gpus}) > 1
     if not (differ or is_shared(gpus)) or not (common or _meet(gpus, catalog)):
         return ()
     kept: list[Layout] = []
@@ -54,7 +72,95 @@ def of(
         layout = _spread(specs, gpus, count, catalog)
         if layout is not None and (differ or not kept or layout.milli < kept[-1].milli):
             kept.append(layout)
-    return tuple(sorted(kept, key=lambda layout: len(layout.loads) * layout.milli))
+    kept.sort(key=lambda layout: len(layout.loads) * layout.milli)
+    if not (rules and kept):
+        return tuple(kept)
+    ways = ((layout, way) for layout in kept for way in itertools.islice(_ways(layout, rules, catalog), MAX_TRIED))
+    able = itertools.islice((each for each in ways if _fits(*each, catalog)), MAX_WAYS)
+    # One that fits nowhere has the pod wait for such a node, or get its next alternative.
+    chosen = list(able) or [(kept[0], next(_ways(kept[0], rules, catalog)))]
+    return tuple(_narrowed(layout, way, catalog) for layout, way in chosen)
+
+
+def closed_on(load: Load, node: str) -> set[str]:
+    """Return the GPUs of a node that are closed to a load."""
+    own = (name for need in load for name in need.closed if name.startswith(f"{node}/"))
+    return {gpu for name in own for gpu in name.rpartition("/")[2].split(",")}
+
+
+def _ways(layout: Layout, rules: Sequence[constraints.Narrowing], catalog: device_catalog.Catalog) -> Iterator[Way]:
+    """Yield ways to fulfil all constraints; every choice of GPUs that fulfils them suits one."""
+    each = (list(itertools.islice(_ways_of(layout, rule, catalog), MAX_TRIED)) for rule in rules)
+    return (tuple(itertools.chain(*ways)) for ways in itertools.product(*each))
+
+
+def _ways_of(layout: Layout, rule: constraints.Narrowing, catalog: device_catalog.Catalog) -> Iterator[Way]:
+    """Yield the ways of one constraint: each group for GPUs that agree, runs of groups side by side for those that differ."""
+    places = [place for place, load in enumerate(layout.loads) if any(need in rule.concerned for need in load)]
+    most = max(map(len, _groups(rule.attribute, catalog).values()), default=0)
+    if not rule.distinct:
+        for group in range(max(most, 1)):
+            yield tuple((place, rule.attribute, range(group, group + 1)) for place in places)
+        return
+    most = max(most, len(places))
+    for order in _orders(layout, places):
+        for cuts in itertools.combinations(range(1, most), len(places) - 1):
+            runs = itertools.starmap(range, itertools.pairwise((0, *cuts, most)))
+            yield tuple((place, rule.attribute, run) for place, run in zip(order, runs, strict=True))
+
+
+def _orders(layout: Layout, places: Sequence[int]) -> Iterator[tuple[int, ...]]:
+    """Yield the orders of some loads, without those in which only equal ones have swapped."""
+    if not places:
+        yield ()
+    for first in {layout.loads[place]: place for place in reversed(places)}.values():
+        for rest in _orders(layout, [place for place in places if place != first]):
+            yield first, *rest
+
+
+def _groups(attribute: str, catalog: device_catalog.Catalog) -> Groups:
+    if attribute not in catalog.groups:
+        differs = attribute.rpartition("/")[2] in resource_slices.IDENTITIES
+        groups = catalog.groups[attribute] = {}
+        for shape, machines in zip(catalog.shapes, catalog.machines, strict=True):
+            alike: dict[str, set[str]] = {}
+            for own in machines:
+                if differs or not alike:
+                    alike = {}
+                    for name in (name for name, device in shape.devices.items() if device.kind == "gpu"):
+                        alike.setdefault(repr(constraints.value(shape, own, name, attribute)), set()).add(name)
+                groups[own.topology.name] = tuple(map(frozenset, alike.values()))
+    return catalog.groups[attribute]
+
+
+def _outside(groups: Sequence[frozenset[str]], run: range) -> set[str]:
+    return {gpu for number, group in enumerate(groups) if number not in run for gpu in group}
+
+
+def _fits(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> bool:
+    """Return whether an empty node of some shape has GPUs for a way."""
+    for row, (shape, machines) in enumerate(zip(catalog.shapes, catalog.machines, strict=True)):
+        suiting = [
+            set(shape.devices).intersection(*(catalog.match(n.wanted).devices[row] for n in load))
+            for load in layout.loads
+        ]
+        for place, attribute, run in way:
+            suiting[place] -= _outside(_groups(attribute, catalog)[machines[0].topology.name], run)
+        wishes = [[place for place, name in enumerate(shape.devices) if name in names] for names in suiting]
+        if matchings.match(wishes, 1, [1] * len(shape.devices)):
+            return True
+    return False
+
+
+def _narrowed(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> Layout:
+    """Return a layout to whose loads the GPUs outside of their groups are closed."""
+    loads = list(layout.loads)
+    for place, attribute, run in way:
+        others = ((node, _outside(groups, run)) for node, groups in _groups(attribute, catalog).items())
+        closed = (node_admission.gpus_of(node, gpus) for node, gpus in others if gpus)
+        first, *rest = loads[place]
+        loads[place] = (replace(first, closed=(*first.closed, *closed)), *rest)
+    return Layout(tuple(loads))
 
 
 def are_possible(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> bool:

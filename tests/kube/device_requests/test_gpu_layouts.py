@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given, strategies
+from hypothesis import given, settings, strategies
 
 from scheduler.apiserver import paths
 from scheduler.kube.cluster import fleet
-from scheduler.kube.device_requests import device_assignment, pod_requests
+from scheduler.kube.device_requests import constraints, device_assignment, pod_requests
 from scheduler.kube.objects.claims import Spec
 from scheduler.kube.writer import devices_free
 from scheduler.model import claims, gangs, reasons, requests
@@ -264,3 +264,71 @@ async def test_unequal_shares_that_kube_scheduler_has_given_count_as_they_are(tm
         assert not await notes(home, "b")
         await home.create(live.pod("small", claim="small"))
         await home.bound("small")
+
+
+ROOT = "resource.kubernetes.io/pcieRoot"
+FREE = [1000] * 8
+
+
+def ruled(asked: list[dict[str, Any]], *rules: tuple[str, str, str]) -> Spec:
+    """Return a claim; a rule is its kind, its attribute, and the letters of its requests."""
+    written = tuple({f"{kind}Attribute": attribute, "requests": list(names)} for kind, attribute, names in rules)
+    return Spec(spec(*asked).requests, constraints=written)
+
+
+def value(gpu: int, attribute: str) -> object:
+    [shape], [own] = NODE.catalog().shapes, NODE.machines()
+    return constraints.value(shape, own, f"gpu-{gpu}", attribute)
+
+
+def test_two_of_three_gpus_differ_or_agree() -> None:
+    asked = [exactly("a", GPU, 2), exactly("b", GPU, 1)]
+    first, second, _ = gpus(ruled(asked, ("distinct", NUMA, "a")), FREE)
+    assert value(first, NUMA) != value(second, NUMA)
+    assert not gpus(ruled(asked, ("distinct", NUMA, "a")), [1000] * 4 + [0] * 4)
+    *pair, third = gpus(ruled(asked, ("match", NUMA, "a")), [1000, 0, 0, 0, 0, 1000, 0, 1000])
+    assert (sorted(pair), third) == ([5, 7], 0)
+
+
+def test_the_pods_of_a_gang_take_different_groups_of_one_node() -> None:
+    answer = allocated(ruled([exactly("a", GPU, 3), exactly("b", GPU, 1)], ("match", NUMA, "a")), FREE, pods=2)
+    assert not isinstance(answer, reasons.Rejection) and len(answer) == 2
+
+
+def test_shares_keep_to_it_too() -> None:
+    first, second, _ = gpus(ruled([share("a", 250, 2), share("b", 250)], ("distinct", NUMA, "a")), FREE)
+    assert value(first, NUMA) != value(second, NUMA)
+
+
+RULES = strategies.tuples(
+    strategies.sampled_from(["match", "distinct"]),
+    strategies.sampled_from([NUMA, ROOT]),
+    strategies.sampled_from(["a", "b", "ab", "bc", "ac"]),
+)
+
+
+@settings(deadline=None, max_examples=150)
+@given(
+    strategies.lists(strategies.integers(1, 2), min_size=3, max_size=3).filter(lambda counts: sum(counts) < 6),
+    strategies.lists(RULES, min_size=1, max_size=2),
+    strategies.sets(strategies.integers(0, 7), min_size=3, max_size=6),
+    strategies.booleans(),
+)
+def test_a_pod_starts_if_and_only_if_some_choice_fulfils_its_constraints(
+    counts: list[int], rules: list[tuple[str, str, str]], free: set[int], selects: bool
+) -> None:
+    owners = "".join(name * count for name, count in zip("abc", counts, strict=True))
+    values = {attribute: [value(gpu, attribute) for gpu in range(8)] for attribute in (NUMA, ROOT)}
+
+    def fulfils(choice: tuple[int, ...]) -> bool:
+        for kind, attribute, names in rules:
+            own = [values[attribute][gpu] for gpu, owner in zip(choice, owners, strict=True) if owner in names]
+            if len(set(own)) != (1 if kind == "match" else len(own)):
+                return False
+        return not selects or all(values[NUMA][gpu] == 1 for gpu in choice[: counts[0]])
+
+    selectors = {"a": (HIGH,) if selects else ()}
+    asked = [exactly(name, GPU, count, *selectors.get(name, ())) for name, count in zip("abc", counts, strict=True)]
+    chosen = gpus(ruled(asked, *rules), [1000 * (gpu in free) for gpu in range(8)])
+    assert bool(chosen) == any(map(fulfils, itertools.permutations(free, len(owners))))
+    assert not chosen or (fulfils(tuple(chosen)) and free.issuperset(chosen))
