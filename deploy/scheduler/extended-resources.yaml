@@ -1,4 +1,4 @@
-# For a scheduler with --extended-resources: claims that stand for extended resources have templates of their own.
+# The webhook gives pods claims in the place of extended resources. The scheduler makes the templates of these claims.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -1,5 +1,5 @@
 # What the scheduler needs to run. The rest is by choice, see docs/install.md: certificates.yaml (cert-manager),
-# webhook.yaml or webhook-policy.yaml, kueue.yaml, ownership.yaml, extended-resources.yaml.
+# webhook.yaml or webhook-policy.yaml, kueue.yaml, ownership.yaml.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
@@ -7,6 +7,7 @@ resources:
   - quota.yaml
   - crd.yaml
   - rbac.yaml
+  - extended-resources.yaml
   - readers.yaml
   - deployment.yaml
   - service.yaml

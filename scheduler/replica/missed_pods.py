@@ -20,7 +20,8 @@ async def replace(evictor: evictors.Evictor, known: world.World) -> None:
     """Evict such pods for ever, as soon as a later pod shows that the webhook is asked again.
 
     Where none comes, one of them is evicted to see what its next pod is like. Pods of Jobs are spared that, since a Job counts
-    them. A pod without a controller stays, with the Event that says what to do.
+    them. A pod without a controller stays, with the Event that says what to do. None is tried where neither an option
+    nor a pod shows that the cluster has the webhook at all.
     """
     latest = ""
     asking: dict[tuple[str, str], pods.Pod] = {}
@@ -28,9 +29,10 @@ async def replace(evictor: evictors.Evictor, known: world.World) -> None:
 
     def look(pod: pods.Pod) -> None:
         nonlocal latest
-        if pod.owner.uid and any(resource in known.options.claimed for resource, _ in pod.extended):
+        if pod.owner.uid and not pod.node and any(count for _, count in pod.extended):
             asking[pod.namespace, pod.name] = pod
-        elif pod.created > latest and any(names.CLAIM_TEMPLATE.fullmatch(ref.template) for ref in pod.claims):
+        rewritten = pod.created > latest and any(names.CLAIM_TEMPLATE.fullmatch(ref.template) for ref in pod.claims)
+        if rewritten and not ownership.missed(pod, known):
             latest = pod.created
             answered.set()
 
@@ -50,7 +52,7 @@ async def replace(evictor: evictors.Evictor, known: world.World) -> None:
         answered.clear()
         missed = [pod for pod in asking.values() if not pod.gone and ownership.missed(pod, known)]
         sure = [pod for pod in missed if pod.created <= latest]
-        trial = [pod for pod in missed if pod.owner.kind != "Job"][:1]
+        trial = [pod for pod in missed if pod.owner.kind != "Job"][:1] if latest or known.options.claimed else []
         trials = trials + 1 if trial and not sure else 0
         if sure or trial:
             await evictor.evict(sure or trial, "WebhookMissed", evictors.MISSED)

@@ -141,11 +141,8 @@ class Term:
                 keeping = run_time_records.keep(hasty, self.config.namespace, loop)
                 tasks.append(group.create_task(keeping, name="run times"))
                 tasks.append(group.create_task(forecasts.Forecasts(loop).run(), name="forecasts"))
-                if self.config.claimed_resources:
-                    supplying = claim_templates.supply(self.api, self.known)
-                    tasks.append(group.create_task(supplying, name="claim templates"))
-                    replacing = missed_pods.replace(executor.evictor, self.known)
-                    tasks.append(group.create_task(replacing, name="missed pods"))
+                tasks.append(group.create_task(claim_templates.supply(self.api, self.known), name="claim templates"))
+                tasks.append(group.create_task(missed_pods.replace(executor.evictor, self.known), name="missed pods"))
             tasks.append(group.create_task(loop.run(), name="control loop"))
             if self.config.quotas:
                 following = quota_files.follow(Path(self.config.quotas), loop.machine.config.quotas, loop.set_quotas)

@@ -78,6 +78,8 @@ class ClusterLookup(Protocol):
         """Return the extended resources that become claims, with their device classes.
 
         `node` is the one that a pod names itself. What a device plugin gives out there becomes no claim.
+
+        A lookup may have `class_of` too: the class of the claim that any other resource becomes, "" for none.
         """
 
     def limit_ranges(self, namespace: str) -> Sequence[JsonObject]:
@@ -155,8 +157,7 @@ def decided(known: ClusterLookup, body: bytes | bytearray, trace: Trace = untrac
         return review.allowed(asked.uid), AdmissionVerdict()
     patch: tuple[Operation, ...] = ()
     pod, whole = review.pod(asked), functools.partial(review.whole, asked)
-    resources = known.claimed_resources(pod.spec.node_name)
-    if _has_any(pod.spec, resources):
+    if resources := _claimed(known, pod.spec):
         try:
             limited = limit_ranges.named(known.limit_ranges(asked.namespace), pod, resources)
             pod, changed, patch = _with_claims(whole(), resources, limited)
@@ -171,16 +172,20 @@ def decided(known: ClusterLookup, body: bytes | bytearray, trace: Trace = untrac
     return review.allowed(asked.uid, (*patch, *verdict.patch), verdict.warnings), verdict
 
 
-def _has_any(spec: review.Spec, resources: Mapping[str, str]) -> bool:
-    """Return whether a container asks for one of these extended resources."""
-    containers = (*(spec.containers or ()), *(spec.init_containers or ())) if resources else ()
-    return any(
-        resource in amounts
-        for container in containers
+def _claimed(known: ClusterLookup, spec: review.Spec) -> Mapping[str, str]:
+    """Return the extended resources that become claims, with their classes; none if the pod asks for none of them."""
+    asked = {
+        resource
+        for container in (*(spec.containers or ()), *(spec.init_containers or ()))
         if container.resources is not None
         for amounts in (container.resources.limits or {}, container.resources.requests or {})
-        for resource in resources
-    )
+        for resource in amounts
+        if "/" in resource
+    }
+    classes = dict(known.claimed_resources(spec.node_name))
+    if hasattr(known, "class_of"):  # lookups that programs wrote for 0.1.0 have none
+        classes |= {resource: name for resource in sorted(asked) if (name := known.class_of(resource))}
+    return {} if asked.isdisjoint(classes) else classes
 
 
 def _with_claims(

@@ -158,7 +158,8 @@ class Site:
                 await create.create(api, self.fleet, self.home.kubernetes.minor)
             classes = [live.device_class(), live.device_class("mig.muster.dev", "mig")]
             owned = manifest("ownership.yaml") if self.tainted else []
-            installed = [item for name in ("namespace.yaml", "crd.yaml", "rbac.yaml") for item in manifest(name)]
+            files = ("namespace.yaml", "crd.yaml", "rbac.yaml", "extended-resources.yaml")
+            installed = [item for name in files for item in manifest(name)]
             await manifests.apply(api, [*installed, *classes, *owned])
 
     async def _register(self) -> None:

@@ -92,10 +92,26 @@ def _missed(pod: pods.Pod, resource: str, known: world.World) -> device_classes.
     return device_class
 
 
+def class_of(resource: str, known: world.World) -> str:
+    """Return the class of the claim that an extended resource becomes although no option lists it; "" for none.
+
+    No device plugin can offer the implicit name of a class. So a claim means the same while the class is still to come,
+    whichever driver it will be for. The names of NVIDIA's plugin need the option: its nodes may be scaled to zero.
+    """
+    if name := device_classes.implied(resource):
+        return "" if _ours(claims.Request(resource, name), known) is False else name
+    own = device_classes.of_resource(known.store["classes"].values(), resource)
+    if own is None or extended_resources.of_gpus(resource) or not _ours(claims.Request(resource, own.name), known):
+        return ""
+    return "" if known.live.anywhere(resource) else own.name
+
+
 def missed(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether a pod can never start, since the webhook, which would have made claims for it, was not asked."""
-    resource_class = None if pod.node else backed(pod, known)
-    return resource_class is not None and _missed(pod, resource_class[0], known) is not None
+    """Return whether a pod can never start, since the webhook, which would make claims for it now, has made none."""
+    resource_class = None if pod.node or not known.managed(pod.namespace) else backed(pod, known)
+    if resource_class is None:
+        return False
+    return _missed(pod, resource_class[0], known) is not None or bool(class_of(resource_class[0], known))
 
 
 def watched(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Request]]:
@@ -191,11 +207,15 @@ def check_claims(pod: pods.Pod, known: world.World) -> None:
                 "did not become a claim, since Muster's webhook was not asked when the pod was made: delete the pod, and the "
                 "next one gets its devices",
             )
+        remedy = (
+            f"make the pod anew in a namespace with the label {names.MANAGED}=true, where Muster's webhook gives it a claim"
+            if class_of(resource, known)
+            else f"have {resource}={own.name} added to the scheduler's --extended-resources for new pods of managed namespaces"
+        )
         raise needs.RequestError(
             f"pod {pod.key}: resources.requests {resource}",
             f"stands for DeviceClass {own.name}, and Muster plans claims: name a ResourceClaimTemplate with a request of "
-            f"class {own.name} in spec.resourceClaims instead, or have {resource}={own.name} added to the scheduler's "
-            "--extended-resources for new pods of managed namespaces",
+            f"class {own.name} in spec.resourceClaims instead, or {remedy}",
         )
     if pod.claims and not pod.node and dict(pod.extended).get(extended_resources.GPU_RESOURCE):
         raise needs.RequestError(

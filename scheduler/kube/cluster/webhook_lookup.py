@@ -9,13 +9,23 @@ from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.cluster import gang_index, ownership, world
 from scheduler.kube.gangs import marks
 from scheduler.kube.gangs.owners import companions, group_rules
-from scheduler.kube.objects import claims, pods
+from scheduler.kube.objects import claims, device_classes, pods
 from scheduler.model import names
 
 CLAIM = "ResourceClaim"
 
 IDS = uuid.UUID("6f0d3c9e-6f2b-5d0e-9d5a-0f1f6f5f9a11")
 """Namespace of decision ids (RFC 9562, version 5)."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Claimed:
+    """The extended resources that become claims: they can't be listed, since a class may be still to come."""
+
+    holds: Callable[[str], bool]
+
+    def __contains__(self, resource: object) -> bool:
+        return isinstance(resource, str) and self.holds(resource)
 
 
 @dataclass(slots=True, eq=False)
@@ -39,6 +49,16 @@ class WebhookLookup:
         machine = known.live.node(node) if known is not None and node else None
         given = {resource for resource, count in machine.extended if count} if machine is not None else ()
         return {resource: name for resource, name in self.classes.items() if resource not in given}
+
+    def class_of(self, resource: str) -> str:
+        """Return the class of the claim that a resource becomes although `classes` does not list it; "" for none."""
+        known = self.known()
+        if resource in self.classes:
+            return ""
+        return device_classes.implied(resource) if known is None else ownership.class_of(resource, known)
+
+    def _becomes_claim(self, resource: str) -> bool:
+        return resource in self.classes or ("/" in resource and bool(self.class_of(resource)))
 
     def limit_ranges(self, namespace: str) -> Sequence[JsonObject]:
         """Return the LimitRanges of a namespace."""
@@ -72,7 +92,7 @@ class WebhookLookup:
         return (
             known is not None
             and ours
-            and companions.waits(read, known.store["jobsets"], self.classes, known.gangs.objects)
+            and companions.waits(read, known.store["jobsets"], _Claimed(self._becomes_claim), known.gangs.objects)
         )
 
     def tenant(self, namespace: str, named: str = "") -> str:

@@ -1,5 +1,6 @@
 """DeviceClasses: what they select, copy to claims, and stand in for."""
 
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
@@ -8,6 +9,9 @@ from scheduler.apiserver.json_objects import JsonObject
 
 IMPLICIT = "deviceclass.resource.kubernetes.io/"
 """Extended resources of this prefix mean the class of the name behind it."""
+
+NAME = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*")
+"""What a class can be called; the name of a resource may have capitals and underscores too."""
 
 DEVICES = ".deviceclass.resource.k8s.io/devices"
 """Behind the name of a class, how a ResourceQuota names its devices."""
@@ -63,6 +67,12 @@ def read(item: JsonObject) -> DeviceClass:
         spec.get("extendedResourceName") or "",
         item["metadata"].get("creationTimestamp") or "",
     )
+
+
+def implied(resource: str) -> str:
+    """Return the class of which a resource is the implicit name, whether it exists or not; "" for another resource."""
+    name = resource.removeprefix(IMPLICIT)
+    return name if name != resource and NAME.fullmatch(name) else ""
 
 
 def of_resource(classes: Iterable[DeviceClass], resource: str) -> DeviceClass | None:

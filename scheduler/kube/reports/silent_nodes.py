@@ -36,7 +36,8 @@ def _plugged(live: fleet.Fleet, topology: topologies.Topology, gang: gangs.Gang)
         return ""
     return (
         f"; nodes of a device plugin serve no claims, and {min(own.values())} becomes a claim in namespaces with the "
-        f"label {names.MANAGED}: {reasons.first(list(own), NAMED)}"
+        f"label {names.MANAGED}: {reasons.first(list(own), NAMED)}; run a DRA driver there in the place of the plugin, "
+        "or run the pod in a namespace without the label"
     )
 
 

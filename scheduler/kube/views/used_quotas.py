@@ -69,13 +69,14 @@ def passed_by(known: world.World, workload: observed_gangs.ObservedGang) -> Iter
 
     A quota of an extended resource sees nothing of pods to which the webhook gives claims in its place.
     """
-    if not known.options.claimed:
-        return
     templates = {ref.template for member in workload.members for ref in member.pod.claims}
     used = {match["device_class"] for match in map(names.CLAIM_TEMPLATE.fullmatch, templates) if match}
+    if not used:
+        return
     quotas = _of_namespace(known, workload)
     limited = {resource for quota in quotas if _is_for_all(quota) for resource in _hard(quota)}
-    for resource, name in known.options.claimed.items():
+    implicit = {f"{device_classes.IMPLICIT}{name}": name for name in sorted(used)}
+    for resource, name in {**known.options.claimed, **implicit}.items():
         own: device_classes.DeviceClass | None = known.store["classes"].get(("", name))
         if own is None or name not in used or limited.intersection(device_classes.quota_resources(name, own.extended)):
             continue

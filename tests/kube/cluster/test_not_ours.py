@@ -63,10 +63,19 @@ async def test_a_pod_that_asks_by_the_resource_of_a_class_is_refused_once_with_t
             f"GangInvalid: pod default/{name}: resources.requests {resource}: stands for DeviceClass"
         )
         assert "name a ResourceClaimTemplate with a request of class gpu.muster.dev in spec.resourceClaims" in text
-        assert f"{resource}=gpu.muster.dev added to the scheduler's --extended-resources" in text
+        assert "make the pod anew in a namespace with the label muster.dev/managed=true" in text
     await settled(home)
     assert [list((await told(home, name)).values()) for name in ("named", "implicit")] == [[1], [1]]
     assert await home.placement("pod-named") is None
+
+
+async def test_a_name_of_nvidia_s_plugin_needs_the_option(home: live.Cluster) -> None:
+    path = f"{paths.of(paths.RESOURCE, 'deviceclasses')}/{live.GPU_CLASS}"
+    await home.api.patch(path, {"spec": {"extendedResourceName": "nvidia.com/gpu"}}, client.MERGE)
+    await home.start()
+    await home.create(bare("old", gated=False, **{"nvidia.com/gpu": "2"}))
+    [text] = await home.until(lambda: told(home, "old"))
+    assert "nvidia.com/gpu=gpu.muster.dev added to the scheduler's --extended-resources" in text
 
 
 async def test_a_pod_that_is_left_to_kube_scheduler_is_not_called_invalid(home: live.Cluster) -> None:
@@ -98,6 +107,7 @@ async def test_a_pod_hears_why_the_free_gpus_of_a_device_plugin_are_not_for_it(
     await home.create(pod)
     said = " ".join(await home.until(lambda: told(home, "w")))
     assert "nvidia.com/gpu becomes a claim in namespaces with the label muster.dev/managed: plugged" in said
+    assert "run a DRA driver there in the place of the plugin, or run the pod in a namespace without the label" in said
 
 
 async def test_a_pod_that_the_webhook_missed_is_told_how_it_gets_its_devices(home: live.Cluster) -> None:

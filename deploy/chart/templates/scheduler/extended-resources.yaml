@@ -1,6 +1,6 @@
-{{- if and .Values.scheduler.enabled .Values.extendedResources }}
+{{- if and .Values.scheduler.enabled (or .Values.extendedResources (eq .Values.gate "webhook")) }}
 {{- if eq .Values.gate "policy" }}{{ fail "extendedResources: only the webhook makes claims of them; set gate to webhook" }}{{ end }}
-# For a scheduler with --extended-resources: claims that stand for extended resources have templates of their own.
+# The webhook gives pods claims in the place of extended resources. The scheduler makes the templates of these claims.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -1,6 +1,6 @@
 """Which pods without claims wait for a gang with devices: launchers, drivers, the head of Ray."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Container, Mapping
 
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import marks, outlines
@@ -14,7 +14,7 @@ the leader of a LeaderWorkerSet may have to run before its workers are made.
 
 
 def waits(
-    pod: pods.Pod, jobsets: Mapping[tuple[str, str], JsonObject], claimed: Collection[str], objects: outlines.Objects
+    pod: pods.Pod, jobsets: Mapping[tuple[str, str], JsonObject], claimed: Container[str], objects: outlines.Objects
 ) -> bool:
     """Return whether a pod without claims is made together with others of its gang that may have some.
 
@@ -33,7 +33,7 @@ def waits(
     return not staged and any(_gets_claims(template.get("spec") or {}, claimed) for template in templates)
 
 
-def _gets_claims(spec: JsonObject, claimed: Collection[str]) -> bool:
+def _gets_claims(spec: JsonObject, claimed: Container[str]) -> bool:
     """Return whether the pods of a template have claims once the webhook has seen them."""
     containers = (*(spec.get("containers") or ()), *(spec.get("initContainers") or ()))
     amounts = (
