@@ -7,7 +7,7 @@ from dataclasses import replace
 from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.cluster import fleet, served_pools, webhook_lookup, world
-from scheduler.kube.cluster.node_choice import label_rules, member_affinity
+from scheduler.kube.cluster.node_choice import allocated_claims, label_rules, member_affinity
 from scheduler.kube.gangs import (
     assigned_domains,
     identities,
@@ -149,6 +149,7 @@ def _gang(
     if identity.kind in OWNERS and asked.owner.uid:
         asked = coming_pods.of(asked, identity, view.object)
         first = _of_owner(identity, asked, view, compiled)
+    _check_shared_claims(identity, asked, view)
     if first is not None and first.gang is not None:
         return _bound(replace(first, gang=replace(first.gang, priority=asked.priority)), asked, view, compiled)
     parts = tuple(_role(asked, podset, view, compiled) for podset in asked.podsets)
@@ -169,6 +170,26 @@ def is_promised(asked: kueue.Workload, known: world.World) -> bool:
     checks = known.store[kueue.CHECKS]
     ours = {name for (_, name), check in checks.items() if check.controller == admission_check.CONTROLLER}
     return any(check.state == "Ready" and check.name in ours for check in asked.checks)
+
+
+def _check_shared_claims(identity: observed_gangs.Identity, asked: kueue.Workload, view: gang_views.GangView) -> None:
+    """Raise Outdated where a claim that the pods name has no room for all of them: they would wait with quota and devices."""
+    if asked.admitted:  # its pods wait by themselves
+        return
+
+    def coming(workload: kueue.Workload) -> allocated_claims.Coming:
+        return ((replace(each.template, namespace=workload.namespace), each.count) for each in workload.podsets)
+
+    checks = view.known.store[kueue.CHECKS].items()
+    ours = {name for (_, name), check in checks if check.controller == admission_check.CONTROLLER}
+    promised = (
+        (key(other, view), coming(other))
+        for other in view.known.store[kueue.WORKLOADS].values()
+        if other.namespace == asked.namespace and other.uid != asked.uid and other.reserved
+        if any(check.name in ours and check.state == "Ready" for check in other.checks) and not runs(other, view)
+    )
+    if room := allocated_claims.full_for(identity.key, coming(asked), promised, view.known):
+        raise Outdated(f"waiting for {room}")
 
 
 def _started_singly(asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView) -> bool:

@@ -64,12 +64,56 @@ def full(pod: pods.Pod, known: world.World) -> str:
         asked = ("consumers", claim.uid, gang)
         late, others, own = known.once(asked, functools.partial(_late, claim, gang, known))
         if pod.uid in late:
-            return (
-                f"room in ResourceClaim {claim.key}: Kubernetes reserves a claim for at most {MAX_CONSUMERS} pods, and this "
-                f"one is for {others} already and for {own} more of the gang; use a ResourceClaimTemplate, several claims, "
-                "or a PodGroup that lists the claim"
-            )
+            return _no_room(claim, others, own)
     return ""
+
+
+Coming = Iterable[tuple[pods.Pod, int]]
+"""Pods that may not exist yet: templates, each with the number of its pods."""
+
+
+def full_for(gang: str, coming: Coming, promised: Iterable[tuple[str, Coming]], known: world.World) -> str:
+    """Say which shared claim can't be reserved for the coming pods of a gang; "" where all can.
+
+    `promised` are the other gangs, by key, whose pods come first.
+    """
+    wanted = _consumers(coming, known)
+    others = [(key, _consumers(theirs, known)) for key, theirs in promised] if wanted else []
+    for name, own in wanted.items():
+        claim: claims.Claim = known.store["claims"][name]
+        taken = _taken(claim, _living_users(claim, known), known)
+        taken -= {pod.uid for pod in known.gangs.members(gang)}
+        count = len(taken)
+        for key, theirs in others:
+            count += max(0, theirs[name] - sum(pod.uid in taken for pod in known.gangs.members(key)))
+        if count + own > MAX_CONSUMERS:
+            return _no_room(claim, count, own)
+    return ""
+
+
+def _consumers(coming: Coming, known: world.World) -> Counter[tuple[str, str]]:
+    counts: Counter[tuple[str, str]] = Counter()
+    for pod, count in coming:
+        counts.update({(claim.namespace, claim.name): count for claim in _reserving(pod, known)})
+    return counts
+
+
+def _no_room(claim: claims.Claim, others: int, own: int) -> str:
+    return (
+        f"room in ResourceClaim {claim.key}: Kubernetes reserves a claim for at most {MAX_CONSUMERS} pods, and this "
+        f"one is for {others} already and for {own} more of the gang; use a ResourceClaimTemplate, several claims, "
+        "or a PodGroup that lists the claim"
+    )
+
+
+def _living_users(claim: claims.Claim, known: world.World) -> list[pods.Pod]:
+    living = (pod for pod in map(known.pod, known.gangs.users(claim)) if pod is not None and shared_claims.stays(pod))
+    return [pod for pod in living if any(each.uid == claim.uid for each in _reserving(pod, known))]
+
+
+def _taken(claim: claims.Claim, users: Iterable[pods.Pod], known: world.World) -> set[str]:
+    """Return the consumers that a claim has, or gets when the pods that were planned are bound."""
+    return {*claim.reserved, *(pod.uid for pod in users if pod.node or pod.released or pod.uid in known.planned)}
 
 
 def _late(
@@ -79,9 +123,8 @@ def _late(
     keys = known.gangs.users(claim)
     if len(keys) + len(claim.reserved) <= MAX_CONSUMERS:
         return frozenset(), 0, 0
-    living = (pod for pod in map(known.pod, keys) if pod is not None and shared_claims.stays(pod))
-    users = [pod for pod in living if any(each.uid == claim.uid for each in _reserving(pod, known))]
-    taken = {*claim.reserved, *(pod.uid for pod in users if pod.node or pod.released or pod.uid in known.planned)}
+    users = _living_users(claim, known)
+    taken = _taken(claim, users, known)
     own = [pod for pod in users if pod.uid not in taken and known.gangs.gang_of((pod.namespace, pod.name)) == gang]
     own.sort(key=lambda pod: (len(pod.name), pod.name))
     return frozenset(pod.uid for pod in own[max(0, MAX_CONSUMERS - len(taken)) :]), len(taken), len(own)
