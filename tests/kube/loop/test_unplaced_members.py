@@ -276,6 +276,7 @@ OF_JOBSET = {marks.JOBSET_NAME: "train"}
         (member({marks.SIGS_GROUP: "mpi"}), None, True),
         (member(OF_JOBSET), jobset(), True),
         (member(OF_JOBSET), jobset(template=asking("nvidia.com/gpu")), True),
+        (member(OF_JOBSET), jobset(template=asking("deviceclass.resource.kubernetes.io/late")), True),
         (member(OF_JOBSET), jobset(template=asking("example.com/fpga")), False),
         (member(OF_JOBSET), None, False),
         (member(OF_JOBSET), jobset(claims=False), False),
@@ -287,7 +288,9 @@ OF_JOBSET = {marks.JOBSET_NAME: "train"}
 )
 def test_the_webhook_gates_members_without_devices(pod, owner, waits) -> None:
     known = SimpleNamespace(
-        store={"jobsets": {("default", "train"): owner} if owner else {}}, gangs=gang_index.GangIndex()
+        store={"classes": {}, "jobsets": {("default", "train"): owner} if owner else {}},
+        gangs=gang_index.GangIndex(),
+        live=SimpleNamespace(catalog=lambda: None),
     )
     lookup = webhook_lookup.WebhookLookup(lambda: known, {"nvidia.com/gpu": "gpu.muster.dev"})
     verdict = admission.judged(lookup, "default", review.from_whole(pod), lambda: pod)
