@@ -41,7 +41,7 @@ def planned_claims(pod: pods.Pod, known: world.World) -> list[pods.ClaimRef]:
     return refs
 
 
-OTHER_SCHEDULERS = ("kai-scheduler", "volcano", "yunikorn")
+OTHER_SCHEDULERS = (*names.KAI_SCHEDULERS, "volcano", "yunikorn")
 """Schedulers that place whole gangs themselves, by ``schedulerName``: their pods are neither gated nor pinned."""
 
 

@@ -939,6 +939,7 @@ IN_A_RACK = {"topologyConstraint": {"topology": "t", "requiredTopologyLevel": "r
         (KAI, {"subGroups": [{"name": "a", "minMember": 2, **IN_A_RACK}]}, "default-scheduler", True),
         (VOLCANO, {"networkTopology": {"mode": "hard", "highestTierName": "rack"}}, "default-scheduler", True),
         (KAI, IN_A_RACK, "kai-scheduler", False),
+        (KAI, IN_A_RACK, "runai-scheduler", False),
         (KAI, {}, "default-scheduler", False),
     ],
 )
