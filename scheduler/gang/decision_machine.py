@@ -450,9 +450,8 @@ class Machine(machine_state.MachineState):
             both = self.held[name], self.held[other]
             stays, leaves = sorted(both, key=lambda holding: (-holding.gang.priority, holding.number))
             # What a short gang holds has the wishes of the time when it last had room.
-            if not (leaves.gang.movable and leaves.may_leave) or self._waits_in_place(
-                self.short[leaves.gang.name].gang
-            ):
+            wishes = self.short[leaves.gang.name].gang
+            if not (leaves.gang.movable and leaves.may_leave) or self._waits_in_place(wishes):
                 continue
             asks = self.short[stays.gang.name]
             room = self.open_to(asks.gang, leaves.placement.grants)

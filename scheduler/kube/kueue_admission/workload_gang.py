@@ -180,13 +180,11 @@ def _check_shared_claims(identity: observed_gangs.Identity, asked: kueue.Workloa
     def coming(workload: kueue.Workload) -> allocated_claims.Coming:
         return ((replace(each.template, namespace=workload.namespace), each.count) for each in workload.podsets)
 
-    checks = view.known.store[kueue.CHECKS].items()
-    ours = {name for (_, name), check in checks if check.controller == admission_check.CONTROLLER}
     promised = (
         (key(other, view), coming(other))
         for other in view.known.store[kueue.WORKLOADS].values()
         if other.namespace == asked.namespace and other.uid != asked.uid and other.reserved
-        if any(check.name in ours and check.state == "Ready" for check in other.checks) and not runs(other, view)
+        if is_promised(other, view.known) and not runs(other, view)
     )
     if room := allocated_claims.full_for(identity.key, coming(asked), promised, view.known):
         raise Outdated(f"waiting for {room}")
