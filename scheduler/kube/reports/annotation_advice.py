@@ -3,13 +3,63 @@
 The webhook refuses misspelt ones; this is for gangs that came past it: a policy gates their pods, or it did not answer.
 """
 
+import re
 from collections.abc import Iterator, Mapping
 
 from scheduler.kube.cluster import served_pools, world
-from scheduler.kube.gangs import observed_gangs
-from scheduler.kube.gangs.owners import marked_groups
+from scheduler.kube.gangs import marks, observed_gangs, outlines
+from scheduler.kube.gangs.owners import group_marks, linked_groups, marked_groups
 from scheduler.kube.views import gang_views
-from scheduler.model import annotations
+from scheduler.model import annotations, names
+
+SCHEDULERS = ("volcano.sh", "kai.scheduler", "yunikorn.apache.org", "koordinator.sh")
+"""Domains of other schedulers. Each release of these adds keys, so Muster lists those that need no Event, not the others."""
+
+KNOWN = frozenset(
+    (
+        *marks.OTHER_GANGS,
+        *marks.MINIMUMS,
+        *marks.MATCH_POLICIES,
+        *marks.APPLICATIONS,
+        *marks.BATCH_TOPOLOGIES,
+        *marked_groups.UNREAD_TERMS,
+        *names.BATCH_WISHES,
+        marks.KAI_SUBGROUP,
+        marks.KOORDINATOR_PREEMPTIBLE,
+        marks.KOORDINATOR_PROTECTED,
+        marks.KOORDINATOR_QUOTA,
+        marks.LINKED_GROUPS,
+        marks.VOLCANO_TASK,
+        marks.YUNIKORN_PREEMPTION,
+        names.KAI_MIN_MEMBER,
+        names.TASK_GROUPS,
+        names.VOLCANO_COOLDOWN,
+        names.YUNIKORN_QUEUE,
+    )
+)
+"""Their keys that Muster reads, or for which `marked_groups` has words."""
+
+BOOKKEEPING = re.compile(
+    r"volcano\.sh/(job-.*|task-index|partition-id|queue-name|template-uid|qos-level|.*quota-burst.*|createdBy.*|.*-timestamp)"
+    r"|kai\.scheduler/(top-owner-metadata|topology|skip-podgrouper|numa-placement-.*|.*-timestamp)"
+    r"|(node|pod)\.koordinator\.sh/.*|koordinator\.sh/(qosClass|networkQOS|eviction-.*|oom-.*)|internal\..*"
+)
+"""Keys that their controllers write or their node agents read, and those that only accompany another key."""
+
+SOURCES = re.compile(r".*/(group-min-member|network-topology-highest-tier-allowed|segment-size|pod-index-label)")
+"""Keys from which their controllers make the fields of a PodGroup, which Muster reads."""
+
+REMEDIES = (
+    ("numa|resource-spec", "the kubelet's topology manager chooses the CPUs and memory of a node"),
+    ("topology", marked_groups.LEVEL_REMEDY),
+    ("min-member", f"for a minimum of pods, write {names.MIN_MEMBER}"),
+    ("segment-size", f"for segments, write {names.SEGMENT_SIZE}"),
+    ("node-pool|nodegroup|revocable-zone", "to choose nodes, write a nodeSelector"),
+    ("preemption-policy", "to evict nobody, name a PriorityClass with preemptionPolicy: Never"),
+    ("gpu|device", "devices are chosen by the pod's claims"),
+    ("", marked_groups.INSTEAD),
+)
+"""What Muster has in the place of a key, by the first pattern that the key contains."""
 
 
 def unread(known: world.World, workload: observed_gangs.ObservedGang) -> list[str]:
@@ -17,11 +67,31 @@ def unread(known: world.World, workload: observed_gangs.ObservedGang) -> list[st
     members = [member.pod for member in workload.members]
     texts = {text for notes in annotations_of(known, workload) for text in annotations.unread(notes)}
     texts.update(text for pod in members for text in annotations.unread_shares(pod.annotations, pod.scheduler))
-    return sorted(
-        texts.union(
-            served_pools.unread(members, known), marked_groups.unread(workload, gang_views.GangView(known).object)
-        )
-    )
+    objects = gang_views.GangView(known).object
+    texts.update(served_pools.unread(members, known), marked_groups.unread(workload, objects))
+    return sorted(texts.union(of_other_schedulers(workload, objects)))
+
+
+def of_other_schedulers(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> list[str]:
+    """Name the labels and annotations for other schedulers that Muster does not know, on pods, owners and PodGroups."""
+    keys: set[str] = set()
+    for pod in (member.pod for member in workload.members):
+        group = linked_groups.pod_group(pod, objects)
+        made = group.item if group else None
+        items = (*group_marks.carriers(pod, objects), made or {})
+        own = {key for item in items for key in (*outlines.labels(item), *outlines.annotations(item))} - keys
+        keys.update(key for key in own if _is_unknown_wish(key) and not (made and SOURCES.fullmatch(key)))
+    return [f"{key} is not read; {_remedy(key)}" for key in sorted(keys)[: annotations.MAX_SLIPS]]
+
+
+def _is_unknown_wish(key: str) -> bool:
+    domain, slash, _ = key.partition("/")
+    theirs = bool(slash) and any(f".{domain}".endswith(f".{each}") for each in SCHEDULERS)
+    return theirs and key not in KNOWN and not BOOKKEEPING.fullmatch(key)
+
+
+def _remedy(key: str) -> str:
+    return next(remedy for pattern, remedy in REMEDIES if re.search(pattern, key))
 
 
 def annotations_of(known: world.World, workload: observed_gangs.ObservedGang) -> Iterator[Mapping[str, str]]:

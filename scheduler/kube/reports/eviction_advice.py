@@ -64,7 +64,7 @@ def _less_important(
     who = "it" if own else "the priority class of its PodGroup"
     why = f"{who} has preemptionPolicy: Never" if never else "they are not preemptible"
     if not never and any(each.gang.protected_pods for each in staying if each.gang.name in names):
-        why += f"; {marks.VOLCANO_PREEMPTABLE} on some pods protects their gang's minimum and all earlier ranks"
+        why += f"; a mark such as {marks.VOLCANO_PREEMPTABLE} on some pods protects their gang's minimum and all earlier ranks"
     if delayed and not never and any(each.gang.preemptible for each in staying if each.gang.name in names):
         why = f"its preemption delay lasts until {timestamps.timestamp(evicts_from)}"
     return f"; less important gangs stay ({why}): {reasons.some(names, NAMED)}"

@@ -1,6 +1,6 @@
 """How many PodDisruptionBudgets the eviction of a whole gang would break now.
 
-A pod that autoscalers let stay counts as if it had a budget of its own.
+A pod that autoscalers let stay, or that YuniKorn evicts last, counts as if it had a budget of its own.
 """
 
 from collections.abc import Container, Iterable
@@ -17,10 +17,12 @@ def broken(budgets: Iterable[JsonObject], members: Iterable[pods.Pod]) -> int:
 
 
 def asks_to_stay(pod: pods.Pod) -> bool:
-    """Return whether autoscalers let a pod stay: it says so, or it is a sandbox that somebody uses."""
+    """Return whether a pod asks autoscalers or YuniKorn to let it stay, or is a sandbox that somebody uses."""
     if pod.gone:
         return False
     if pod.annotations.get(marks.DO_NOT_DISRUPT, "false") != "false":
+        return True
+    if pod.annotations.get(marks.YUNIKORN_PREEMPTION) == "false":
         return True
     safe = pod.annotations.get(marks.SAFE_TO_EVICT, "")
     sandbox = pod.owner.kind == marks.SANDBOX and pod.owner.api_version.startswith(f"{marks.SANDBOX_GROUP}/")
@@ -53,12 +55,14 @@ def corrected(budget: JsonObject, present: Iterable[pods.Pod], evicted: Containe
 
 
 def _covered(budget: JsonObject, members: Iterable[pods.Pod]) -> list[pods.Pod]:
-    """Return the pods that a budget is about."""
+    """Return the pods that a budget is about, less those whose eviction the API server has taken from it already."""
     selector = (budget.get("spec") or {}).get("selector")
     if selector is None:
         return []  # one without a selector is about no pod, an empty selector about all
     wanted = tuple(node_selection.label_requirements(selector))
-    return [pod for pod in members if all(entry.holds(pod.labels.get(entry.key)) for entry in wanted)]
+    granted = (budget.get("status") or {}).get("disruptedPods") or ()
+    selected = (pod for pod in members if all(entry.holds(pod.labels.get(entry.key)) for entry in wanted))
+    return [pod for pod in selected if pod.name not in granted]
 
 
 def _is_protected(pod: pods.Pod, budget: JsonObject) -> bool:

@@ -138,13 +138,25 @@ def test_pods_that_autoscalers_let_stay() -> None:
     stay = [
         bodies.pod("a", annotations={safe: "false"}),
         bodies.pod("b", annotations={"karpenter.sh/do-not-disrupt": "true"}),
+        bodies.pod("y", annotations={"yunikorn.apache.org/allow-preemption": "false"}),
         bodies.pod("c", owner=owner),
         bodies.pod("d", owner=owner, labels=pool, annotations={safe: "false"}),
     ]
     leave = [
         bodies.pod("e", annotations={"karpenter.sh/do-not-disrupt": "false"}),
+        bodies.pod("z", annotations={"yunikorn.apache.org/allow-preemption": "true"}),
         bodies.pod("f", owner=owner, labels=pool),
         bodies.pod("g", owner=owner, annotations={safe: "true"}),
         bodies.pod("h", owner=owner, phase="Succeeded"),
     ]
-    assert [disruption_budgets.broken((), [pod]) for pod in (*stay, *leave)] == [1] * 4 + [0] * 4
+    assert [disruption_budgets.broken((), [pod]) for pod in (*stay, *leave)] == [1] * 5 + [0] * 5
+
+
+def test_a_pod_whose_eviction_was_granted_uses_up_its_budget_only_once() -> None:
+    status = {"disruptionsAllowed": 1, "desiredHealthy": 1, "disruptedPods": {"a": "2026-12-01T08:30:00Z"}}
+    budget = {"metadata": {}, "spec": {"selector": {}}, "status": status}
+    granted, second, third = (bodies.pod(name) for name in "abc")
+    assert disruption_budgets.broken([budget], [granted, second]) == 0
+    assert disruption_budgets.broken([budget], [second, third]) == 1
+    after = disruption_budgets.corrected(budget, [granted, second, third], {second.uid})
+    assert disruption_budgets.allowed(after) == 0

@@ -224,7 +224,7 @@ def protects(item: JsonObject) -> bool:
     """Return whether an object forbids the eviction of its pods."""
     if value([item], marks.VOLCANO_PREEMPTABLE) not in (None, *ALLOWING):
         return True
-    return guarantees(item)
+    return outlines.labels(item).get(marks.KOORDINATOR_PROTECTED) == "true" or guarantees(item)
 
 
 def guarantees(item: JsonObject) -> bool:
