@@ -19,6 +19,7 @@ from scheduler.kube.objects import (
     claims,
     device_classes,
     kueue,
+    node_selection,
     nodes,
     pod_defaults,
     pod_spreading,
@@ -339,6 +340,8 @@ class World:
                 self.look_for(added)
         elif change.kind == kueue.FLAVORS and change.after is not None:
             self.look_for(change.after.nodes)
+        elif change.kind == "runtimeclasses" and change.after is not None:
+            self.look_for(node_selection.read(change.after.get("scheduling") or {}))
         self.gangs.change(change)
         for listen in self.listeners:
             listen(change)

@@ -21,7 +21,7 @@ their check stays Pending for the delay.
 """
 
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -220,9 +220,12 @@ class CheckedWorkloads:
 
     def flavor_changed(self, name: str, now: float) -> list[Effect]:
         """Ask again for the Workloads whose pods will get other node labels or tolerations than devices are kept for."""
+        return self.renew(lambda workload: any(name in podset.flavors for podset in workload.podsets), now)
+
+    def renew(self, is_outdated: Callable[[kueue.Workload], bool], now: float) -> list[Effect]:
+        """Ask again for those of the Ready Workloads that are not admitted yet whose devices may not suit any more."""
         kept = [case.workload for case in self._cases.values() if _is_kept(case)]
-        theirs = [workload for workload in kept if any(name in podset.flavors for podset in workload.podsets)]
-        return [effect for workload in theirs for effect in self._open(workload, now)]
+        return [effect for workload in filter(is_outdated, kept) for effect in self._open(workload, now)]
 
     def gone(self, uid: str) -> list[Effect]:
         """Take note that a Workload was deleted."""

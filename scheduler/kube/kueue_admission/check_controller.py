@@ -83,6 +83,10 @@ class Controller:
         """Take the planner's answer about a Workload."""
         self._do(self.workloads.answered(uid, answer, self.clock()))
 
+    def renew(self, is_outdated: Callable[[kueue.Workload], bool]) -> None:
+        """Ask the planner again about some of the Workloads for which it keeps devices."""
+        self._do(self.workloads.renew(is_outdated, self.clock()))
+
     def reword(self, uid: str, message: str) -> None:
         """Take what has become of the devices of a Workload that is Ready."""
         self._do(self.workloads.reworded(uid, message, self.clock()))

@@ -10,6 +10,7 @@ from scheduler.kube.kueue_admission import check_controller, workload_gang
 from scheduler.kube.loop import control_loop, patience
 from scheduler.kube.objects import kueue
 from scheduler.kube.reports import reservation_answer
+from scheduler.model import gangs
 
 NOT_YET_S = patience.BEHIND_S
 """An object of the Workload that was not seen yet is waited for so long; then Kueue is to ask again after the same time.
@@ -20,15 +21,31 @@ Kueue takes the quota back when it asks again.
 LOOK_S = 0.1
 """Between two looks for such an object."""
 
+GROUNDS = frozenset(
+    {"runtimeclasses", "limitranges", "templates", "classes", "volumeclaims", "volumes", "storageclasses"}
+)
+"""Kinds beside Kueue's own that say what the pods of a Workload will ask for."""
+
+RENEW_S = 0.5
+"""Their changes are looked at together after so long. The loop has read new labels of nodes by then."""
+
 
 @dataclass(slots=True, eq=False)
 class Reservations:
-    """The planner that the admission check asks."""
+    """The planner that the admission check asks.
+
+    Attributes
+    ----------
+    _asked : dict of UID to Gang
+        What was last asked of the loop for each Workload.
+    """
 
     known: world.World
     loop: control_loop.ControlLoop | None = None
     _check: check_controller.Controller | None = field(default=None)
     _looks: dict[str, asyncio.TimerHandle] = field(default_factory=dict)
+    _asked: dict[str, gangs.Gang | None] = field(default_factory=dict)
+    _renewal: asyncio.TimerHandle | None = None
 
     def listen(self, check: check_controller.Controller) -> None:
         """Pass Kueue's objects on, those that are there first.
@@ -55,6 +72,7 @@ class Reservations:
         """Ask the loop for a place, or look again later for an object that was not seen yet."""
         assert self.loop is not None and self._check is not None
         self._looks.pop(workload.uid, None)
+        self._asked.pop(workload.uid, None)
         runs = workload_gang.runs(workload, self.loop.view)
         self._check.workloads.pods_run(workload.uid, runs)
         if runs and workload.admitted:  # its counts are those of the start, and pods may have succeeded since
@@ -80,6 +98,7 @@ class Reservations:
         except ValueError as problem:
             self._check.answer(workload.uid, reservation_answer.Reject(str(problem)))
             return
+        self._asked[workload.uid] = gang.gang
         self.loop.reserve(gang, workload.uid)
 
     def _cancel_prebuilt(self, workload: kueue.Workload) -> None:
@@ -102,8 +121,26 @@ class Reservations:
         assert self.loop is not None
         if uid in self._looks:
             self._looks.pop(uid).cancel()
+        self._asked.pop(uid, None)
         self.loop.cancel(uid)
 
     def _changed(self, change: mirror.Change) -> None:
         if self._check is not None and change.kind in {kind.name for kind in world.KUEUE_KINDS}:
             self._check.changed(change)
+        elif change.kind in GROUNDS and self._asked and self._renewal is None:
+            self._renewal = asyncio.get_running_loop().call_later(RENEW_S, self._renew)
+
+    def _renew(self) -> None:
+        assert self._check is not None
+        self._renewal = None
+        self._check.renew(self._asks_otherwise)
+
+    def _asks_otherwise(self, workload: kueue.Workload) -> bool:
+        """Return whether the pods of a Workload will not be those for which devices are kept."""
+        assert self.loop is not None
+        if workload.uid not in self._asked:
+            return False
+        try:
+            return workload_gang.of(workload, self.loop.view, self.loop.compiled).gang != self._asked[workload.uid]
+        except ValueError:
+            return True

@@ -111,6 +111,45 @@ async def test_what_is_kept_follows_the_flavor(home: live.Cluster) -> None:
     assert (await state(home, "ring", "Ready"))["podSetUpdates"] == before["podSetUpdates"]
 
 
+async def test_what_is_kept_follows_the_runtime_class(home: live.Cluster) -> None:
+    classes = paths.of("node.k8s.io/v1", "runtimeclasses")
+    await home.api.create(classes, {"metadata": {"name": "kata"}, "handler": "kata"})
+    await home.start()
+    await job(home, "ring", 1, runtimeClassName="kata")
+    await admit(home, "ring", 1)
+    await state(home, "ring", "Ready")
+    host = await other(home, *placed(home, "ring"))
+    await home.api.patch(paths.of("v1", "nodes", "", host), {"metadata": {"labels": {"runtime": "kata"}}})
+    await home.api.patch(f"{classes}/kata", {"scheduling": {"nodeSelector": {"runtime": "kata"}}}, client.MERGE)
+    assert await says(home, "ring", host) == "Ready"
+
+
+@pytest.mark.parametrize("kind", ["LimitRange", "ResourceClaimTemplate", "DeviceClass"])
+async def test_a_workload_is_not_ready_any_more_if_its_pods_would_not_fit(home: live.Cluster, kind: str) -> None:
+    await kept(home, 1)
+    if kind == "LimitRange":
+        limits = [{"type": "Container", "defaultRequest": {"hugepages-1Gi": "9000Gi"}}]
+        item = {"metadata": {"name": "huge"}, "spec": {"limits": limits}}
+        await home.api.create(paths.of("v1", "limitranges", "default"), item)
+    elif kind == "ResourceClaimTemplate":
+        await home.api.delete(paths.of(paths.RESOURCE, "resourceclaimtemplates", "default", "eight"))
+        await home.create(live.template("eight", 9))
+    else:
+        path = paths.of(paths.RESOURCE, "deviceclasses", "", live.GPU_CLASS)
+        await home.api.patch(path, live.device_class(kind="none"), client.MERGE)
+    await state(home, "ring", "Retry")
+    await until(lambda: not list(shell(home).machine.held))
+
+
+@pytest.mark.usefixtures("check_time")
+async def test_changes_that_do_not_concern_its_pods_keep_devices_no_longer(home: live.Cluster) -> None:
+    await kept(home, 1)
+    await asyncio.sleep(reservation_answer.HOLD_S - 10)
+    await home.create(live.template("three", 3))
+    await asyncio.sleep(15)
+    assert not list(shell(home).machine.held)
+
+
 async def test_what_is_kept_follows_the_priority(home: live.Cluster) -> None:
     await kept(home, 1)
     await home.api.patch(workload_path("ring"), {"spec": {"priority": 7}}, client.MERGE)
