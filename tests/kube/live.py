@@ -82,7 +82,7 @@ def checked(turn: Callable[[control_loop.ControlLoop], None]) -> Callable[[contr
     return both
 
 
-@dataclass
+@dataclass(repr=False)  # pytest would print the whole scheduler for a test that fails, which takes minutes
 class Cluster:
     """The embedded server with a scheduler that runs beside it."""
 

@@ -452,6 +452,10 @@ class Fleet:
         """Return the nodes that are only kept in case their objects come back; sorted."""
         return tuple(sorted(name for name, node in self._nodes.items() if node.absent))
 
+    def is_absent(self, name: str) -> bool:
+        """Return whether a node is among those that `absent` returns."""
+        return name in self._nodes and self._nodes[name].absent
+
     def is_level(self, label: str) -> bool:
         """Return whether a node label names a level, as of the last compilation."""
         return label == levels.HOSTNAME or label in levels.spellings(self._places.named)

@@ -251,10 +251,11 @@ def _meant(terms: tuple[Term, ...], gang: Gang, known: world.World) -> list[pods
 def _placed(others: Iterable[pods.Pod], gang: Gang, known: world.World) -> Iterator[pods.Pod]:
     """Yield those of some pods that have a node and are of another gang than `gang`, or were of that one and still end.
 
-    Pods that leave for `gang` are left out: kube-scheduler binds its pods when they are gone.
+    Pods that leave for `gang` are left out: kube-scheduler binds its pods when they are gone. So are the pods of a deleted
+    Node, which kube-scheduler forgets with it.
     """
     for other in others:
-        if other.finished or not known.node_of(other):
+        if other.finished or not known.node_of(other) or known.live.is_absent(known.node_of(other)):
             continue
         if gang is not None and known.leaving.get(other.uid) == gang:
             continue

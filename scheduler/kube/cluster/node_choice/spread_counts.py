@@ -69,14 +69,32 @@ def counted(
     """Return a gang of which pods wait, with the pods of others that its rules count."""
     gang = seen.gang
     waiting = next((member.pod for member in seen.members if not (member.pod.node or member.pod.released)), None)
-    if gang is None or waiting is None or not waiting.spread:
+    if gang is None or waiting is None or not (waiting.spread or waiting.affinity):
         return seen
     identity = known.gangs.gang_of((waiting.namespace, waiting.name))
     if identity is not None:
         known.gangs.sensitive.add(identity.key)
     terms = {pod_spreading.group(term.pods): term for term in waiting.spread}
     rules = (_filled(rule, terms.get(rule.group), waiting, known, compiled) for rule in gang.balances)
+    rules = (_without_deleted_nodes(rule, gang.name, known, compiled) for rule in rules)
     return replace(seen, gang=replace(gang, balances=tuple(sorted(rules))))
+
+
+def _without_deleted_nodes(
+    rule: gangs.Balance, own: str, known: world.World, compiled: fleet.Compiled
+) -> gangs.Balance:
+    """Return an anti-affinity that does not count the pods of deleted Nodes, whose devices other gangs still hold."""
+    tree, rows = compiled.topology.tree, compiled.topology.row
+    level = tree.level_index(rule.level)
+    if level is None or rule.soft or rule.skew:
+        return rule
+    there = Counter(dict(rule.there))
+    for node in filter(known.live.is_absent, compiled.closed):
+        vertex = int(tree.ancestor[level][rows[node]]) if node in rows else -1
+        for pod in known.indexed.on_node(node) if vertex >= 0 else ():
+            if known.holders.get(pod.uid, own) != own and any(each.group == rule.group for each in pod.shared_rules):
+                there[tree.names[vertex]] -= 1
+    return replace(rule, there=tuple(sorted(there.items())))
 
 
 def narrowed(pod: pods.Pod, known: world.World, compiled: fleet.Compiled) -> pods.Pod:

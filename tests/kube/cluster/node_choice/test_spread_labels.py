@@ -8,6 +8,7 @@ import pytest
 from scheduler.apiserver import paths
 from tests.kube import live
 from tests.kube.cluster.test_pods_beside_others import nodes, notes
+from tests.kube.days import clocks
 
 LABEL = "karpenter.sh/capacity-type"
 
@@ -85,3 +86,25 @@ async def test_a_node_that_was_deleted_is_no_empty_domain(tmp_path: Path, levels
         await home.until(missed)
         await home.create(*map(replica, "ab"))
         await home.bound(*"ab")
+
+
+@pytest.mark.parametrize("levels", ["", LABEL], ids=["no level", "a level"])
+@pytest.mark.parametrize("ruled", ["a", "b", "ab"])
+@clocks.virtual
+async def test_a_pod_of_a_deleted_node_keeps_no_other_off(tmp_path: Path, levels: str, ruled: str) -> None:
+    pods = {name: live.pod(name, claim="one") for name in "ab"}
+    for name, pod in pods.items():
+        pod["metadata"]["labels"], pod["spec"]["nodeSelector"] = {"app": "web"}, {LABEL: "spot"}
+        term = {"topologyKey": LABEL, "labelSelector": {"matchLabels": {"app": "web"}}}
+        if name in ruled:
+            pod["spec"]["affinity"] = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    async with live.cluster(tmp_path, "hgx-h100=3") as home:
+        await labelled(home)
+        await home.start(level_labels=levels)
+        home.scheduler.loop.known.store.missing_s = 3600.0
+        await home.create(pods["a"])
+        [node] = (await home.bound("a")).values()
+        await home.create(pods["b"])
+        assert "GangWaiting" in " ".join(await home.until(lambda: notes(home, "b")))
+        await home.api.delete(paths.of("v1", "nodes", "", node))
+        assert (await home.bound("b"))["b"] != node
