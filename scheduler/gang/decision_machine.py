@@ -202,6 +202,9 @@ class Machine(machine_state.MachineState):
                 if changes:
                     self.held.hang(name, hangs)
                 return changes and not hangs
+            case events.FollowersAwaited(name):
+                self.await_followers(name, now)
+                return False
             case events.DeviceFailed(node, gpu, evict):
                 return self._device_failed(node, gpu, evict, now)
             case events.DeviceRepaired(node, gpu):

@@ -287,6 +287,13 @@ class GangHangs:
 
 
 @dataclass(frozen=True, slots=True)
+class FollowersAwaited:
+    """The leaders of an adopted gang may still get followers: nodes are kept for these as if it had started here."""
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
 class DeviceFailed:
     """One GPU is unusable.
 
@@ -362,6 +369,7 @@ Event = (
     | CheckpointWritten
     | GangEnding
     | GangHangs
+    | FollowersAwaited
     | DeviceFailed
     | DeviceRepaired
     | TopologyChanged
@@ -407,6 +415,8 @@ def describe(event: Event) -> str:
             return f"{name} is being deleted" if ending else f"{name} stays"
         case GangHangs(name, hangs):
             return f"pods of {name} don't end" if hangs else f"{name} may leave again"
+        case FollowersAwaited(name):
+            return f"{name} awaits its followers"
         case CheckpointWritten(name):
             return f"{name} wrote a checkpoint"
         case DeviceFailed(node, gpu):

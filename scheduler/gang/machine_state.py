@@ -198,10 +198,23 @@ class MachineState:
             closed |= self.drain.nodes
         if key is not None:
             gang = self.ledger.startable(gang, own=bool(gone) or self._owners_wait(gang))
-            others = [other for name, other in self.followed.items() if not gang.name.startswith(f"{name}.")]
-            others += self.short.values()
-            closed.update(*(other.nodes for other in others if -other.gang.priority <= key[0]))
+            closed.update(*(other.nodes for other in self.keeping_for_followers(gang, key)))
+            closed.update(*(other.nodes for other in self.short.values() if -other.gang.priority <= key[0]))
         return gangs.closed_to(gang, closed)
+
+    def keeping_for_followers(self, gang: gangs.Gang, key: queues.Key) -> list[short_gangs.ShortGang]:
+        """Return the leaders whose nodes for their followers are closed to a gang with a place in the queue.
+
+        A node that equally important leaders both keep is open to the followers of both.
+        """
+        own = {name: kept.nodes for name, kept in self.followed.items() if gang.name.startswith(f"{name}.")}
+        others = [kept for name, kept in self.followed.items() if name not in own and -kept.gang.priority <= key[0]]
+        if not own or self.config.edition < 15:
+            return others
+        return [
+            replace(kept, nodes=kept.nodes.difference(*own.values())) if -kept.gang.priority == key[0] else kept
+            for kept in others
+        ]
 
     def _grows_behind(self, gang: gangs.Gang, key: queues.Key, until: float) -> bool:
         """Return whether a gang that runs asks for more spare pods, and has to leave what is kept for one in the queue."""
@@ -614,10 +627,30 @@ class MachineState:
             return
         seats = followed_gangs.seated(gang, whole, grants, self.held_by_followers(gang), fleet.tree)
         if whole.size > len(seats):
-            [nodes] = short_gangs.rooms(self.search, [(self.asked(whole), seats)])
+            nodes = self._room_for_followers(self.asked(whole), seats)
             kept_s = short_gangs.LEADER_S if self.config.edition > 4 else short_gangs.KEPT_S
             missing = (-1,) * (whole.size - len(seats))
             self.followed[gang.name] = short_gangs.ShortGang(gang, missing, nodes, now + kept_s)
+
+    def _room_for_followers(self, whole: gangs.Gang, seats: dict[int, snapshots.Grant]) -> frozenset[str]:
+        """Return nodes for the followers of a gang; those that are kept for other followers only if no others do."""
+        kept = {node for name, other in self.followed.items() if name != whole.name for node in other.nodes}
+        if kept and self.config.edition > 14:
+            [nodes] = short_gangs.rooms(self.search, [(gangs.closed_to(whole, kept), seats)])
+            if nodes:
+                return nodes
+        return short_gangs.rooms(self.search, [(whole, seats)])[0]
+
+    def await_followers(self, name: str, now: float) -> None:
+        """Keep nodes for the followers of an adopted gang, for what is left of their time."""
+        if name not in self.held or name in self.followed or self.held[name].ran_s(now) >= short_gangs.LEADER_S:
+            return
+        holding = self.held[name]
+        whole = followed_gangs.with_followers(holding.gang, self.scoring.topology)
+        missing = whole.size - holding.gang.size - len(self.held_by_followers(holding.gang))
+        if missing > 0:
+            self.keep_for_followers(holding.gang, holding.placement.grants, now - holding.ran_s(now))
+            self.followed[name] = replace(self.followed[name], stays=(-1,) * missing)
 
     def held_by_followers(self, gang: gangs.Gang) -> tuple[snapshots.Grant, ...]:
         """Return what the followers of a gang have."""

@@ -14,7 +14,7 @@ are expected to end soon, and keeps nodes for the first gang that is due.
 Way = Literal["preempt", "defragment"]
 """How room is made for a gang: others go, or others move."""
 
-EDITION = 14
+EDITION = 15
 """Of the rules that this program follows by default."""
 
 
@@ -105,6 +105,7 @@ class QueueConfig:
           Less important gangs take the first part of the room for which a gang waits while pods end, and are evicted then.
         - up to 13: a gang that is due, gets its quota and has no room gets no nodes kept before the next pass. With
           `patience_s`, busy nodes are kept in place of those whose pods end already.
+        - up to 14: the same nodes are kept for the followers of several leaders, and are closed to all of these.
     """
 
     mode: Mode = "skip"

@@ -16,6 +16,9 @@ from scheduler.model import node_admission, requests
 Specs = Mapping[str, claims.Spec]
 Classes = Mapping[str, device_classes.DeviceClass]
 
+TOO_FEW = "nodes that publish too few devices of class "
+"""Begins the reason why such nodes are closed to a pod."""
+
 
 def planned(request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> bool | None:
     """Return whether a request is for devices that Muster plans; None while its class is not known, or not understood."""
@@ -163,7 +166,7 @@ def _lacking(there: Supply, count: int) -> set[str]:
 def _closed(nodes: set[str], name: str, tainted: bool = False) -> Iterator[node_admission.Requirement]:
     """Yield that some nodes lack the devices of a class, if any do."""
     if nodes:
-        why = f"too few devices of class {name} are published for the node{' without a taint' if tainted else ''}"
+        why = f"{TOO_FEW}{name}{' without a taint' if tainted else ''}"
         yield node_admission.Requirement(node_admission.NAME, "NotIn", tuple(sorted(nodes)), field=True, passing=why)
 
 

@@ -7,6 +7,7 @@ from scheduler.gang import events
 from scheduler.kube.cluster import fleet, ownership
 from scheduler.kube.gangs import identities, plans, pod_quorums
 from scheduler.kube.loop import decisions, patience
+from scheduler.kube.loop.gang_phases import awaited_followers
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.views import refused_nodes, scheduler_signs, unattached_devices
@@ -82,7 +83,7 @@ class Bindings:
             self.core.executor.say_short(gang, messages.without_sandbox(slow, patience.SANDBOX_S))
         elif refused:
             self.core.executor.say_not_bound_yet(gang, messages.runs_without(refused))
-        else:
+        elif not awaited_followers.say(self.core, gang, now):
             self.core.executor.say_bound(gang)
         gang.has_said_of_bound()
 

@@ -30,7 +30,7 @@ from scheduler.kube.loop import (
     usage_updates,
     verifiers,
 )
-from scheduler.kube.loop.gang_phases import podless_groups
+from scheduler.kube.loop.gang_phases import awaited_followers, podless_groups
 from scheduler.kube.objects import kueue
 from scheduler.kube.reports import true_reasons
 from scheduler.kube.tracking import gang_registry, tracked_gangs
@@ -163,6 +163,7 @@ class ControlLoop:
             self._gangs.adopt_running(now)
         self._usage.update_foreign_usage(now)
         self._usage.update_taints(now)
+        awaited_followers.restore(self.core, now)
 
     async def run(self) -> None:
         """Take turns until cancelled."""

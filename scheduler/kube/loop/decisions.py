@@ -307,7 +307,7 @@ class Decisions:
         empty = empty_domains.text(self.known, self.machine, asked, refusal) if asked else ""
         overdue = self.overdue.in_the_way(asked, self.compiled.topology) if asked else self.overdue.text()
         closed = "" if refusal.reason in NOT_FOR_ROOM else messages.closed(self.compiled, asked)
-        kept = true_reasons.kept_nodes(self.machine, refusal)
+        kept = true_reasons.kept_nodes(self.machine, refusal) + true_reasons.kept_for_followers(self.machine, refusal)
         staying = eviction_advice.text(self.machine, gang.workload, refusal, self.view.object, self._cooldown_end)
         return f"{holders}{empty}{kept}{staying}{closed}{overdue}{self._advice(gang, refusal)}"
 

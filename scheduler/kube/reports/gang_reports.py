@@ -281,6 +281,10 @@ class GangReports:
             if not quiet:
                 self.record_reserved(gang, obstacle)
 
+    def say_followed(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
+        """The gang runs, and nodes are kept for pods that its owner makes later."""
+        self._say_news(gang, kubernetes_events.Reason.GANG_WAITING, "Reserved", text)
+
     def record_reserved(self, gang: tracked_gangs.TrackedGang, obstacle: str) -> None:
         """What keeps the pods from their devices has lasted long enough for an Event."""
         self._record(gang, kubernetes_events.Reason.GANG_WAITING, f"{KEPT}{obstacle}")

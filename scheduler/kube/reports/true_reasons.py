@@ -13,6 +13,7 @@ import numpy as np
 from scheduler.gang import decision_machine, effects, events, machine_state, queues, replacements, serving
 from scheduler.gang.node_choice import closed_domains, followed_gangs, short_gangs
 from scheduler.kube.cluster import foreign_usage
+from scheduler.kube.device_requests import claim_drivers
 from scheduler.kube.reports import empty_domains
 from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.placement import alternatives, engine
@@ -144,6 +145,16 @@ def kept_nodes(machine: decision_machine.Machine, refusal: reasons.Rejection) ->
     if entry and not _selects_any(machine, entry.gang, drain.nodes):
         return ""
     return f"; nodes are kept for gang {drain.gang}, which has waited too long: {drain}"
+
+
+def kept_for_followers(machine: decision_machine.Machine, refusal: reasons.Rejection) -> str:
+    """Name the running gangs for whose followers nodes are closed to a waiting one; "" for none."""
+    entry = machine.queue.waiting.get(refusal.gang)
+    if entry is None or refusal.reason in (Reason.QUOTA, Reason.QUEUED):
+        return ""
+    keeping = machine.keeping_for_followers(entry.gang, entry.key)
+    names = sorted(other.gang.name for other in keeping if _selects_any(machine, entry.gang, other.nodes))
+    return f"; room is kept for further pods of {reasons.some(names, closed_domains.NAMED)}" if names else ""
 
 
 def _selects_any(machine: decision_machine.Machine, gang: gangs.Gang, nodes: frozenset[str]) -> bool:
@@ -547,8 +558,15 @@ def _closed(request: requests.PodRequest) -> set[str]:
 
 
 def _unbound(nodes: node_admission.Admission) -> node_admission.Admission:
-    """Return the nodes of a request without what other pods and its volumes require of their labels."""
-    selector = tuple(each for each in nodes.selector if not (each.passing or each.volume))
+    """Return the nodes of a request without what other pods and its volumes require of their labels.
+
+    Nodes that lack the devices of another driver stay closed: they have no room for it, whatever else is free there.
+    """
+    selector = tuple(
+        each
+        for each in nodes.selector
+        if each.passing.startswith(claim_drivers.TOO_FEW) or not (each.passing or each.volume)
+    )
     terms = tuple(tuple(each for each in term if not (each.passing or each.volume)) for term in nodes.terms)
     anywhere = any(before and not term for before, term in zip(nodes.terms, terms, strict=True))
     return replace(nodes, selector=selector, terms=() if anywhere else terms)

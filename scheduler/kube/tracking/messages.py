@@ -74,6 +74,11 @@ def no_nodes(why: str, alone: bool = False) -> str:
 
 
 def refusal_text(rejection: reasons.Rejection) -> str:
+    """Say a refusal. The engine counts the devices of other drivers as if each node had as many as the richest."""
+    return _on_open_nodes(rejection).replace(requests.ALIKE, ", of which a node has at most ")
+
+
+def _on_open_nodes(rejection: reasons.Rejection) -> str:
     """Say a refusal. What the engine calls the cluster is only those nodes that are open to the gang."""
     if rejection.nearest != WHOLE_FLEET or rejection.reason is reasons.Reason.QUOTA:
         return str(rejection)

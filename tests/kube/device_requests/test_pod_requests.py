@@ -596,7 +596,7 @@ def with_channels(*nodes_with: str, count: int = 1) -> fleet.Fleet:
 
 
 def without_channels(*names: str) -> node_admission.Admission:
-    why = f"too few devices of class {CHANNELS} are published for the node"
+    why = f"nodes that publish too few devices of class {CHANNELS}"
     return node_admission.Admission((node_admission.Requirement(node_admission.NAME, "NotIn", names, True, why),))
 
 

@@ -226,3 +226,19 @@ async def test_a_claim_for_two_drivers_is_refused_with_its_remedy(
     await home.start()
     await waits(home, live.pod("p", claim="both"), remedy)
     assert not any((await home.claims()).values())
+
+
+@pytest.mark.parametrize("size", [1, 2])
+async def test_devices_that_are_all_taken_are_the_reason_beside_nodes_without_any(
+    home: live.Cluster, size: int
+) -> None:
+    for node in (await nodes(home))[:2]:
+        await ports(home, node, 1)
+    await home.start()
+    for name in "ab":
+        await home.create(with_port(name))
+        await pinned(home, name)
+    await home.create(*in_gang([with_port(f"w-{i}") for i in range(size)]))
+    [note, *_] = await home.until(lambda: notes(home, "w-0"))
+    assert "InsufficientResource: " in note and f"lacks 1 device of class {DRIVER}" in note
+    assert "a node has at most 1" in note and "have room" not in note
