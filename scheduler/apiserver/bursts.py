@@ -14,6 +14,9 @@ PERIOD_S = 2.0
 HURRY_S = 10.0
 """For so long no event waits after somebody could not wait: questions come in bursts too."""
 
+NEW_S = 20.0
+"""The longest wait of a new object that means nothing before its next change: kube-scheduler's queue is rarely longer."""
+
 
 @dataclass(slots=True, eq=False)
 class Burst:
@@ -26,15 +29,19 @@ class Burst:
 
     def add(self, about: Hashable, take: Callable[[], None]) -> None:
         """Take an event now or at the end of the period; it replaces one that waits about the same object."""
-        running = asyncio.get_running_loop()
-        if self._timer is None:
-            self._timer = running.call_later(PERIOD_S, self._end)
-        self._count += 1
-        if self._count <= AT_ONCE or running.time() < self._hurries_until:
+        if not self.count():
             self._waiting.pop(about, None)
             take()
         else:
             self._waiting[about] = take
+
+    def count(self) -> bool:
+        """Count an event; return whether it is of a burst, and may wait."""
+        running = asyncio.get_running_loop()
+        if self._timer is None:
+            self._timer = running.call_later(PERIOD_S, self._end)
+        self._count += 1
+        return self._count > AT_ONCE and running.time() >= self._hurries_until
 
     def hurry(self) -> bool:
         """Take new events as they come for a while; return whether older ones wait."""
@@ -60,3 +67,41 @@ class Burst:
     def _end(self) -> None:
         self.close()
         self.take_all()
+
+
+@dataclass(slots=True, eq=False)
+class Newcomers:
+    """New objects of a burst that no decision depends on, in groups. Most change soon, and are never read as they were made."""
+
+    _groups: dict[Hashable, dict[str, Callable[[], None]]] = field(default_factory=dict)
+    _timer: asyncio.TimerHandle | None = None
+
+    def add(self, group: Hashable, name: str, take: Callable[[], None]) -> None:
+        """Take an object within `NEW_S`."""
+        self._groups.setdefault(group, {})[name] = take
+        if self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(NEW_S, self.take_all)
+
+    def drop(self, group: Hashable, name: str) -> None:
+        """Forget an object that has changed."""
+        if group in self._groups and self._groups[group].pop(name, None) and not self._groups[group]:
+            del self._groups[group]
+            if not self._groups:
+                self.close()
+
+    def take(self, group: Hashable) -> None:
+        """Take the objects of one group."""
+        for take in self._groups.pop(group, {}).values():
+            take()
+
+    def take_all(self) -> None:
+        """Take all objects."""
+        self.close()
+        for group in list(self._groups):
+            self.take(group)
+
+    def close(self) -> None:
+        """Stop the clock without taking anything."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = None

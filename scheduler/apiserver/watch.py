@@ -51,10 +51,13 @@ class Changed:
     ----------
     line : bytes
         The event as the server sent it, where `item` has only some fields.
+    new : bool
+        Such an event says that the object was just made.
     """
 
     item: dict[str, Any]
     line: bytes = b""
+    new: bool = False
 
     def whole(self) -> dict[str, Any]:
         """Return the object with all its fields.
@@ -226,7 +229,9 @@ def _skimming(fields: type) -> Reader:
             version = str(event.object["metadata"]["resourceVersion"])
         except (ValueError, KeyError, msgspec.DecodeError):
             return _read(line)
-        return (version, Changed(event.object, line)) if event.type in ("ADDED", "MODIFIED") else _read(line)
+        if event.type not in ("ADDED", "MODIFIED"):
+            return _read(line)
+        return version, Changed(event.object, line, event.type == "ADDED")
 
     return read
 

@@ -48,6 +48,9 @@ class Kind:
         Returns whether a change of an object may be taken late, until `Mirror.catch_up`, while many such come.
     skimmed : TypedDict, optional
         The fields that name an object, and those that `can_wait` reads. The others are decoded when a change is taken.
+    is_idle : callable
+        Returns whether a new object that can wait may even wait for its next change, unless another one of its namespace
+        can't wait.
     """
 
     name: str
@@ -59,6 +62,7 @@ class Kind:
     label: str = ""
     can_wait: Callable[[dict[str, Any]], bool] = lambda _: False
     skimmed: type | None = None
+    is_idle: Callable[[dict[str, Any]], bool] = lambda _: False
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,6 +116,7 @@ class Mirror:
     _all: asyncio.Event = field(default_factory=asyncio.Event)
     _versions: served_versions.ServedVersions = field(init=False)
     _burst: bursts.Burst = field(default_factory=bursts.Burst)
+    _newcomers: bursts.Newcomers = field(default_factory=bursts.Newcomers)
 
     def __post_init__(self) -> None:
         self._versions = served_versions.ServedVersions(self.api, self.versions_s)
@@ -141,7 +146,7 @@ class Mirror:
             raise TimeoutError(f"not listed after {timeout_s:g} s: {why}") from None
 
     def catch_up(self) -> None:
-        """Take the changes that wait: whoever decides has to know all that the server has sent."""
+        """Take the changes that wait: whoever decides has to know all that the server has sent, but idle objects."""
         self._burst.take_all()
 
     def hurry(self) -> bool:
@@ -157,6 +162,7 @@ class Mirror:
                     group.create_task(self._follow(kind), name=f"watch {kind.name}")
         finally:
             self._burst.close()
+            self._newcomers.close()
             for timer in self._missing.values():
                 timer.cancel()
 
@@ -219,7 +225,7 @@ class Mirror:
                 self._replace(kind, items)
                 self._note_synced(kind)
             case watch.Changed(item):
-                self._take(kind, item, functools.partial(self._put, kind, _key(item), event))
+                self._take(kind, item, functools.partial(self._put, kind, _key(item), event), event.new)
             case watch.Deleted(item):
                 self._take(kind, item, functools.partial(self._miss, kind, _key(item)))
             case watch.Interrupted(cause, wait_s):
@@ -229,13 +235,22 @@ class Mirror:
                 return
         self.trouble.pop(kind.name, None)
 
-    def _take(self, kind: Kind, item: dict[str, Any], take: Callable[[], None]) -> None:
-        about = kind.name, _key(item)
-        if kind.can_wait(item):
-            self._burst.add(about, take)
-        else:
+    def _take(self, kind: Kind, item: dict[str, Any], take: Callable[[], None], new: bool = False) -> None:
+        namespace, name = key = _key(item)
+        about, group = (kind.name, key), (kind.name, namespace)
+        self._newcomers.drop(group, name)
+        if not kind.can_wait(item):
+            self._newcomers.take(group)
             self._burst.take(about)
             take()
+        elif new and kind.is_idle(item):
+            self._burst.take(about)  # the end of its namesake
+            if self._burst.count():
+                self._newcomers.add(group, name, take)
+            else:
+                take()
+        else:
+            self._burst.add(about, take)
 
     def _refused(self, kind: Kind, cause: str) -> None:
         """Do without a kind that can't be listed, and say so once."""
@@ -245,7 +260,9 @@ class Mirror:
 
     def _replace(self, kind: Kind, items: list[dict[str, Any]]) -> None:
         """Take a whole list: what is not in it is gone."""
-        self.catch_up()  # what waits is older than the list
+        if kind.name in self.served or self[kind.name]:  # what waits is older than the list
+            self.catch_up()
+            self._newcomers.take_all()
         present = {_key(item): item for item in items}
         for key in [key for key in self[kind.name] if key not in present]:
             self._miss(kind, key)

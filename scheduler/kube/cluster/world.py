@@ -75,7 +75,15 @@ KUEUE_KINDS = (
 KINDS = (
     mirror.Kind("nodes", _core("nodes"), nodes.read, required=True, missing=nodes.missing),
     mirror.Kind("namespaces", _core("namespaces"), read_labels, required=True),
-    mirror.Kind("pods", _core("pods"), pods.read, required=True, can_wait=pods.can_wait, skimmed=pods.Skimmed),
+    mirror.Kind(
+        "pods",
+        _core("pods"),
+        pods.read,
+        required=True,
+        can_wait=pods.can_wait,
+        skimmed=pods.Skimmed,
+        is_idle=pods.is_idle,
+    ),
     mirror.Kind("claims", (paths.of(RESOURCE, "resourceclaims"),), claims.read, required=True),
     mirror.Kind("templates", (paths.of(RESOURCE, "resourceclaimtemplates"),), read_template, required=True),
     mirror.Kind("classes", (paths.of(RESOURCE, "deviceclasses"),), device_classes.read, required=True),

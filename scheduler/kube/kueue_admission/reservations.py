@@ -21,6 +21,8 @@ Kueue takes the quota back when it asks again.
 LOOK_S = 0.1
 """Between two looks for such an object."""
 
+OF_KUEUE = frozenset(kind.name for kind in world.KUEUE_KINDS)
+
 GROUNDS = frozenset(
     {"runtimeclasses", "limitranges", "templates", "classes", "volumeclaims", "volumes", "storageclasses"}
 )
@@ -125,7 +127,7 @@ class Reservations:
         self.loop.cancel(uid)
 
     def _changed(self, change: mirror.Change) -> None:
-        if self._check is not None and change.kind in {kind.name for kind in world.KUEUE_KINDS}:
+        if self._check is not None and change.kind in OF_KUEUE:
             self._check.changed(change)
         elif change.kind in GROUNDS and self._asked and self._renewal is None:
             self._renewal = asyncio.get_running_loop().call_later(RENEW_S, self._renew)

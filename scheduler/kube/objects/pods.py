@@ -324,10 +324,13 @@ class _SkimmedMetadata(TypedDict, total=False):
 class _SkimmedSpec(TypedDict, total=False):
     resourceClaims: list[object]
     schedulingGates: list[object]
+    nodeName: str
+    affinity: msgspec.Raw
+    schedulingGroup: msgspec.Raw
 
 
 class Skimmed(TypedDict, total=False):
-    """What is decoded of every change of a pod: its name, and what `can_wait` reads.
+    """What is decoded of every change of a pod: its name, and what `can_wait` and `is_idle` read.
 
     Most changes of a burst are replaced before they are read. Decoded whole, they would also keep the garbage collector busy.
     """
@@ -342,6 +345,14 @@ def can_wait(item: JsonObject) -> bool:
     if spec.get("resourceClaims") or spec.get("schedulingGates"):
         return False
     return not any(key.startswith(names.PREFIX) for key in item["metadata"].get("annotations") or ())
+
+
+def is_idle(item: JsonObject) -> bool:
+    """Return whether a new pod takes no room before kube-scheduler binds or refuses it.
+
+    A DaemonSet names the node of its pod by an affinity. The pod of a PodGroup may wait for ours without any change.
+    """
+    return (item.get("spec") or {}).keys().isdisjoint(("nodeName", "affinity", "schedulingGroup"))
 
 
 def _rules(metadata: JsonObject, spec: JsonObject) -> Mapping[str, Any]:

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, cast
 
@@ -67,6 +68,37 @@ async def test_only_the_last_change_of_a_pod_in_a_burst_is_read() -> None:
     assert [change.after for change in changes] == [*range(bursts.AT_ONCE), 199, 200]
 
 
+@pytest.mark.parametrize("seed", range(10))
+async def test_only_pods_that_hold_nothing_are_unknown_to_a_decision(seed: int) -> None:
+    chance, changes, stored = random.Random(seed), list[mirror.Change](), dict[str, dict[str, Any]]()
+    watched, kind, idle, spared = mirrored(changes), replace(PODS, is_idle=pods.is_idle), set[str](), 0
+    for version in range(3000):
+        name, step = f"p{chance.randrange(30)}", chance.random()
+        if step < 0.5:
+            new, gated = name not in stored, chance.random() < 0.02
+            own = chance.choice([{}, {}, {"nodeName": "a"}, {"affinity": {}}, {"schedulingGroup": {}}])
+            stored[name] = item(name, version, gated)
+            stored[name]["spec"] |= own
+            watched._note(kind, watch.Changed(stored[name], new=new))
+            idle = set() if gated else idle | {name} if new and not own else idle - {name}
+        elif step < 0.95:
+            if name in stored:
+                watched._note(kind, watch.Deleted(stored.pop(name)))
+        else:
+            if step < 0.953:
+                stored, idle = {name: item(name, version) for name in list(stored)[1:]}, set()
+                watched._note(kind, watch.Listed(list(stored.values()), "1"))
+            elif step < 0.956:
+                idle.clear()
+                await asyncio.sleep(bursts.NEW_S + 0.001)
+            watched.catch_up()
+            known = {name: seen for (_, name), seen in watched["pods"].items()}
+            assert known.items() <= {name: each["version"] for name, each in stored.items()}.items()
+            assert stored.keys() - known.keys() <= idle
+            spared += len(stored) - len(known)
+    assert spared
+
+
 def outcome(read, line):
     """Return what a mirror learns from a line of a watch of pods."""
     try:
@@ -98,6 +130,14 @@ def test_a_skimmed_change_holds_no_objects_for_fields_that_are_not_read() -> Non
     pod = {"metadata": {"name": "p", "resourceVersion": "7", "managedFields": [{}]}, "status": {"phase": "Running"}}
     _, event = watch._skimming(pods.Skimmed)(orjson.dumps({"type": "MODIFIED", "object": pod}))
     assert event.item == {"metadata": {"name": "p", "resourceVersion": "7"}}
+
+
+@pytest.mark.parametrize("spec", [{}, {"nodeName": "a"}, {"affinity": {"nodeAffinity": {}}}, {"schedulingGroup": {}}])
+@pytest.mark.parametrize("kind", ["ADDED", "MODIFIED"])
+def test_a_skimmed_change_tells_whether_a_pod_is_new_and_idle(kind: str, spec: dict[str, Any]) -> None:
+    pod = {"metadata": {"name": "p", "resourceVersion": "7"}, "spec": spec}
+    _, event = watch._skimming(pods.Skimmed)(orjson.dumps({"type": kind, "object": pod}))
+    assert (event.new, pods.is_idle(event.item)) == (kind == "ADDED", not spec)
 
 
 async def test_a_plan_counts_the_pods_of_a_burst(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
