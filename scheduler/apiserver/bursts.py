@@ -84,10 +84,10 @@ class Newcomers:
 
     def drop(self, group: Hashable, name: str) -> None:
         """Forget an object that has changed."""
-        if group in self._groups and self._groups[group].pop(name, None) and not self._groups[group]:
-            del self._groups[group]
-            if not self._groups:
-                self.close()
+        if name in self._groups.get(group, ()):
+            del self._groups[group][name]
+            if not any(self._groups.values()):
+                self.take_all()  # none: the next burst gets all of its time
 
     def take(self, group: Hashable) -> None:
         """Take the objects of one group."""
