@@ -344,6 +344,7 @@ class World:
         elif change.kind == kueue.WORKLOADS and change.after is not None:
             for podset in change.after.podsets:
                 self.look_for(podset.template.nodes)
+                self.look_for_labels(podset.template.affinity)
             for _, added in change.after.additions:
                 self.look_for(added)
         elif change.kind == kueue.FLAVORS and change.after is not None:
@@ -383,14 +384,18 @@ class World:
         self.fleet_changed |= news
         return news
 
+    def look_for_labels(self, terms: Iterable[pod_spreading.AffinityTerm]) -> None:
+        """Have the labels kept with the nodes by which some terms compare them."""
+        for term in terms:
+            self.look_for(node_admission.Admission((node_admission.Requirement(term.topology, "Exists"),)))
+
     def _repel(self, change: mirror.Change) -> None:
         """Keep which pods keep others off, and have gangs looked at again that may have waited for a pod to come or go."""
         before, after = change.before, change.after
         (repelled, wished), (repels, wishes) = _terms(before), _terms(after)
         new = (*self.repelling.change(change.key, repelled, repels), *self.wishing.change(change.key, wished, wishes))
         spread = after.wished_spreads if after is not None and after.claims else ()
-        for term in (*new, *spread, *(after.affinity if after is not None and not after.finished else ())):
-            self.look_for(node_admission.Admission((node_admission.Requirement(term.topology, "Exists"),)))
+        self.look_for_labels((*new, *spread, *(after.affinity if after is not None and not after.finished else ())))
         for term in new:  # the gangs that it selects are not sensitive yet
             for pod in self.indexed.selected(term.pods, self.indexed.waiting):
                 if pod.claims and (gang := self.gangs.gang_of((pod.namespace, pod.name))) is not None:

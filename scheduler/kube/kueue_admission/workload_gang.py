@@ -1,15 +1,14 @@
 """A Kueue Workload as a gang whose pods do not exist yet: what an admission check is asked about."""
 
 import functools
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.cluster import fleet, served_pools, webhook_lookup, world
-from scheduler.kube.cluster.node_choice import allocated_claims, label_rules, member_affinity
+from scheduler.kube.cluster.node_choice import allocated_claims
 from scheduler.kube.gangs import (
-    assigned_domains,
     identities,
     kueue_domains,
     marks,
@@ -22,7 +21,7 @@ from scheduler.kube.gangs import (
 from scheduler.kube.gangs.owners import group_rules, jobs, jobsets, leader_worker_sets
 from scheduler.kube.kueue_admission import admission_check, coming_pods
 from scheduler.kube.objects import kueue, node_selection, pod_defaults, pods
-from scheduler.kube.views import gang_views
+from scheduler.kube.views import foreseen_gangs, gang_views
 from scheduler.model import annotations, gangs, names, requests
 
 OWNERS = (marks.JOBSET, marks.JOB, marks.LWS)
@@ -131,7 +130,7 @@ def _gang(
     asked, identity = _completed(asked, raw, view), identities.of_workload(raw)
     if identity is not None and identity.kind == "KueuePodGroup":
         members = list(view.known.gangs.members(identity.key))
-        asked = _with_wishes(_without_old_pins(asked, members), members)
+        asked = _with_common_volumes(_with_wishes(_without_old_pins(asked, members), members), members)
     podsets = tuple(podset for podset in asked.podsets if _has_devices(podset, asked, view, compiled))
     if not podsets:
         raise NoGang(f"the pods of Workload {asked.key} ask for no devices that Muster plans")
@@ -274,6 +273,17 @@ def _with_wishes(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kueue.Wo
     return replace(asked, podsets=tuple(map(wishing, asked.podsets)))
 
 
+def _with_common_volumes(asked: kueue.Workload, members: Sequence[pods.Pod]) -> kueue.Workload:
+    """Return a pod group's Workload without the volumes of single pods: Kueue takes the spec of one for all of a set."""
+
+    def common(podset: kueue.PodSet) -> kueue.PodSet:
+        own = [pod for pod in members if pod.annotations.get(POD_SET) == podset.name and not pod.gone]
+        kept = (each for each in podset.template.volumes if len(own) > 1 and all(each in pod.volumes for pod in own))
+        return replace(podset, template=replace(podset.template, volumes=tuple(kept))) if podset.count > 1 else podset
+
+    return replace(asked, podsets=tuple(map(common, asked.podsets)))
+
+
 def _bound(
     workload: observed_gangs.ObservedGang, asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
@@ -315,11 +325,9 @@ def _bound(
     spelled = gang_views.spelled(gang, compiled.spellings)
     pods = {name: replace(podset.template, namespace=asked.namespace) for name, podset in sets.items()}
     by_role = {role: pods[podset.name] for role, podset in named.items() if podset is not None}
-    kept = label_rules.added(replace(workload, gang=spelled, within=tuple(bound)), view.known, compiled, by_role)
-    kept = assigned_domains.confined(kept, compiled.topology, compiled.spellings)
+    kept = foreseen_gangs.ruled(replace(workload, gang=spelled, within=tuple(bound)), by_role, view.known, compiled)
     if kept.problem:
         raise Outdated(kept.problem)
-    kept = member_affinity.gathered(kept, view.known, compiled, by_role)
     return served_pools.served(kept, view.known, pods.values())
 
 

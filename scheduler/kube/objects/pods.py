@@ -147,6 +147,8 @@ class Pod:
         Its topology spreads that do not bind, for labels that are no level.
     awaits_dependents : bool
         Whether it is being deleted in the foreground, as a LeaderWorkerSet deletes the leader of a group that restarts.
+    has_label_keys : bool
+        Whether a required rule of it selects pods by the values of its own labels.
     """
 
     namespace: str
@@ -200,6 +202,7 @@ class Pod:
     wishes_apart: tuple[tuple[int, pod_spreading.AffinityTerm], ...] = ()
     wished_spreads: tuple[pod_spreading.AffinityTerm, ...] = ()
     awaits_dependents: bool = False
+    has_label_keys: bool = False
 
     @property
     def key(self) -> str:
@@ -370,6 +373,7 @@ def _read_rules(trimmed: bytes, planned: bool) -> Mapping[str, Any]:
     shared, loose = (pod_spreading.shared_rules(metadata, spec, pinned) for pinned in (True, False))
     return {
         "affine": bool(_required(spec)),
+        "has_label_keys": pod_spreading.has_label_keys(spec),
         "caps": pod_spreading.caps(metadata, spec),
         "shared_rules": shared,
         "loose_rules": () if loose == shared else loose,
