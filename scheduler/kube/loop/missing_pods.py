@@ -106,7 +106,20 @@ class MissingPods:
     def blocked_names(self, gang: tracked_gangs.TrackedGang) -> str:
         """Say after a semicolon which ended pods keep the names that missing ones need; "" for none."""
         everyone = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
-        return messages.blocked_names(everyone) if gang.workload.missing else ""
+        return messages.blocked_names(everyone) + self.failed_leaders(gang) if gang.workload.missing else ""
+
+    def failed_leaders(self, gang: tracked_gangs.TrackedGang) -> str:
+        """Say after a semicolon which failed leader may keep a JobSet from making followers; "" for none."""
+        first = identities.base(gang.workload.identity)
+        follower = next((member.pod for member in gang.workload.members), gang.last_pod)
+        if first.kind != marks.JOBSET or first.key == gang.key or follower is None:
+            return ""
+        item = self.core.view.object(first.kind, first.namespace, first.owner)
+        failed = jobsets.failed_leaders(item, self.core.known.gangs.members(first.key), follower) if item else []
+        if not failed:
+            return ""
+        rule = "JobSet 0.12 refuses new pods of a Job that has two leaders"
+        return f"; if no pod comes, delete the failed leader {failed[0].name}: {rule}"
 
     def check_places(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Give the devices of lost pods back when their successors could not have them for long.

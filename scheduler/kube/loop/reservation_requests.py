@@ -62,13 +62,16 @@ class ReservationRequests:
 
     def changed(self, change: mirror.Change) -> None:
         """Take note of Workloads that will not ask again, or whose pods wait for something else now."""
-        if change.kind != kueue.WORKLOADS or change.before is None:
+        if change.kind != kueue.WORKLOADS:
             return
-        if change.after is None or queued_groups.state(change.after) != queued_groups.state(change.before):
+        before, after = (each and queued_groups.state(each) for each in (change.before, change.after))
+        if before != after:
             for key in self.core.told_of_workloads.pop(change.key, ()):
                 if key in self.core.registry.gangs:
                     self.core.registry.look_again(self.core.registry.gangs[key])
                     self.core.known.wake.set()
+        if change.before is None:
+            return
         if change.after is None or change.after.uid != change.before.uid or _has_ended(change.after):
             self._ended.add(change.before.uid)
             self.core.known.wake.set()

@@ -291,3 +291,14 @@ async def test_a_gated_group_says_what_its_workload_waits_for(virtual_time: None
         await home.api.patch(workload_path("group"), {"spec": {"active": active}}, client.MERGE)
         await home.until(status(home, "kueue-podgroup-job-group", f"Workload default/job-group {words}"))
     assert not await recorded(home, "GangIncomplete")
+
+
+async def test_a_gated_group_says_that_it_has_no_workload_until_it_has(virtual_time: None, home: live.Cluster) -> None:
+    pod = live.pod("a")
+    pod["metadata"] |= {"labels": {marks.KUEUE_GROUP: "job-group"}, "annotations": {marks.KUEUE_TOTAL: "1"}}
+    pod["spec"]["schedulingGates"].append({"name": marks.KUEUE_ADMISSION_GATE})
+    await home.create(pod)
+    await home.start()
+    await home.until(status(home, "kueue-podgroup-job-group", "Workload default/job-group does not exist"))
+    await job(home, "group", 1)
+    await home.until(status(home, "kueue-podgroup-job-group", "Workload default/job-group has no quota"))

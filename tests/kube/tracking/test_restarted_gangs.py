@@ -151,3 +151,18 @@ def test_an_annotated_gang_keeps_its_devices_while_its_controller_makes_all_pods
         assert (bound(town, "train"), bound(town, "next")) == ((2, 0) if comes else (0, 1))
 
     lived(play)
+
+
+def test_a_failed_leader_is_named_while_it_keeps_followers_from_being_made(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        leader, follower = await apply_jobset(town, exclusive=True)
+        name = leader["metadata"]["name"]
+        await town.home.api.patch(f"/api/v1/namespaces/default/pods/{name}/status", {"status": {"phase": "Failed"}})
+        town.delete("pods", follower["metadata"]["name"], grace_s=0)
+        await make(town, leader | {"metadata": leader["metadata"] | {"name": "second"}}, wait_s=30)
+        assert f"delete the failed leader {name}" in statuses(town)["jobset-train.a.0"]["message"]
+        town.delete("pods", name, grace_s=0)
+        await asyncio.sleep(30)
+        assert "failed leader" not in statuses(town)["jobset-train.a.0"]["message"]
+
+    lived(play)

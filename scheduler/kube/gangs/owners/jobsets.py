@@ -161,6 +161,20 @@ def former(members: Sequence[pods.Pod], uid: str) -> list[pods.Pod]:
     return [pod for pod in own if pod.uid not in current and not pod.finished]
 
 
+def failed_leaders(item: JsonObject, members: Sequence[pods.Pod], follower: pods.Pod) -> list[pods.Pod]:
+    """Return the failed leaders of a follower's Job that stay beside their successor, under exclusive topology.
+
+    The webhook of JobSet 0.12 refuses followers unless exactly one leader exists that is not being deleted.
+    """
+    role = follower.labels.get(marks.JOBSET_ROLE)
+    templates = (job.get("template") or {} for job in item["spec"].get("replicatedJobs") or () if job["name"] == role)
+    if not any(marks.JOBSET_EXCLUSIVE in outlines.annotations(each) for each in (item, *templates)):
+        return []
+    own = (pod for pod in members if _job(pod) == _job(follower) and not pod.deleting)
+    leaders = [pod for pod in own if {**pod.labels, **pod.annotations}.get(marks.COMPLETION_INDEX) == "0"]
+    return [pod for pod in leaders if pod.phase == "Failed"] if len(leaders) > 1 else []
+
+
 def _current(members: Sequence[pods.Pod], uid: str) -> list[pods.Pod]:
     """Return the pods of this JobSet's present attempt, and of each Job's.
 

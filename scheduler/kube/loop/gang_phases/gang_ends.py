@@ -63,7 +63,8 @@ class GangEnds:
             self.core.registry.postpone(gang, now + patience.LOOK_S)  # the owner may go meanwhile
             if now >= gang.vanishes(now) + patience.SAY_S:
                 gang.runs_short()
-                self.core.executor.say_short(gang, messages.vanished(self._kept_s(gang)))
+                text = messages.vanished(self._kept_s(gang)) + self.missing.failed_leaders(gang)
+                self.core.executor.say_short(gang, text)
             return
         self.end(gang, now)
 

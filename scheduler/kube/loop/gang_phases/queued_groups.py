@@ -17,11 +17,22 @@ def why(core: decisions.Decisions, gang: tracked_gangs.TrackedGang) -> str:
     pod = gang.workload.members[0].pod
     key = pod.namespace, pod.annotations.get(marks.KUEUE_GROUP) or pod.labels.get(marks.KUEUE_GROUP, "")
     workload: kueue.Workload | None = core.known.store[kueue.WORKLOADS].get(key)
-    if workload is None:
+    if not key[1] or kueue.WORKLOADS not in core.known.store.served:
         return ""
+    if workload is None:
+        _forget_ended(core)
     core.told_of_workloads.setdefault(key, set()).add(gang.key)
+    if workload is None:
+        return f"Workload {'/'.join(key)} does not exist, and Kueue admits no pod without one"
     words = state(workload)
     return words and f"Workload {workload.key} {words}"
+
+
+def _forget_ended(core: decisions.Decisions) -> None:
+    """Forget the Workloads whose gangs have all ended: one that never comes has no change that would do so."""
+    waiting = core.told_of_workloads
+    for key in [key for key, gangs in waiting.items() if core.registry.gangs.keys().isdisjoint(gangs)]:
+        del waiting[key]
 
 
 def state(workload: kueue.Workload) -> str:
