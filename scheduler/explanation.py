@@ -272,9 +272,8 @@ class Explainer:
             trial = await self._trial(read, asked)
         except explain_whatif.FleetChanged as error:
             raise explain_routes.Busy(str(error)) from error
-        loop = trial.explainer.loop
-        machine = loop.machine.copy(loop.clock())
-        return await self._slow.run(explain_capacities.Count(trial, machine, asked.numbers["replicas"]).answer)
+        assert trial.machine is not None
+        return await self._slow.run(explain_capacities.Count(trial, trial.machine, asked.numbers["replicas"]).answer)
 
     async def _manifest(self, asked: explain_routes.ExplainRequest) -> manifest.Manifest:
         """Read what was sent, if the caller may read the gangs of all its namespaces: they show what others hold there."""

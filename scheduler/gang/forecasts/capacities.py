@@ -186,7 +186,8 @@ def startable(machine: decision_machine.Machine, gang: gangs.Gang, most: int) ->
 
 def start_together(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang], number: int) -> bool:
     """Return whether so many copies of each of some gangs would start at once beside each other; changes nothing."""
-    trial, copies = machine.copy(), [_copied(gang, copied) for gang in wanted for copied in range(number)]
+    leaders = [gang.name for gang in wanted if any(role.followers for role in gang.roles)]
+    trial, copies = machine.copy(), [_copied(gang, copied, leaders) for gang in wanted for copied in range(number)]
     for copied in copies:
         trial.handle(events.GangSubmitted(copied), machine.now)
         if copied.name not in trial.held:
@@ -194,9 +195,10 @@ def start_together(machine: decision_machine.Machine, wanted: Sequence[gangs.Gan
     return all(copied.name in trial.held for copied in copies)  # a more important one may have taken another's place
 
 
-def _copied(gang: gangs.Gang, number: int) -> gangs.Gang:
-    """Return a gang like one, of a name that no gang has."""
-    return replace(gang, name=f"{gang.name}{COPY}{number}")
+def _copied(gang: gangs.Gang, number: int, leaders: Sequence[str] = ()) -> gangs.Gang:
+    """Return a gang like one, of a name that no gang has; a follower of one of some leaders follows that one's copy."""
+    first = next((name for name in leaders if gang.name.startswith(f"{name}.")), gang.name)
+    return replace(gang, name=f"{first}{COPY}{number}{gang.name.removeprefix(first)}")
 
 
 def _behind(trial: decision_machine.Machine, name: str) -> Start | None:

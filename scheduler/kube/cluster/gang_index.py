@@ -3,7 +3,7 @@
 import operator
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from functools import cache
 from typing import Any, TypeVar
 
@@ -169,6 +169,16 @@ class GangIndex:
         """
         gangs = list(self._known) if new_kinds else sorted(self.by_node)
         self._mark(gang for gang in gangs if any(not pod.node for pod in self._members.get(gang, {}).values()))
+
+    def for_question(self) -> "GangIndex":
+        """Return a copy for reading gangs that do not exist; it can't follow changes."""
+        identity, members = dict(self._identity), dict(self._members)
+        return replace(self, dirty={}, sensitive=set(), by_node=set(), _identity=identity, _members=members)
+
+    def suppose(self, gang: observed_gangs.Identity, members: Iterable[pods.Pod]) -> None:
+        """Have a copy `for_question` take some pods for all pods of a gang."""
+        self._members[gang.key] = {(pod.namespace, pod.name): pod for pod in members}
+        self._identity.update(dict.fromkeys(self._members[gang.key], gang))
 
     def gang_of(self, key: mirror.Key) -> observed_gangs.Identity | None:
         """Return the gang of a pod by the pod's key."""

@@ -1,18 +1,22 @@
 """What would become of a manifest now: where its gangs would go, what is missing, and who would have to make room.
 
-The engine decides, on a copy of what is free and with caches of its own: the machine's state is never touched.
+A copy of the machine places them, with caches of its own: the machine's state is never touched.
 """
 
+import sys
 import time
+from collections.abc import Collection
 from dataclasses import dataclass, field, replace
+from functools import partial
 
-from scheduler.gang import room_search
-from scheduler.kube.cluster import taken_accelerators
+from scheduler.gang import decision_machine, room_search
+from scheduler.gang.node_choice import followed_gangs
+from scheduler.kube.cluster import fleet, taken_accelerators
 from scheduler.kube.device_requests import device_assignment, needs
 from scheduler.kube.explainer import answer_types, explain_gangs, manifest
-from scheduler.kube.gangs import plans
+from scheduler.kube.gangs import assigned_domains, identities, marks, plans
 from scheduler.kube.tracking import messages
-from scheduler.model import gangs, reasons
+from scheduler.model import gangs, node_admission, reasons
 from scheduler.placement import explanations, placements, scorings, searches
 from scheduler.placement.evictions import preemption, victim_search
 from scheduler.snapshot import bulk, snapshots
@@ -23,6 +27,9 @@ SEARCH_S = 2.0
 
 NEW = "new"
 """Stands for the id of a share, which is made when it is written."""
+
+AGAIN = "/new_"
+"""For the slash in the name of a gang that the machine has already; no object of the API has such a name."""
 
 
 class FleetChanged(RuntimeError):
@@ -49,6 +56,8 @@ class Trial:
         What the tenant's quota says of each.
     allowed : list of Gang
         The same gangs with as many pods as that quota allows.
+    machine : Machine or None
+        A copy, in which the gangs start. Without one only `room` counts, and no rule between gangs.
     """
 
     explainer: explain_gangs.Explain
@@ -60,11 +69,13 @@ class Trial:
     running: list[victim_search.Running]
     waiting: list[int]
     searches: list[Search] = field(default_factory=list)
+    machine: decision_machine.Machine | None = None
+    compiled: fleet.Compiled = field(init=False)
     allowed: list[gangs.Gang] = field(init=False)
     holders: room_search.Holders = field(init=False)
 
     def __post_init__(self) -> None:
-        core = self.explainer.loop.machine
+        core, self.compiled = self.explainer.loop.machine, self.explainer.loop.compiled
         self.holders = replace(core.holders(self.explainer.loop.clock()), held=core.held.copy())
         self.allowed = [core.ledger.startable(gang_of(asked)) for asked in self.wanted]
         self.running = [self.holders.running(each.gang) for each in self.running]
@@ -72,6 +83,9 @@ class Trial:
     def search(self) -> None:
         """Place the gangs one after the other, and look for room for those that do not fit."""
         end = time.monotonic() + SEARCH_S
+        if self.machine is not None:
+            self._start_all(self.machine, end)
+            return
         for gang, refused in zip(self.allowed, self.refusals, strict=True):
             story = explanations.explain(self.room, gang, self.score)
             opened = None
@@ -82,15 +96,61 @@ class Trial:
                 opened = self._opened(gang)
             self.searches.append(Search(story, opened))
 
+    def _start_all(self, machine: decision_machine.Machine, end: float) -> None:
+        """Start the gangs in a copy of the machine; beside those of the same names, where it has any."""
+        again = any(machine.knows(gang.name) for gang in self.allowed)
+        for turn, asked in enumerate(self.wanted):
+            gang, without_leader = self._beside_leader(asked)
+            gang = replace(gang, name=gang.name.replace("/", AGAIN, 1)) if again else gang
+            refused = self.refusals[turn] = machine.ledger.refusal(gang) or without_leader
+            story, opened = _tried(machine, gang, starts=refused is None), None
+            if (
+                isinstance(story.decision, reasons.Rejection)
+                and not story.decision.permanent
+                and time.monotonic() < end
+            ):
+                opened = self._opened(machine.ledger.startable(gang))
+            self.searches.append(Search(story, opened))
+
+    def _beside_leader(self, asked: manifest.ManifestGang) -> tuple[gangs.Gang, reasons.Rejection | None]:
+        """Return a gang of followers bound to the domain of their leader, or with the reason why that has none."""
+        seen, topology = asked.workload, self.compiled.topology
+        if all(each.domain or each.node for each in seen.within):
+            return gang_of(asked), None
+        for first, refused, search in zip(self.wanted, self.refusals, self.searches, strict=False):
+            own, decision = first.workload.identity, refused or search.story.decision
+            for rank, role, index in gang_of(first).ranks():
+                of_group = own.kind == marks.LWS and own == identities.base(seen.identity)
+                if of_group or seen.identity == identities.staged(identities.base(own), f"{role.name}.{index}"):
+                    if isinstance(decision, reasons.Rejection):
+                        return gang_of(asked), decision
+                    for grant in decision.grants[rank : rank + 1]:
+                        within = tuple(replace(each, node=topology.nodes[grant.node].name) for each in seen.within)
+                        bound = assigned_domains.confined(
+                            replace(seen, within=within), topology, self.compiled.spellings
+                        )
+                        return bound.gang or gang_of(asked), None
+        return gang_of(asked), None
+
     def _opened(self, gang: gangs.Gang) -> preemption.Preemption | None:
         """Return the cheapest room for a gang: of lower priority, or else of any."""
         highest = max((gang.gang.priority for gang in self.running), default=gang.priority)
-        search = searches.Search(self.room, self.score)
+        search = self.machine.search_for(gang) if self.machine else searches.Search(self.room, self.score)
         for priority in dict.fromkeys((gang.priority, max(gang.priority, highest + 1))):
-            clearing = room_search.preempt(search, replace(gang, priority=priority), self.running, self.holders)
-            if isinstance(clearing, preemption.Preemption):
+            asked = partial(self._asked, replace(gang, priority=priority))
+            clearing = room_search.preempt(search, asked(()), self.running, self.holders)
+            if isinstance(clearing, preemption.Preemption) and clearing.victims:
                 return clearing
+            weaker = [each for each in self.running if each.gang.priority < priority]
+            if self.machine and (opening := room_search.open_nodes(search, asked, weaker, self.holders)):
+                return opening
         return None
+
+    def _asked(self, gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
+        """Return a gang as the engine is asked for it when some others have left."""
+        if self.machine is None:
+            return gang
+        return followed_gangs.with_followers(self.machine.asked(gang, gone=gone), self.room.topology)
 
     def answer(self) -> answer_types.WhatIf:
         """Name the devices that were found.
@@ -111,6 +171,7 @@ class Trial:
         gang, story = gang_of(asked), search.story
         place = story.decision if refused is None and isinstance(story.decision, placements.Placement) else None
         why = refused or (story.decision if isinstance(story.decision, reasons.Rejection) else None)
+        why = why and replace(why, gang=why.gang.replace(AGAIN, "/"))
         ahead = sum(priority >= gang.priority for priority in self.waiting)
         identity = asked.workload.identity
         opened = clearing(search.clearing, gang, self.explainer) if search.clearing else None
@@ -135,6 +196,27 @@ class Trial:
         )
 
 
+def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) -> explanations.Explanation:
+    """Place a gang as the last of its equals in the queue; one that `starts` takes its devices."""
+    entry = machine.queue.add(gang, sys.maxsize, machine.now, *machine.due(gang, machine.now))
+    machine.pressing = ""
+    decision = machine.never(gang) or machine.place(entry)
+    if isinstance(decision, reasons.Rejection) and not decision.permanent and machine.press(gang):
+        pressed = machine.place(entry)
+        decision = pressed if isinstance(pressed, placements.Placement) else decision
+    story = explanations.explain(machine.open_to(gang), machine.asked_whole(entry), machine.scoring, machine.tiers)
+    engines, own = (
+        each.nodes if isinstance(each, placements.Placement) else None for each in (story.decision, decision)
+    )
+    if engines != own:  # rules that the engine does not know have decided
+        story = replace(story, compared=(), passed_over=())
+    if starts and isinstance(decision, placements.Placement):
+        machine.start(entry, decision, machine.now)
+    else:
+        machine.queue.remove(gang.name)
+    return replace(story, decision=decision)
+
+
 def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: int) -> Trial:
     """Read what is asked.
 
@@ -151,9 +233,12 @@ def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: 
         It asks for labels or taints of nodes that no pod asked for before; they are known after the next turn.
     """
     loop, core = explainer.loop, explainer.loop.machine
-    proposed = [_prioritised(gang, priority) for gang in manifest.gangs(asked, loop.known, loop.view, loop.compiled)]
+    read = manifest.gangs(asked, loop.known, loop.view, loop.compiled, explainer.readable.limits)
+    proposed = [_prioritised(gang, priority) for gang in read]
     wanted = [gang for gang in proposed if _devices(gang)]
     nodes = [role.request.nodes for gang in wanted for role in gang_of(gang).roles]
+    labels = sorted({rule.label for gang in wanted for rule in gang_of(gang).label_rules})
+    nodes.append(node_admission.Admission(tuple(node_admission.Requirement(label, "Exists") for label in labels)))
     news = [loop.known.look_for(rule) for rule in nodes]
     if any(news) or (loop.known.fleet_changed and any(rule.keys or rule.tolerations for rule in nodes)):
         loop.known.wake.set()
@@ -167,6 +252,7 @@ def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: 
         explainer.scoring(),
         [victim_search.Running(gang.gang, gang.placement.grants) for gang in core.held],
         [gang.gang.priority for gang in core.queue.waiting.values()],
+        machine=core.copy(loop.clock()),
     )
 
 
@@ -188,7 +274,7 @@ class _Names:
             self._held.setdefault(node, set()).update(names)
         pods = {member.rank: member.pod.name for member in asked.workload.members}
         members = []
-        for (rank, role, index), grant in zip(place.gang.ranks(), place.grants, strict=False):
+        for (rank, role, index), grant in zip(gang_of(asked).ranks(), place.grants, strict=False):
             name = pods.get(rank, f"{asked.workload.identity.owner}-{role.name}-{index}")
             claims = self._claims(asked, role, grant)
             members.append(
@@ -212,7 +298,9 @@ class _Names:
             raise FleetChanged(f"node {node} has left the fleet meanwhile; ask again")
         named = {name: each for (_, name), each in known.store["classes"].items()}
         held = self._held.setdefault(node, set())
-        specs = asked.specs[role.request]
+        specs = asked.specs.get(role.request)
+        if specs is None:  # no pod of this role was sent
+            return []
         ids = (NEW,) * device_assignment.most_shares(specs, grant)
         try:
             granted = device_assignment.Granted(grant, ids, held)

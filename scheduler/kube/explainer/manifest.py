@@ -1,6 +1,8 @@
 """Manifests as people hand them to ``kubectl apply``, read for the gangs in them; nothing of them exists in the cluster."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+import copy
+import re
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, TypeVar
@@ -11,13 +13,14 @@ from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.apiserver.timestamps import timestamp
 from scheduler.kube.cluster import fleet, mirror, served_pools, world
+from scheduler.kube.cluster.node_choice import loose_pods, pod_affinity, spread_counts
 from scheduler.kube.device_requests import pod_requests
 from scheduler.kube.explainer import manifest_fields
-from scheduler.kube.gangs import assigned_domains, identities, marks, observed_gangs, outlines, recognition
+from scheduler.kube.gangs import identities, marks, observed_gangs, outlines, recognition, roles
 from scheduler.kube.gangs.owners import group_rules
-from scheduler.kube.objects import claims, pods
-from scheduler.kube.views import gang_views
-from scheduler.model import requests
+from scheduler.kube.objects import claims, pod_defaults, pods
+from scheduler.kube.views import foreseen_gangs, gang_views
+from scheduler.model import node_admission, requests
 
 _Value = TypeVar("_Value")
 
@@ -52,6 +55,9 @@ ONE_BY_ONE = ("Deployment", "ReplicaSet", "StatefulSet", "DaemonSet")
 SANDBOXES = ("Sandbox", "SandboxTemplate")
 """Objects of agent-sandbox that have a pod's template."""
 
+LATER_LABELS = re.compile(r"job-name|controller-uid|((batch|apps|statefulset)\.kubernetes|.*\.sigs\.k8s)\.io/.*")
+"""Labels that controllers add to the pods of a template."""
+
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
@@ -65,6 +71,12 @@ class Manifest:
         ResourceClaims.
     ignored : tuple of str
         Objects that say nothing about devices.
+    written : dict of (namespace, name) to object
+        The `members` as they were sent.
+    volumes : dict of (namespace, name) to str
+        PersistentVolumeClaims with their StorageClass, "" for the default.
+    labelled : tuple of Pod
+        Namespace and labels of all pods and templates, also of ignored objects.
     """
 
     objects: Mapping[tuple[str, str, str], JsonObject] = field(default_factory=dict)
@@ -72,6 +84,9 @@ class Manifest:
     named: Mapping[mirror.Key, claims.Claim] = field(default_factory=dict)
     templates: Mapping[mirror.Key, claims.Spec] = field(default_factory=dict)
     ignored: tuple[str, ...] = ()
+    written: Mapping[mirror.Key, JsonObject] = field(default_factory=dict)
+    volumes: Mapping[mirror.Key, str] = field(default_factory=dict)
+    labelled: tuple[pods.Pod, ...] = ()
 
     def namespaces(self) -> set[str]:
         """Return the namespaces of the objects that say something about devices."""
@@ -115,24 +130,33 @@ class ManifestGang:
 
 
 def gangs(
-    manifest: Manifest, known: world.World, view: gang_views.GangView, compiled: fleet.Compiled
+    manifest: Manifest,
+    known: world.World,
+    view: gang_views.GangView,
+    compiled: fleet.Compiled,
+    readable: Container[str] | None = None,
 ) -> list[ManifestGang]:
     """Return the gangs that a manifest will make, in its order.
 
-    Templates, claims and owners that the manifest lacks are taken from the cluster.
+    Templates, claims and owners that the manifest lacks are taken from the cluster. Its selectors find only the pods of
+    `readable` namespaces, None for all.
 
     Raises
     ------
     BadInput
         It has none, too many, or an object is not what its kind has to be.
     """
-    reader = _Reader(manifest, known, view, compiled)
+    supposed = copy.copy(known)  # reading a gang leaves notes in these parts
+    supposed.gangs, supposed.indexed = known.gangs.for_question(), known.indexed.for_question(readable)
+    supposed.matching, supposed.roomy = {}, {}
+    reader = _Reader(manifest, supposed, replace(view, known=supposed), compiled, readable)
     asked: list[ManifestGang] = []
     for where, job in reader.jobs():
-        reader.specs = {}
-        asked += [
-            ManifestGang(_whole(where, reader.finished(workload)), reader.specs) for workload in _guarded(where, job)
-        ]
+        try:
+            with supposed.unchanged():
+                asked += [_guarded(where, partial(reader.finished, where, seen)) for seen in _guarded(where, job)]
+        finally:
+            known.fleet_changed |= supposed.fleet_changed
         if len(asked) > MAX_GANGS:
             raise _bad(f"makes more than {MAX_GANGS} gangs", remedy="ask for fewer at a time")
     if not asked:
@@ -169,13 +193,14 @@ class _Reader:
     known: world.World
     view: gang_views.GangView
     compiled: fleet.Compiled
-    specs: dict[requests.PodRequest, Mapping[str, claims.Spec]] = field(default_factory=dict)
+    readable: Container[str] | None
+    templates: dict[observed_gangs.Identity, dict[str, pods.Pod]] = field(default_factory=dict)
 
     def jobs(self) -> Iterator[tuple[str, Job]]:
         """Yield for each owner or group of pods its name and what recognises it."""
         for (kind, namespace, name), item in self.manifest.objects.items():
             for own in _identities(kind, namespace, name, item):
-                yield f"{kind} {namespace}/{name}", partial(recognition.expected, own, self.object, self.asked)
+                yield f"{kind} {namespace}/{name}", partial(self._of_owner, own)
         grouped: dict[observed_gangs.Identity, list[pods.Pod]] = {}
         for pod in self.manifest.members:
             identity = group_rules.gang_of(pod, self.object)
@@ -183,30 +208,88 @@ class _Reader:
                 raise bad_input.BadInput("has no gang yet", file=f"pod {pod.key}", remedy="ask with its owner")
             grouped.setdefault(identity, []).append(pod)
         for own, members in grouped.items():
-            yield f"pod {members[0].key}", partial(recognition.recognize, own, members, self.object, self.asked)
+            yield f"pod {members[0].key}", partial(self._of_pods, own, members)
+
+    def _of_owner(self, identity: observed_gangs.Identity) -> list[observed_gangs.ObservedGang]:
+        def asked(pod: pods.Pod) -> requests.PodRequest:
+            self.known.gangs.suppose(identity, [pod])
+            return self.asked(pod)
+
+        stages = list(recognition.with_templates(identity, self.object, asked))
+        self.templates = {stage.identity: templates for stage, templates in stages}
+        return [stage for stage, _ in stages]
+
+    def _of_pods(
+        self, identity: observed_gangs.Identity, members: list[pods.Pod]
+    ) -> Sequence[observed_gangs.ObservedGang]:
+        defaults, loose = self.known.pod_defaults(identity.namespace), loose_pods.LoosePods(self.known)
+
+        def created(pod: pods.Pod) -> pods.Pod:
+            item = self.manifest.written.get((pod.namespace, pod.name))
+            pod = pods.read(pod_defaults.applied(item, defaults)) if item else pod
+            return loose.ruled(identity, self._with_volumes(pod))
+
+        members, self.templates = list(map(created, members)), {}
+        self.known.gangs.suppose(identity, members)
+        return recognition.recognize(identity, members, self.object, self.asked)
 
     def object(self, kind: str, namespace: str, name: str) -> JsonObject | None:
         """Return an object of the manifest, or else of the cluster."""
-        return self.manifest.objects.get((kind, namespace, name)) or self.view.object(kind, namespace, name)
+        item = self.manifest.objects.get((kind, namespace, name))
+        own: JsonObject | None = item and pod_defaults.applied(item, self.known.pod_defaults(namespace))
+        return own or self.view.object(kind, namespace, name)
 
     def asked(self, pod: pods.Pod) -> requests.PodRequest:
-        """Return what a pod asks for, and keep what its claims say."""
-        store = self.known.store
-        specs = pod_requests.asked(
-            pod,
-            Overlay(self.manifest.named, store["claims"]),
-            Overlay(self.manifest.templates, store["templates"]),
-        )
-        named = {name: device_class for (_, name), device_class in store["classes"].items()}
-        requests_ = pod_requests.of(pod, specs, named, self.known.live)
-        self.specs.setdefault(requests_, specs)
-        return requests_
+        """Return what a pod asks for; no node suits one that has to wait for a volume."""
+        uid = "" if self._may_get_company(pod) else pod.uid or "what-if"  # without one it may be the first of its kind
+        try:
+            pod = self.view.counted(replace(self._with_volumes(pod), uid=uid))
+            pod = spread_counts.narrowed(pod, self.known, self.compiled)
+        except outlines.NotYet as missing:
+            why = f"it waits for {missing}"
+            nowhere = node_admission.Requirement(node_admission.NAME, "In", (), field=True, passing=why)
+            pod = replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted((*pod.nodes.selector, nowhere)))))
+        return pod_requests.of(pod, self._specs(pod), self.view.classes(), self.known.live)
 
-    def finished(self, workload: observed_gangs.ObservedGang) -> observed_gangs.ObservedGang:
-        """Return a gang with the fleet's names of levels, and the inference pool that its pods will serve."""
-        spelled = replace(workload, gang=workload.gang and gang_views.spelled(workload.gang, self.compiled.spellings))
-        confined = assigned_domains.confined(spelled, self.compiled.topology, self.compiled.spellings)
-        return served_pools.served(confined, self.known)
+    def _may_get_company(self, pod: pods.Pod) -> bool:
+        """Return whether the affinity of a pod may be to pods that come with it, or that the caller may not read."""
+        for meant in (term.pods for term in pod.affinity if not term.apart):
+            readable = self.readable
+            if readable is not None and (
+                meant.among is not None or any(name not in readable for name in meant.namespaces)
+            ):
+                return True
+            if any(LATER_LABELS.fullmatch(label.key) for label in meant.labels):
+                return True
+        return pod.drawn and any(pod_affinity.beside(pod, other, self.known) for other in self.manifest.labelled)
+
+    def _with_volumes(self, pod: pods.Pod) -> pods.Pod:
+        """Return a pod whose claims of the manifest are like those that are made from a pod."""
+        sent = self.manifest.volumes
+        own = (
+            replace(each, storage_class=sent.get((pod.namespace, each.claim), each.storage_class))
+            for each in pod.volumes
+        )
+        return replace(pod, volumes=tuple(own))
+
+    def _specs(self, pod: pods.Pod) -> Mapping[str, claims.Spec]:
+        store, own = self.known.store, self.manifest
+        return pod_requests.asked(pod, Overlay(own.named, store["claims"]), Overlay(own.templates, store["templates"]))
+
+    def finished(self, where: str, workload: observed_gangs.ObservedGang) -> ManifestGang:
+        """Return a gang of the latest job with the fleet's names of levels, and the rules between its pods."""
+        gang, templates = _whole(where, workload).gang, self.templates.get(workload.identity)
+        seen = replace(workload, gang=gang and gang_views.spelled(gang, self.compiled.spellings))
+        if templates:
+            seen = foreseen_gangs.ruled(seen, templates, self.known, self.compiled)
+            seen = served_pools.served(seen, self.known, templates.values())
+        else:
+            seen = self.view.ruled(seen, self.compiled)
+        gang, by_role = _whole(where, seen).gang, templates or {member.role: member.pod for member in seen.members}
+        assert gang is not None
+        alike = {**{roles.origin(name): pod for name, pod in by_role.items()}, **by_role}
+        own = ((role, alike.get(role.name) or alike.get(roles.origin(role.name))) for role in gang.roles)
+        return ManifestGang(seen, {role.request: self._specs(pod) for role, pod in own if pod is not None})
 
 
 def _identities(kind: str, namespace: str, name: str, item: JsonObject) -> Iterator[observed_gangs.Identity]:
@@ -223,7 +306,7 @@ def _identities(kind: str, namespace: str, name: str, item: JsonObject) -> Itera
                 yield identities.lws(namespace, name, str(group))
 
 
-def _guarded(where: str, job: Job) -> Sequence[observed_gangs.ObservedGang]:
+def _guarded(where: str, job: Callable[[], _Value]) -> _Value:
     """Recognise; what the API server would have refused is reported as the manifest's fault."""
     try:
         return job()
@@ -340,6 +423,7 @@ def _sorted(items: Sequence[JsonObject], namespace: str) -> Manifest:
     members: list[pods.Pod] = []
     own: dict[mirror.Key, claims.Claim] = {}
     templates: dict[mirror.Key, claims.Spec] = {}
+    written: dict[mirror.Key, JsonObject] = {}
     ignored = []
     for item in items:
         where = _where(item)
@@ -353,6 +437,7 @@ def _sorted(items: Sequence[JsonObject], namespace: str) -> Manifest:
             whole, key = _named(item, namespace)
             if kind == "Pod":
                 members.append(pods.read(whole))
+                written[key] = whole
             elif kind == "ResourceClaim":
                 own[key] = claims.read(whole)
             elif kind == "ResourceClaimTemplate":
@@ -363,7 +448,32 @@ def _sorted(items: Sequence[JsonObject], namespace: str) -> Manifest:
             raise
         except (AttributeError, TypeError, KeyError, IndexError, ValueError) as problem:
             raise _malformed(where, problem) from None
-    return Manifest(objects, tuple(members), own, templates, tuple(ignored))
+    volumes = dict(_volume(item, namespace) for item in items if item["kind"] == "PersistentVolumeClaim")
+    labelled = tuple(pod for item in items for pod in _labelled(item, namespace))
+    return Manifest(objects, tuple(members), own, templates, tuple(ignored), written, volumes, labelled)
+
+
+def _volume(claim: JsonObject, namespace: str) -> tuple[mirror.Key, str]:
+    metadata, storage = _part(claim, "metadata"), _part(claim, "spec").get("storageClassName")
+    return (str(metadata.get("namespace") or namespace), str(metadata.get("name"))), str(storage or "")
+
+
+def _labelled(value: object, namespace: str) -> Iterator[pods.Pod]:
+    """Yield a pod with nothing but namespace and labels for each pod or template within a value."""
+    metadata = _part(value, "metadata")
+    namespace = str(metadata.get("namespace") or namespace)
+    if "containers" in _part(value, "spec"):
+        labels = {str(key): str(text) for key, text in _part(metadata, "labels").items()}
+        yield pods.read({"metadata": {"name": "", "namespace": namespace, "labels": labels}, "spec": {}})
+    elif isinstance(value, dict | list):
+        for each in value.values() if isinstance(value, dict) else value:
+            yield from _labelled(each, namespace)
+
+
+def _part(value: object, name: str) -> JsonObject:
+    """Return a field that is an object, empty for anything else: ignored objects are not checked."""
+    part = value.get(name) if isinstance(value, dict) else None
+    return part if isinstance(part, dict) else {}
 
 
 def _named(item: JsonObject, namespace: str) -> tuple[JsonObject, mirror.Key]:

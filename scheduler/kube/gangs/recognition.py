@@ -128,7 +128,13 @@ def expected(
     ValueError
         The owner is not there (`NotYet`), contradicts itself, or has no templates.
     """
-    stages = []
+    return tuple(stage for stage, _ in with_templates(identity, objects, request_of))
+
+
+def with_templates(
+    identity: observed_gangs.Identity, objects: outlines.Objects, request_of: RequestOf
+) -> Iterator[tuple[observed_gangs.ObservedGang, dict[str, pods.Pod]]]:
+    """Yield the gangs of `expected`, each with a pod for each of its roles."""
     for outline in _outlined(identities.base(identity), (), objects):
         several = [roles.expected(part, outline.identity, request_of) for part in outline.parts if part.slots]
         several = [role for role in several if role.request and roles.has_devices(role.request)] or several
@@ -138,8 +144,8 @@ def expected(
             gang, made = model_gangs.of(outline, ordered, objects), {role.name for role in several}
             apart = tuple(rule for rule in outline.roles_apart if made.issuperset(rule.roles))
             gang = gang and replace(gang, roles_apart=apart)
-            stages.append(observed_gangs.ObservedGang(outline.identity, outline.owner, gang, within=outline.within))
-    return tuple(stages)
+            stage = observed_gangs.ObservedGang(outline.identity, outline.owner, gang, within=outline.within)
+            yield stage, {role.name: pod for role in ordered for pod in role.seats.values()}
 
 
 def _outlined(

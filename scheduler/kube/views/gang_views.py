@@ -88,20 +88,24 @@ class GangView:
                 known = replace(workload, gang=workload.gang and spelled(workload.gang, compiled.spellings))
                 known = replace(known, problem=known.problem or shared_claims.problem(members, self.known))
                 if not known.problem:
-                    known = shared_volumes.confined(known, self.known, compiled)
-                    known = allocated_claims.confined(known, self.known, compiled)
-                    known = spread_counts.evened(known, self.known, compiled)
-                    known = label_rules.added(known, self.known, compiled)
-                    known = assigned_domains.confined(known, compiled.topology, compiled.spellings)
-                    known = spread_counts.counted(known, self.known, compiled)
-                    known = member_affinity.separated(known, self.known, compiled)
-                    known = member_affinity.gathered(known, self.known, compiled)
-                    known = job_rules.kept(known, self.known, compiled)
-                    known = local_disks.limited(known, self.known)
-                    known = attached_volumes.limited(known, self.known)
-                    known = shared_claims.kept(known, self.known)
-                    known = served_pools.served(known, self.known)
+                    known = self.ruled(known, compiled)
                 yield replace(known, unpublished=tuple(self.unpublished(known, compiled))) if known.problem else known
+
+    def ruled(self, seen: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> observed_gangs.ObservedGang:
+        """Return a gang with the rules between its pods, or with its problem."""
+        seen = shared_volumes.confined(seen, self.known, compiled)
+        seen = allocated_claims.confined(seen, self.known, compiled)
+        seen = spread_counts.evened(seen, self.known, compiled)
+        seen = label_rules.added(seen, self.known, compiled)
+        seen = assigned_domains.confined(seen, compiled.topology, compiled.spellings)
+        seen = spread_counts.counted(seen, self.known, compiled)
+        seen = member_affinity.separated(seen, self.known, compiled)
+        seen = member_affinity.gathered(seen, self.known, compiled)
+        seen = job_rules.kept(seen, self.known, compiled)
+        seen = local_disks.limited(seen, self.known)
+        seen = attached_volumes.limited(seen, self.known)
+        seen = shared_claims.kept(seen, self.known)
+        return served_pools.served(seen, self.known)
 
     def able(self, identity: observed_gangs.Identity, compiled: fleet.Compiled) -> observed_gangs.ObservedGang | None:
         """Return a gang without its waiting pods that can't be planned; None if there are none, or it can't be read anyhow."""
@@ -221,7 +225,7 @@ class GangView:
                 *shared_claims.borrowed(pod, self.known),
             ):
                 specs.pop(name, None)
-        pod, *beside = map(self._counted, (pod, *shared_claims.followers(pod, self.known)))
+        pod, *beside = map(self.counted, (pod, *shared_claims.followers(pod, self.known)))
         pod = shared_claims.together(spread_counts.narrowed(pod, self.known, compiled), beside)
         request = pod_requests.of(pod, specs, self.classes(), self.known.live)
         selects = any(part.closed for way in (request, *request.alternatives) for part in way.gpu_parts)
@@ -276,7 +280,7 @@ class GangView:
                 return sorted(named)
         return []
 
-    def _counted(self, pod: pods.Pod) -> pods.Pod:
+    def counted(self, pod: pods.Pod) -> pods.Pod:
         """Return a pod with all that it asks of its node beside devices."""
         return attached_volumes.counted(self._with_nodes(pod), self.known)
 

@@ -1,7 +1,7 @@
 """The pods of a cluster by namespace, node and label."""
 
-from collections.abc import Iterator, Sequence, Set
-from dataclasses import dataclass, field
+from collections.abc import Container, Iterator, Sequence, Set
+from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
 from scheduler.kube.cluster import mirror
@@ -33,6 +33,11 @@ class PodSets:
     _by_namespace: Sets = field(default_factory=dict)
     _by_node: Sets = field(default_factory=dict)
     _by_label: dict[str, Sets] = field(default_factory=dict)
+    _readable: Container[str] | None = None
+
+    def for_question(self, readable: Container[str] | None) -> "PodSets":
+        """Return a copy in which selectors find only pods of some namespaces, None for all; it can't follow changes."""
+        return replace(self, _by_label=dict(self._by_label), _readable=readable)
 
     def change(self, change: mirror.Change) -> None:
         """Take note of a pod that is new, different or gone."""
@@ -73,6 +78,8 @@ class PodSets:
         fewest = min(self._supersets(selector, among), key=lambda sets: sum(map(len, sets)))
         for key in (key for keys in fewest for key in keys if among is None or key in among):
             pod = every[key]
+            if self._readable is not None and pod.namespace not in self._readable:
+                continue
             if selector.selects(pod.namespace, pod.labels, namespaces.get(("", pod.namespace)) or {}):
                 yield pod
 
