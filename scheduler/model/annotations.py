@@ -60,6 +60,7 @@ WRITTEN = (
     names.PLANNED_DEVICES,
     names.PLANNED_SIZE,
     names.PLANNED_NODE,
+    names.PLANNED_GROUP,
     names.DOMAIN,
     names.LATE_POD,
     names.TRACEPARENT,

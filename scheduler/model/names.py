@@ -102,6 +102,9 @@ PLANNED_SIZE = "muster.dev/planned-size"
 PLANNED_NODE = "muster.dev/planned-node"
 """Annotation of a placed pod that was not pinned to its node."""
 
+PLANNED_GROUP = "muster.dev/planned-group"
+"""Annotation of a placed pod, in JSON: queue, priority class and protection of its PodGroup, for when that is gone."""
+
 PLANNED_GPUS = "muster.dev/planned-gpus"
 """Annotation of claims: ``node/device=UUID`` with commas, as the devices were published when the claim got them.
 

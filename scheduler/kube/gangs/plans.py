@@ -1,6 +1,6 @@
 """A placement in the terms of the API: which claim of which pod gets which devices."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from scheduler.kube.gangs import observed_gangs
 from scheduler.model import claims
@@ -17,7 +17,10 @@ class PlannedClaim:
 
 @dataclass(frozen=True, slots=True)
 class PlannedPod:
-    """One member with its node; one that is not `pinned` there is led by its claim alone."""
+    """One member with its node; one that is not `pinned` there is led by its claim alone.
+
+    `group_terms` is the value for `names.PLANNED_GROUP`, "" for none. The record does not have it.
+    """
 
     rank: int
     role: str
@@ -26,6 +29,7 @@ class PlannedPod:
     node: str
     claims: tuple[PlannedClaim, ...] = ()
     pinned: bool = True
+    group_terms: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,7 @@ from dataclasses import replace
 from scheduler.kube.cluster import fleet, shared_claims, taken_accelerators
 from scheduler.kube.device_requests import device_assignment, pod_requests
 from scheduler.kube.gangs import plans
+from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.kube.views import gang_views
@@ -42,6 +43,7 @@ def build(
     lost = {claim.uid for uid, pod in before.items() if uid not in stays for claim in pod.claims}
     kept_plan = [replace(gang.plan, pods=tuple(pod for pod in gang.plan.pods if pod.uid in stays))] if gang.plan else []
     held = taken_accelerators.accelerators(view.known, placement, compiled.topology, (*in_force, *kept_plan), lost)
+    terms = batch_pod_groups.terms([member.pod for member in gang.workload.members], view.object)
     planned = []
     for member, grant in zip(gang.workload.members, placement.grants, strict=False):
         kept = before.get(member.pod.uid)
@@ -53,7 +55,15 @@ def build(
         if grant.accelerators:
             held[node].update(row.device for claim in claims for row in claim.rows)
         planned.append(
-            plans.PlannedPod(member.written_rank, member.role, member.pod.name, member.pod.uid, node, claims)
+            plans.PlannedPod(
+                member.written_rank,
+                member.role,
+                member.pod.name,
+                member.pod.uid,
+                node,
+                claims,
+                group_terms=terms.get(member.pod.uid, ""),
+            )
         )
     return plans.Plan(
         identity=gang.workload.identity,

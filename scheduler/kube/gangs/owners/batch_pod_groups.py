@@ -7,8 +7,10 @@ import math
 import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
+
+import orjson
 
 from scheduler import bad_input
 from scheduler.apiserver import timestamps
@@ -59,6 +61,17 @@ AMOUNT = re.compile(rf"([0-9]{{1,10}}(?:\.[0-9]*)?|\.[0-9]+)({'|'.join(UNITS_S)}
 
 LONGEST_S = 2**63 / 1e9
 """Go refuses longer durations."""
+
+LASTING_FIELDS = ("queue", "priorityClassName", PROTECTION[0])
+LASTING_MARKS = (
+    names.TENANT,
+    names.PREEMPTIBLE,
+    marks.VOLCANO_PREEMPTABLE,
+    marks.KAI_PREEMPTIBILITY,
+    marks.KOORDINATOR_PROTECTED,
+    marks.KOORDINATOR_PREEMPTIBLE,
+)
+"""What holds for the pods of a PodGroup also after it is deleted."""
 
 Tier = tuple[int, str]
 """Number and name of the tier of a HyperNode of Volcano."""
@@ -429,11 +442,52 @@ def of(pod: pods.Pod, objects: outlines.Objects) -> Group | None:
     return Group(kind, pod.namespace, mark.name, item, objects) if item is not None or awaited else None
 
 
+def terms(members: Sequence[pods.Pod], objects: outlines.Objects) -> dict[str, str]:
+    """Return by UID what pods have to keep of their PodGroups; the copy of a pod loses what its original has kept."""
+    texts = {}
+    for pod, group in zip(members, _last_known(members, objects), strict=True):
+        item = (group and group.item) or {}
+        kept = _lasting({**item["metadata"], "spec": item.get("spec")}) if item else {}
+        if kept or names.PLANNED_GROUP in pod.annotations:
+            texts[pod.uid] = orjson.dumps(kept).decode()
+    return texts
+
+
+def _lasting(parts: JsonObject) -> JsonDict:
+    """Return the entries of ``spec``, ``labels`` and ``annotations`` that outlast a PodGroup."""
+    kept: JsonDict = {}
+    for part, keys in (("spec", LASTING_FIELDS), ("labels", LASTING_MARKS), ("annotations", LASTING_MARKS)):
+        if isinstance(entries := parts.get(part), Mapping):
+            kept[part] = {key: entries[key] for key in keys if isinstance(entries.get(key), str)}
+    return {part: entries for part, entries in kept.items() if entries}
+
+
+def _kept_by(pod: pods.Pod) -> JsonObject | None:
+    """Return what a pod has kept of its PodGroup, as such an object; None for nothing, and for what can't be read."""
+    try:
+        parts = orjson.loads(pod.annotations.get(names.PLANNED_GROUP, "{}")) if pod.released else None
+    except ValueError:
+        return None
+    kept = _lasting(parts) if isinstance(parts, Mapping) else {}
+    return {"spec": kept.pop("spec", {}), "metadata": kept} if kept else None
+
+
+def _last_known(members: Iterable[pods.Pod], objects: outlines.Objects) -> list[Group | None]:
+    """Return the PodGroup of each pod; one that is gone is as the newest of its pods has kept it."""
+    named = [(pod, of(pod, objects)) for pod in members]
+    orphans = [(pod, group) for pod, group in named if group and group.item is None]
+    kept: dict[str, Group] = {}
+    for pod, gone in sorted(orphans, key=lambda pair: (pair[0].created, pair[0].name), reverse=True):
+        if gone.name not in kept and (item := _kept_by(pod)):
+            kept[gone.name] = replace(gone, item=item)
+    return [group and kept.get(group.name, group) for _, group in named]
+
+
 def tenant(members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonObject | None = None) -> str:
     """Return the tenant on which the PodGroups of some pods agree, or the queues of those without one; "" for none."""
-    named = set()
-    for pod in members:
-        if (group := of(pod, objects)) and group.item and (group.has_queue or group.tenant(objects)):
+    named, members = set(), list(members)
+    for pod, group in zip(members, _last_known(members, objects), strict=True):
+        if group and group.item and (group.has_queue or group.tenant(objects)):
             named.add(group.tenant(objects))
         else:
             queues = group_marks.queues(group_marks.carriers(pod, objects, owner)).values()
@@ -443,14 +497,14 @@ def tenant(members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonOb
 
 def priority(members: Sequence[pods.Pod], objects: outlines.Objects) -> int | None:
     """Return the least priority of some pods, each with that of its PodGroup if it has one; None if no PodGroup has."""
-    classes = [_priority_class(pod, objects) for pod in members]
+    classes = _priority_classes(members, objects)
     pairs = zip(members, classes, strict=True)
     return min(own["value"] if own else pod.priority for pod, own in pairs) if any(classes) else None
 
 
 def preempts(members: Iterable[pods.Pod], objects: outlines.Objects) -> bool:
     """Return whether the classes of the PodGroups of some pods let others be evicted for them."""
-    return all((_priority_class(pod, objects) or {}).get("preemptionPolicy") != "Never" for pod in members)
+    return all((each or {}).get("preemptionPolicy") != "Never" for each in _priority_classes(members, objects))
 
 
 def evicts_from(members: Iterable[pods.Pod], objects: outlines.Objects) -> float:
@@ -509,6 +563,10 @@ def duration_s(text: object) -> float | None:
 
 def protects(pod: pods.Pod, objects: outlines.Objects = lambda *_: None, owner: JsonObject | None = None) -> bool:
     """Return whether a pod, an owner or its PodGroup forbids its eviction in another scheduler's words; Muster's come first."""
+    if names.PLANNED_GROUP in pod.annotations and (group := of(pod, objects)) and group.item is None:
+        kept = outlines.annotations(_kept_by(pod) or {})
+        if kept.get(names.PREEMPTIBLE) == "false":  # while the PodGroup exists, this is read as on any owner
+            return True
     return _is_marked(pod, objects, owner, group_marks.protects)
 
 
@@ -521,15 +579,16 @@ def _is_marked(
     pod: pods.Pod, objects: outlines.Objects, owner: JsonObject | None, has_mark: Callable[[JsonObject], bool]
 ) -> bool:
     group = of(pod, objects)
+    if group and group.item is None:
+        group = replace(group, item=_kept_by(pod))
     items = [*group_marks.carriers(pod, objects, owner), (group and group.item) or {}]
     if any(outlines.annotations(item).get(names.PREEMPTIBLE) == "true" for item in items):
         return False
     return any(map(has_mark, items)) or (group is not None and PROTECTION in group.spec.items())
 
 
-def _priority_class(pod: pods.Pod, objects: outlines.Objects) -> JsonObject | None:
-    group = of(pod, objects)
-    return group.priority_class(objects) if group else None
+def _priority_classes(members: Iterable[pods.Pod], objects: outlines.Objects) -> list[JsonObject | None]:
+    return [group.priority_class(objects) if group else None for group in _last_known(members, objects)]
 
 
 def read_class(item: dict[str, Any]) -> JsonDict:

@@ -1,0 +1,85 @@
+"""Pods that outlive their PodGroup keep its queue, priority and protection: KubeRay deletes it before the cluster."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from scheduler.apiserver.json_objects import JsonDict
+from scheduler.gang import queue_config
+from scheduler.kube.gangs import marks
+from scheduler.kube.gangs.owners import batch_pod_groups
+from tests.kube.days import test_later_runs, towns
+from tests.kube.gangs import bodies
+from tests.kube.tracking.groups import job, running
+from tests.kube.views.test_batch_pod_groups import KAI, STORAGE, VOLCANO, make, marked, serve, started
+
+TERMS = "muster.dev/planned-group"
+
+
+@pytest.mark.parametrize("kind", [VOLCANO, KAI])
+def test_the_pods_and_their_successors_count_for_the_queue(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        async def used() -> dict[str, int]:
+            assert town.home.scheduler and town.home.scheduler.loop
+            loop = town.home.scheduler.loop
+            loop.set_quotas((queue_config.Quota("q", 16), queue_config.Quota("default", 16)))
+            await asyncio.sleep(20)
+            return {tenant: milli // 1000 for tenant, milli in loop.machine.ledger.used.items() if milli}
+
+        await serve(town, kind)
+        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2, "queue": "q"}})
+        for name in "ab":
+            make(town, name, marked(kind))
+        assert await used() == {"q": 16}
+        town.delete(STORAGE[kind], "g")
+        assert await used() == {"q": 16}
+        for lost, successor in ("ac", "bd"):
+            town.delete("pods", lost)
+            make(town, successor, marked(kind))
+            await asyncio.sleep(40)
+        await town.restart()
+        assert await used() == {"q": 16} and started(town) == "cd"
+        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2}})
+        assert await used() == {"default": 16}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+@pytest.mark.parametrize(
+    ("kind", "spec", "metadata", "stays"),
+    [
+        (VOLCANO, {"priorityClassName": "high"}, {}, True),
+        (VOLCANO, {}, {"annotations": {"volcano.sh/preemptable": "false"}}, True),
+        (VOLCANO, {}, {"annotations": {"muster.dev/preemptible": "false"}}, True),
+        (KAI, {"preemptibility": "non-preemptible"}, {}, True),
+        (KAI, {}, {}, False),
+    ],
+)
+def test_what_kept_the_pods_from_eviction_still_does(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, spec: JsonDict, metadata: JsonDict, stays: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, kind)
+        high = {"metadata": {"name": "high"}, "value": 100}
+        await town.home.api.create("/apis/scheduling.k8s.io/v1/priorityclasses", high)
+        town.create(STORAGE[kind], {"metadata": {"name": "g", **metadata}, "spec": spec})
+        make(town, "a", marked(kind))
+        await asyncio.sleep(10)
+        town.delete(STORAGE[kind], "g")
+        make(town, "b", marked(kind))
+        await job(town, "other", priority=50)
+        await town.restart()
+        await asyncio.sleep(60)
+        assert (started(town), running(town, "other")) == (("a", 0) if stays else ("", 1))
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+
+
+@pytest.mark.parametrize("text", ["", "{", "[]", '{"spec": 1}', '{"labels": {"muster.dev/tenant": [1]}}'])
+def test_terms_that_can_not_be_read_say_nothing(text: str) -> None:
+    notes = marked(VOLCANO)["annotations"] | {"muster.dev/planned-rank": "0", TERMS: text}
+    pod = bodies.pod("a", annotations=notes, gates=(), node="n")
+    assert batch_pod_groups.tenant([pod], lambda kind, *_: {} if kind == marks.WATCHED else None) == ""
