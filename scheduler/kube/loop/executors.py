@@ -14,7 +14,7 @@ from scheduler.apiserver import errors
 from scheduler.gang import effects
 from scheduler.kube.cluster import mirror, ownership, shared_claims
 from scheduler.kube.gangs import identities, marks, observed_gangs, outlines, plans
-from scheduler.kube.gangs.owners import batch_pod_groups
+from scheduler.kube.gangs.owners import batch_pod_groups, task_minimums
 from scheduler.kube.loop import patience
 from scheduler.kube.objects import claims, pods
 from scheduler.kube.reports import gang_reports, job_advice, reservation_answer, share_advice
@@ -413,6 +413,16 @@ class Executor(gang_reports.GangReports):
         text = f"pods above the minimum are deleted ({some}): {messages.shrunk(reason, len(gang.ranked))}"
         self._record(gang, kubernetes_events.Reason.GANG_SHRUNK, text)
         self._later(f"shrink {gang.key}", self.evictor.evict(spare, reason.value, evictors.SPARE))
+
+    def evict_subgroup(self, gang: tracked_gangs.TrackedGang, subgroup: str, rest: Sequence[pods.Pod]) -> None:
+        """Have the pods deleted that are left of a subgroup; the others run on."""
+        some = reasons.first([pod.name for pod in rest], NAMED)
+        text = (
+            f"subgroup {subgroup} is below its minimum while other gangs wait, so its pods are deleted ({some}); "
+            "it joins again when it has its pods and room for them"
+        )
+        self._record(gang, kubernetes_events.Reason.GANG_SHRUNK, text)
+        self._later(f"evict {subgroup} of {gang.key}", self.evictor.evict(rest, task_minimums.STALE, evictors.REST))
 
     def give_up(
         self, gang: tracked_gangs.TrackedGang, members: list[pods.Pod], problem: str, alone: bool = False

@@ -75,11 +75,13 @@ class GangUpdates:
     _incomplete: incomplete_gangs.IncompleteGangs = field(init=False)
     _fellows: fellow_gangs.FellowGangs = field(init=False)
     _inherited: inherited_claims.InheritedClaims = field(init=False)
+    _subgroups: stale_gangs.StaleSubgroups = field(init=False)
 
     def __post_init__(self) -> None:
         self._missing = missing_pods.MissingPods(self.core, self.patience)
         self._fellows = fellow_gangs.FellowGangs(self.core)
         self._inherited = inherited_claims.InheritedClaims(self.core, self.usage)
+        self._subgroups = stale_gangs.StaleSubgroups(self.core)
         self._ends = gang_ends.GangEnds(self.core, self.usage, self._missing)
         self._running = running_gangs.RunningGangs(self.core, self._missing, self.refused, self.priorities)
         self._incomplete = incomplete_gangs.IncompleteGangs(
@@ -187,6 +189,7 @@ class GangUpdates:
             known.gangs.sensitive.discard(identity.key)
         seen = list(self.core.view.see(identity, self.core.compiled))
         self._stages(identity, seen, now)
+        self._subgroups.check(identity, now)
         self._say_unranked(identity, seen, now)
         if not seen and identity.kind != "Pod":
             self._say_without_level(identity)

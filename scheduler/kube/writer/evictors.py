@@ -37,6 +37,9 @@ UNBOUND = "this pod was not bound to the node that it was released for; Muster k
 SPARE = "another gang needs the devices of this pod; its own gang runs on with fewer pods"
 """Takes the pod alone too."""
 
+REST = "the subgroup of this pod is below its minimum; its gang runs on without that subgroup"
+"""Takes the pod alone too."""
+
 MISSED = "Muster's webhook was not asked when this pod was made; the next one gets its devices"
 """Takes the pod alone too."""
 

@@ -18,6 +18,9 @@ OF_ROLES = (names.ROLE, names.RANK, names.SEGMENT_SIZE, names.SPREAD_LEVEL, *top
 RAY_REPLICA, RAY_HOST = "ray.io/worker-group-replica-name", "ray.io/replica-host-index"
 """Labels that KubeRay writes only on the pods of a replica with several hosts."""
 
+STALE = "SubgroupBelowMinimum"
+"""The reason for which the rest of a subgroup is evicted."""
+
 
 @dataclass(frozen=True, slots=True)
 class Tasks:
@@ -94,7 +97,41 @@ def lacking(tasks: Tasks | None, members: Iterable[pods.Pod], beside: Iterable[p
 def _counting(members: Iterable[pods.Pod], beside: Iterable[pods.Pod]) -> list[pods.Pod]:
     """Return the pods that count for the minimums of a group."""
     there = (pod for pod in members if not pod.gone or outlines.has_succeeded(pod))
-    return [*there, *(pod for pod in beside if pod.place)]
+    return [*(pod for pod in there if not _is_shed(pod)), *(pod for pod in beside if pod.place)]
+
+
+def _is_shed(pod: pods.Pod) -> bool:
+    """Return whether a pod ends as the rest of a subgroup. It has left its gang, or a successor would start in its place."""
+    return pod.deleting and pod.disrupted == STALE
+
+
+def stale(group: batch_pod_groups.Group, members: Iterable[pods.Pod]) -> dict[str, list[pods.Pod]]:
+    """Return the placed pods of each innermost subgroup of KAI that is below its minimum, while all above it have theirs.
+
+    Raises
+    ------
+    BadInput
+    """
+    root = group.subgroups()
+    if root is None:
+        return {}
+    has: Counter[str] = Counter()
+    placed: dict[str, list[pods.Pod]] = defaultdict(list)
+    for pod in members:
+        stays = not (pod.gone or pod.deleting)
+        has[group.task_of(pod)] += outlines.has_succeeded(pod) or (stays and bool(pod.place or not pod.claims))
+        if stays and pod.released:
+            placed[group.task_of(pod)].append(pod)
+
+    def is_whole(each: batch_pod_groups.Subgroup) -> bool:
+        return (sum(map(is_whole, each.children)) if each.children else has[each.name]) >= each.least
+
+    def short(each: batch_pod_groups.Subgroup) -> list[str]:
+        if is_whole(each):
+            return [name for child in each.children for name in short(child)]
+        return [] if each.children else [each.name]
+
+    return {name: placed[name] for name in short(root) if name in placed}
 
 
 def _has_started(pod: pods.Pod) -> bool:
@@ -297,6 +334,7 @@ def _ray_hosts(living: Iterable[pods.Pod]) -> dict[str, int]:
 
 def without_short(members: Sequence[pods.Pod], tasks: Tasks | None) -> Sequence[pods.Pod]:
     """Return the pods of a group that are in its gang."""
+    members = [pod for pod in members if not _is_shed(pod)] or members
     return [pod for pod in members if tasks.of(pod) not in tasks.short] if tasks and tasks.short else members
 
 

@@ -1,13 +1,64 @@
 """Ends the grace period for which a gang that has lost pods stays where it is. A new leader begins the period anew."""
 
 import math
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 
-from scheduler.kube.gangs import identities, observed_gangs
-from scheduler.kube.gangs.owners import batch_pod_groups
-from scheduler.kube.loop import decisions
+from scheduler.kube.gangs import identities, marks, observed_gangs
+from scheduler.kube.gangs.owners import batch_pod_groups, group_rules, task_minimums
+from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
+
+SUBGROUP_GRACE_S = 120.0
+"""The least time that a subgroup has to get its lost pods back."""
+
+
+@dataclass(slots=True, eq=False)
+class StaleSubgroups:
+    """Evicts what is left of subgroups that do no work and that their gang does not need, while other gangs wait.
+
+    Attributes
+    ----------
+    _since : dict of gang key to dict of str to float
+        Since when each such subgroup is below its minimum.
+    """
+
+    core: decisions.Decisions
+    _since: dict[str, dict[str, float]] = field(default_factory=dict)
+
+    def check(self, identity: observed_gangs.Identity, now: float) -> None:
+        """Look at the subgroups of a gang, and forget one that has ended."""
+        before, gang = self._since.pop(identity.key, {}), self.core.registry.gangs.get(identity.key)
+        if gang is None or identity.kind != marks.MARKED_GROUP or gang.plan is None or gang.workload.evicted:
+            return
+        for name, rest in self._stale(identity).items():
+            since = before.get(name, now)
+            due = since + max(SUBGROUP_GRACE_S, batch_pod_groups.grace_s(rest, self.core.view.object))
+            if now >= due and self._may_leave(gang, rest):
+                self.core.evicted += rest
+                self.core.executor.evict_subgroup(gang, name, rest)
+                since = now
+            self._since.setdefault(identity.key, {})[name] = since
+            self.core.registry.look_at(gang, max(due, now + patience.SAY_S))
+
+    def _stale(self, identity: observed_gangs.Identity) -> dict[str, list[pods.Pod]]:
+        members, objects = self.core.known.gangs.members(identity.key), self.core.view.object
+        group = batch_pod_groups.of(members[0], objects) if members else None
+        if group is None or group.kind != marks.KAI_POD_GROUP or group.name != identity.owner:
+            return {}
+        if group_rules.beside(identity.namespace, group_rules.marked(group.name), members, objects):
+            return {}  # a subgroup may have pods of those gangs too
+        try:
+            return task_minimums.stale(group, members)
+        except ValueError:  # the gang's status says what is wrong
+            return {}
+
+    def _may_leave(self, gang: tracked_gangs.TrackedGang, rest: list[pods.Pod]) -> bool:
+        machine, holding = self.core.machine, self.core.holding(gang)
+        if holding is None or not gang.settled or not holding.may_leave or machine.budgets.get(gang.key):
+            return False
+        others_wait = bool(machine.queue.waiting) or any(key != gang.key for key in machine.short)
+        return others_wait and all(pod.replaceable for pod in rest)
 
 
 def graced(

@@ -1,0 +1,83 @@
+"""What is left of a subgroup of KAI gives its devices to waiting gangs, if its PodGroup works without it."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from scheduler.apiserver.json_objects import JsonDict
+from tests.kube.days import test_later_runs, towns
+from tests.kube.days.test_optional_subgroups import pairs
+from tests.kube.tracking.groups import job, running
+from tests.kube.views.test_batch_pod_groups import KAI, STORAGE, make, marked, said, serve, started
+
+
+async def lose_pod(town: towns.Town, spec: JsonDict, notes: JsonDict | None = None) -> JsonDict:
+    """Start two subgroups of two, close the node of b-1 and delete that pod; return the metadata for its successors."""
+    await serve(town, KAI)
+    uid = town.create("configmaps", {"metadata": {"name": "g"}})["metadata"]["uid"]
+    owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "g", "uid": uid, "controller": True}
+    town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": {"minSubGroup": 1, "subGroups": pairs("ab")} | spec})
+    for name in ("a-0", "a-1", "b-0", "b-1"):
+        metadata = marked(KAI, name[0]) | {"ownerReferences": [owner]}
+        metadata["annotations"] |= notes or {}
+        make(town, name, metadata)
+    await asyncio.sleep(20)
+    assert started(town) == "aabb"
+    [node] = [pod["spec"]["nodeName"] for pod in town.pods("g") if pod["metadata"]["name"] == "b-1"]
+    await town.home.api.patch(f"/api/v1/nodes/{node}", {"spec": {"unschedulable": True}})
+    town.delete("pods", "b-1")
+    return metadata
+
+
+@pytest.mark.parametrize("recreated", [False, True])
+def test_the_rest_leaves_once_a_gang_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, recreated: bool) -> None:
+    async def play(town: towns.Town) -> None:
+        metadata = await lose_pod(town, {})
+        if recreated:
+            make(town, "b-2", metadata)
+        await asyncio.sleep(300)
+        assert started(town) == "aab"
+        town.submit(towns.Gang("next", "job", 1, 8, 0))
+        for _ in range(600):
+            await asyncio.sleep(0.1)
+            if started(town) != "aab":
+                break
+        if recreated:  # while the evicted pod still ends
+            make(town, "b-3", metadata)
+        await asyncio.sleep(60)
+        assert started(town) == "aa" and running(town, "next") and "subgroup b is below" in said(town)
+        for node in town.of("nodes"):
+            await town.home.api.patch(f"/api/v1/nodes/{node['metadata']['name']}", {"spec": {"unschedulable": False}})
+        await asyncio.sleep(30)
+        assert started(town) == "aa"
+        town.delete("jobs.batch", "next")
+        del town.gangs["next"]
+        town.delete("pods", town.pods("next")[0]["metadata"]["name"])
+        await asyncio.sleep(60)
+        assert started(town) == ("aabb" if recreated else "aa")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+@pytest.mark.parametrize(
+    ("spec", "notes", "after_s"),
+    [
+        ({}, {}, 90),
+        ({"stalenessGracePeriod": "10m"}, {}, 500),
+        ({"stalenessGracePeriod": "-1s"}, {}, 800),
+        ({"minSubGroup": 2}, {}, 300),
+        ({"preemptibility": "non-preemptible"}, {}, 300),
+        ({}, {"karpenter.sh/do-not-disrupt": "true"}, 300),
+    ],
+)
+def test_the_rest_stays_in_its_grace_period_or_if_it_is_needed_or_protected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spec: JsonDict, notes: JsonDict, after_s: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await lose_pod(town, spec, notes)
+        await job(town, "next")
+        await asyncio.sleep(after_s)
+        assert started(town) == "aab"
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
