@@ -31,13 +31,17 @@ class StaleSubgroups:
         before, gang = self._since.pop(identity.key, {}), self.core.registry.gangs.get(identity.key)
         if gang is None or identity.kind != marks.MARKED_GROUP or gang.plan is None or gang.workload.evicted:
             return
-        for name, rest in self._stale(identity).items():
+        stale = self._stale(identity)
+        for name, rest in stale.items():
             since = before.get(name, now)
             due = since + max(SUBGROUP_GRACE_S, batch_pod_groups.grace_s(rest, self.core.view.object))
             if now >= due and self._may_leave(gang, rest):
                 self.core.evicted += rest
                 self.core.executor.evict_subgroup(gang, name, rest)
-                since = now
+                # Its devices may make another subgroup whole, so the others get their time anew.
+                self._since[identity.key] = dict.fromkeys(stale, now)
+                self.core.registry.look_at(gang, now + SUBGROUP_GRACE_S)
+                return
             self._since.setdefault(identity.key, {})[name] = since
             self.core.registry.look_at(gang, max(due, now + patience.SAY_S))
 

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.apiserver.json_objects import JsonDict
+from tests.kube import live
 from tests.kube.days import test_later_runs, towns
 from tests.kube.days.test_optional_subgroups import pairs
 from tests.kube.tracking.groups import job, running
@@ -30,12 +31,14 @@ async def lose_pod(town: towns.Town, spec: JsonDict, notes: JsonDict | None = No
     return metadata
 
 
-@pytest.mark.parametrize("recreated", [False, True])
-def test_the_rest_leaves_once_a_gang_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, recreated: bool) -> None:
+@pytest.mark.parametrize("recreated", ["", "gpus-8", "gpus-4"])
+def test_the_rest_leaves_once_a_gang_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, recreated: str) -> None:
     async def play(town: towns.Town) -> None:
         metadata = await lose_pod(town, {})
         if recreated:
-            make(town, "b-2", metadata)
+            successor = live.pod("b-2", claim=recreated)
+            successor["metadata"] |= metadata | {"labels": {"gang": "g", **metadata["labels"]}}
+            town.create("pods", successor)
         await asyncio.sleep(300)
         assert started(town) == "aab"
         town.submit(towns.Gang("next", "job", 1, 8, 0))
