@@ -76,6 +76,7 @@ class GangIndex:
     _known: dict[str, observed_gangs.Identity] = field(default_factory=dict)
     _named: dict[tuple[str, str], set[str]] = field(default_factory=lambda: defaultdict(set))
     _users: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
+    _granted: dict[mirror.Key, set[tuple[str, int]]] = field(default_factory=lambda: defaultdict(set))
 
     def change(self, change: mirror.Change) -> None:
         """Take note of a change of any kind."""
@@ -91,8 +92,8 @@ class GangIndex:
                 self.mark_sensitive()  # terms of pods elsewhere may select it by its labels
             case "inferencepools" if _policy(change.before) != _policy(change.after):
                 self._mark(key for key, identity in self._known.items() if identity.namespace == change.key[0])
-            case kueue.WORKLOADS if change.before and _concerns_pods(change.before, change.after):
-                self._mark(key for key, identity in self._known.items() if identity.namespace == change.key[0])
+            case kueue.WORKLOADS:
+                self._workload(change)
             case "podgroups":
                 self._regroup(self._grouped.get(change.key, ()))
             case "compositepodgroups":
@@ -113,6 +114,19 @@ class GangIndex:
                 self._revision(change)
             case kind if kind in OWNERS:
                 self._mark(self._named.get(change.key, ()))
+
+    def _workload(self, change: mirror.Change) -> None:
+        """Take note of a Workload of Kueue. An elastic job has one for each size, and its pods may name an old one."""
+        (namespace, name), before, after = change.key, change.before, change.after
+        if before and _concerns_pods(before, after):
+            self._mark(key for key, identity in self._known.items() if identity.namespace == namespace)
+        had, has = _elastic_pods(before), _elastic_pods(after)
+        if had:
+            _discard(self._granted, (namespace, before.owner.uid), (name, had))
+        if has:
+            self._granted[namespace, after.owner.uid].add((name, has))
+        if had != has:
+            self._mark(self._named.get((namespace, (after or before).owner.name), ()))
 
     def _mark_grouped(self) -> None:
         self._mark(sorted({self._identity[key].key for keys in self._grouped.values() for key in keys}))
@@ -197,6 +211,10 @@ class GangIndex:
     def revisions(self, namespace: str, owner: str) -> list[mirror.Key]:
         """Return the ControllerRevisions of a LeaderWorkerSet."""
         return sorted(self._revisions.get((namespace, owner), ()))
+
+    def granted(self, namespace: str, uid: str) -> int:
+        """Return for how many pods an elastic job has quota in Kueue; 0 for another job."""
+        return max((count for _, count in self._granted.get((namespace, uid), ())), default=0)
 
     def users(self, claim: claims.Claim) -> list[mirror.Key]:
         """Return the pods that name a claim, and the one that it was made for."""
@@ -403,6 +421,13 @@ def _for_quorum(pod: pods.Pod | None) -> tuple[str, bool, bool] | None:
         return None
     group = group_rules.key_of(pod) or group_rules.marked(group_marks.written_name(pod.labels, pod.annotations))
     return (group, pod.finished, bool(pod.place)) if group else None
+
+
+def _elastic_pods(workload: kueue.Workload | None) -> int:
+    """Return the pods of an elastic Workload with quota, else 0. Kueue lets them in before its checks have answered."""
+    if workload is None or workload.annotations.get(marks.KUEUE_ELASTIC) != "true":
+        return 0
+    return sum(podset.count for podset in workload.podsets) if workload.reserved else 0
 
 
 def _concerns_pods(before: kueue.Workload, after: kueue.Workload | None) -> bool:

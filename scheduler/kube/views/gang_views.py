@@ -611,6 +611,8 @@ class GangView:
             return {
                 "items": [self.known.store["revisions"][key] for key in self.known.gangs.revisions(namespace, name)]
             }
+        if kind == marks.GRANTED:
+            return {"pods": self.known.gangs.granted(namespace, name)}
         if kind == marks.SINGLE_POD:
             single = self.known.gangs.single(namespace, name)
             return {"metadata": {"namespace": namespace, "name": single}} if single else None

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from scheduler.apiserver import client, paths
+from scheduler.kube.gangs import marks
 from scheduler.kube.reports import reservation_answer
 from scheduler.kube.writer import devices_free
 from scheduler.model import names
@@ -229,3 +230,45 @@ async def test_the_room_of_a_victim_is_kept_at_once_from_less_important_gangs(
     await home.until(status(home, "job-top", "pod default/ring-0 should have ended"))
     await home.create(live.pod("small"))
     await home.bound("small")
+
+
+@pytest.mark.parametrize("then", ["another pod", "smaller workload"])
+@pytest.mark.parametrize("mode", ["Indexed", "NonIndexed"])
+async def test_the_next_pods_of_a_job_that_outgrew_its_quota_start_together_without_the_rest(
+    virtual_time: None, home: live.Cluster, mode: str, then: str
+) -> None:
+    """The pods name its first Workload, which has finished. The second has quota for three pods, and the third none."""
+    await home.start()
+    owner = await test_kueue_whole.job(home, "ring", 1)
+    await home.api.patch(JOB, {"spec": {"parallelism": 4, "completions": 9, "completionMode": mode, "suspend": False}})
+    finished = [*ADMITTED, {"type": "Finished", "status": "True"}]
+    for name, count, conditions in (("ring", 1, finished), ("second", 3, ADMITTED), ("third", 4, [])):
+        if name != "ring":
+            await test_kueue_whole.job(home, name, count)
+        metadata = {"ownerReferences": [owner], "annotations": {marks.KUEUE_ELASTIC: "true"}}
+        await home.api.patch(test_kueue_whole.workload_path(name), {"metadata": metadata})
+        await home.api.patch(test_kueue_whole.workload_path(name, "status"), {"status": {"conditions": conditions}})
+    for index in range(4):
+        pod = live.pod(f"ring-{index}")
+        notes = {marks.COMPLETION_INDEX: str(index), marks.KUEUE_WORKLOAD: "job-ring"}
+        pod["metadata"] |= {"ownerReferences": [owner], "annotations": notes}
+        if index < 2:
+            pod["spec"]["schedulingGates"].append({"name": marks.KUEUE_ELASTIC})
+        await home.create(pod)
+    await asyncio.sleep(30)
+    assert not await home.claims()
+    let_in = {"spec": {"schedulingGates": [{"name": names.GATE}]}}
+    started = {"ring-2", "ring-3"}
+    if then == "another pod":
+        await home.api.patch(paths.of("v1", "pods", "default", "ring-1"), let_in, client.MERGE)
+        started.add("ring-1")
+    else:
+        podset = {"name": "main", "count": 2, "template": test_kueue_whole.template()}
+        await home.api.patch(test_kueue_whole.workload_path("second"), {"spec": {"podSets": [podset]}})
+    await home.bound(*started)
+    await home.until(status(home, "job-ring", f"the gang runs, and waits for the gate {marks.KUEUE_ELASTIC}"))
+    assert set(await home.claims()) == started
+    for name in sorted({"ring-0", "ring-1"} - started):
+        await home.api.patch(paths.of("v1", "pods", "default", name), let_in, client.MERGE)
+    await home.bound("ring-0", "ring-1")
+    assert len({pod["metadata"]["annotations"][names.PLANNED_RANK] for pod in (await home.pods()).values()}) == 4

@@ -51,6 +51,9 @@ def read(
     uid = item["metadata"].get("uid", "")
     status, own = item.get("status") or {}, [member for member in members if member.owner.uid in (uid, "")]
     left = work(spec, status, own, where)
+    if 0 < (granted := _granted(own, uid, objects)) < len(left.slots):
+        own = [member for member in own if marks.KUEUE_ELASTIC_GATE not in member.gates]
+        left = replace(work({**defaulted(spec), "parallelism": granted}, status, own, where), stride=left.stride)
     if 0 < (places := _places(left, objects)) < len(left.slots):
         let_in = [member for member in own if marks.KUEUE_TOPOLOGY_GATE not in member.gates]
         left = replace(work({**defaulted(spec), "parallelism": places}, status, let_in, where), full=left.full)
@@ -96,6 +99,19 @@ def _minimum_for_kai(item: JsonObject, members: Sequence[pods.Pod]) -> int:
         return 0
     every = (notes, outlines.annotations(spec.get("template") or {}), *(pod.annotations for pod in members))
     return 0 if any(key in each for each in every for key in OWN_SIZES) else int(text)
+
+
+def _granted(members: Sequence[pods.Pod], uid: str, objects: outlines.Objects) -> int:
+    """Return how many pods start together while Kueue holds back others of an elastic Job; 0 if none are to start.
+
+    The quota for the others may never come. Once the admitted pods have their nodes, the gang runs and waits for the rest.
+    """
+    living = [pod for pod in members if not (pod.gone or pod.deleting)]
+    let_in = [pod for pod in living if marks.KUEUE_ELASTIC_GATE not in pod.gates]
+    if len(let_in) == len(living) or all(pod.node for pod in let_in):
+        return 0
+    count: int = (objects(marks.GRANTED, living[0].namespace, uid) or {}).get("pods", 0)
+    return count and max(count, len(let_in))
 
 
 def _places(left: RemainingPods, objects: outlines.Objects) -> int:
