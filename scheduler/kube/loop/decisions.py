@@ -70,6 +70,8 @@ class Decisions:
         Whether anything was given back since the last turn.
     evicted : list of Pod
         Pods of gangs that have to leave, since disruption budgets were last looked at.
+    victims : set of str
+        UIDs of such pods, from the decision until they are gone. The API shows an eviction only some writes later.
     overdue : OverduePods
     places : QueuePlaces
     """
@@ -85,6 +87,7 @@ class Decisions:
     told_of_workloads: dict[tuple[str, str], set[str]] = field(default_factory=dict, init=False)
     room_appeared: bool = False
     evicted: list[pods.Pod] = field(default_factory=list)
+    victims: set[str] = field(default_factory=set, init=False)
     overdue: overdue_pods.OverduePods = field(init=False)
     places: queue_places.QueuePlaces = field(default_factory=queue_places.QueuePlaces, init=False)
     _pins: pins.Pins = field(init=False)
@@ -216,6 +219,12 @@ class Decisions:
             if identity is not None:
                 self.known.leaving |= {member.pod.uid: identity for member in gang.workload.members}
                 self.known.leaving |= {pod.uid: identity for pod in shared_claims.guests(gang.workload, self.known)}
+
+    def note_evicted(self, leaving: Iterable[pods.Pod]) -> None:
+        """Count pods as leaving from now on, for their budgets and for gangs that would evict others."""
+        for pod in leaving:
+            self.evicted.append(pod)
+            self.victims.add(pod.uid)
 
     def write(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Turn the placement of a gang into a plan and have it written."""
@@ -369,8 +378,8 @@ class Decisions:
                 self.registry.look_again(gang)
             case effects.Evict(_, _, reason, _, lost_gpu_s, spared):
                 self._dropped(gang.evicted(now))
-                self.evicted += (member.pod for member in gang.workload.members)
-                self.evicted += shared_claims.guests(gang.workload, self.known)
+                self.note_evicted(member.pod for member in gang.workload.members)
+                self.note_evicted(shared_claims.guests(gang.workload, self.known))
                 self.executor.evict(gang, reason, lost_gpu_s, spared)
                 self.executor.reword(gang.promised, reservation_answer.EVICTED)
             case effects.Expire():
@@ -450,7 +459,7 @@ class Decisions:
         spare = [pod for planned in others for _, pod in self.executor.seen_pods(space, planned) if not pod.finished]
         gang.shrinks(frozenset(pod.uid for pod in spare), unwritten)
         if spare:
-            self.evicted += spare
+            self.note_evicted(spare)
             self.executor.shrink(gang, spare, reason)
 
     def _choose_again(self, gang: tracked_gangs.TrackedGang, now: float) -> None:

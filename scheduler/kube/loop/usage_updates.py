@@ -131,12 +131,15 @@ class UsageUpdates:
     def _report(self, pod: pods.Pod, ours: bool, now: float) -> None:
         for event in self.foreign.pod(attached_volumes.counted(pod, self.known), ours, self.known.live):
             self.core.decide(event, now)
+        if pod.uid in self.core.victims:  # before the next event has a gang look for victims
+            self._update_ending((pod.uid,), now)
 
     def update_foreign_usage(self, now: float) -> None:
         """Report what pods and claims hold that are of no gang with a plan."""
         moved, self.known.moved_pods = self.known.moved_pods, {}
         claims, self.known.moved_claims = self.known.moved_claims, {}
         planned = self.core.executor.members
+        self.core.victims = {uid for uid in self.core.victims if uid in self.known.by_uid}
         self._update_ending(moved, now)  # before a gang asks for what these pods leave
         mounted, self.known.mounted.moved = self.known.mounted.moved, set()
         self._update_volumes(mounted, now)  # before a pod gives back what is still attached
@@ -147,6 +150,7 @@ class UsageUpdates:
             ours = uid in planned or there is None or there.uid != uid
             for event in self.foreign.claim(claim, ours, self.known.live):
                 self.core.decide(event, now)
+            self._update_ending(self.core.victims.intersection(self.foreign.users.get(uid, ())), now)
         self._update_volumes(mounted | {pod.node for pod in moved.values() if pod.mounts}, now)
         if self.known.foreign_changed or any(map(self._has_foreign_devices, moved.values())):
             self.known.foreign_changed = False
@@ -203,14 +207,16 @@ class UsageUpdates:
             self.core.decide(event, now)
 
     def _leaves(self, uid: str) -> bool:
-        """Return whether a pod is being deleted, has finished or is gone; what is no pod stays."""
+        """Return whether a pod is being evicted or deleted, has finished or is gone; what is no pod stays."""
         pod = self.known.pod_of(uid)
-        return "/" not in uid if pod is None else bool(pod.deleting or pod.evicted or pod.finished)
+        if pod is None:
+            return "/" not in uid
+        return bool(pod.deleting or pod.evicted or pod.finished) or uid in self.core.victims
 
     def _left_s(self, uid: str, known_s: float) -> float:
         """Return how long a pod may still have its devices, of which is known for some time that it leaves."""
         pod = self.known.pod_of(uid)
-        if pod is None or pod.finished:
+        if pod is None or pod.finished or (uid in self.core.victims and not (pod.deleting or pod.evicted)):
             return devices_free.WAIT_S - known_s
         return devices_free.awaited_s(self.known, pod) if self._leaves(uid) else 0.0
 

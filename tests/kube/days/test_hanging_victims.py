@@ -5,6 +5,7 @@ import math
 
 import pytest
 
+from scheduler.kube.writer import evictors
 from tests.kube.days import clocks, days, steps, towns, truths
 
 
@@ -184,3 +185,28 @@ def test_a_new_leader_counts_pods_that_a_gang_has_given_up_as_leaving(kind, tmp_
 
     monkeypatch.setattr(towns, "END_S", 28.0)
     _play(tmp_path, monkeypatch, 4, play)
+
+
+@pytest.mark.parametrize("elastic", [False, True])
+def test_a_victim_counts_as_leaving_before_the_api_shows_it(elastic, tmp_path, monkeypatch):
+    mark = evictors.Evictor._mark
+
+    async def slowly(*arguments):
+        await asyncio.sleep(8)
+        await mark(*arguments)
+
+    async def play(town):
+        low = [towns.Gang(f"low{index}", "bare", 1, 8, 0) for index in range(3)]
+        low = [towns.Gang("low", "bare", 3, 8, 0, least=1)] if elastic else low
+        for gang in low:
+            town.submit(gang)
+        await asyncio.sleep(10)
+        for index in range(3):
+            town.submit(towns.Gang(f"high{index}", "bare", 1, 1, 100))
+            await asyncio.sleep(2)
+        await asyncio.sleep(60)
+        assert sum(_staying(town, gang.name) for gang in low) == 2
+        assert all(_staying(town, f"high{index}") for index in range(3))
+
+    monkeypatch.setattr(evictors.Evictor, "_mark", slowly)
+    _play(tmp_path, monkeypatch, 3, play)

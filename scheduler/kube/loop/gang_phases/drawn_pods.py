@@ -57,7 +57,7 @@ def untie(core: decisions.Decisions, gang: tracked_gangs.TrackedGang, now: float
     stays = gang.stays(gang.uids)
     if machine.fits_without(pod_affinity.undrawn(asked), stays, [other.key for other in tying]):
         for other in tying:
-            core.evicted += (member.pod for member in other.workload.members)
+            core.note_evicted(member.pod for member in other.workload.members)
             core.drop_plan(other)
             other.evicted(now)
             core.executor.evict(other, effects.Eviction.MEMBER_LOST)
