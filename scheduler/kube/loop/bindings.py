@@ -32,8 +32,8 @@ class Bindings:
 
         Their owner recreates them, and the next plan avoids their nodes. A gang of which enough runs loses those pods alone,
         and gets others in their place. While their scheduler is away, they stay: others would fare no better. Pods whose
-        devices can't be attached are given up at once. A lone pod without a pin is planned again as it is, once kube-scheduler
-        has freed its claim. A gang that can't start anew loses only pods whose nodes stay closed for `bind_s`.
+        devices can't be attached are given up at once. A lone pod without a pin is planned again as it is, once its claim
+        is freed. A gang that can't start anew loses only pods whose nodes stay closed for `bind_s`.
         """
         if gang.plan is None or not gang.settled:
             return
@@ -53,6 +53,10 @@ class Bindings:
             self._plan_again(gang, waiting, now)
         elif lost := self._unattachable(gang, waiting, now):
             self._give_up(gang, set(lost), now, next(iter(lost.values())))
+        elif self._fails_to_bind(gang, waiting[0]) and now >= self._due(gang, waiting):
+            if not self._unprovisioned(waiting):  # the volume would tie the pod to the node that it is to leave
+                self.core.executor.free_unreserved(gang.plan)
+            self.core.registry.look_at(gang, now + patience.BEHIND_S)
         elif now >= self._due(gang, waiting):
             self._give_up(gang, {pod.uid for pod in waiting}, now)
         elif stranded and now >= gang.released_at + patience.SAY_S:
@@ -88,21 +92,36 @@ class Bindings:
         gang.has_said_of_bound()
 
     def _is_displaced(self, gang: tracked_gangs.TrackedGang, pod: pods.Pod, now: float) -> bool:
-        """Return whether kube-scheduler has freed the claim of a lone pod that can go to another node."""
+        """Return whether the claim was freed of a lone pod that can go to another node."""
         assert gang.released_at is not None
         seen = now >= gang.released_at + patience.SAY_S  # by then the mirror has what was written
         return seen and gang.lone and pins.is_displaced(pod, self.core.known)
+
+    def _fails_to_bind(self, gang: tracked_gangs.TrackedGang, pod: pods.Pod) -> bool:
+        """Return whether the node of a lone pod without a pin or a controller passes the filters, and binding it fails.
+
+        kube-scheduler then takes the pod out of its claim's `reservedFor`. It never frees that claim, which leads it to the
+        same node again.
+        """
+        asked = gang.workload.gang
+        if not (gang.lone and pod.loose and pod.claims and messages.is_refused(pod)) or (asked and asked.movable):
+            return False
+        claim = self.core.known.claim(pod.namespace, pod.claims[0].claim)
+        return claim is not None and claim.rows is not None and not claim.reserved
 
     def _plan_again(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], now: float) -> None:
         """Have a lone pod wait for a place again, which has lost its devices."""
         assert gang.released_at is not None
         problem = messages.unbound(waiting, now - gang.released_at, cause=self._closed(gang, waiting))
-        self.refused.learn_displaced(gang, now)
+        if now >= gang.released_at + self.patience.bind_s and messages.is_refused(waiting[0]):
+            self.refused.learn(gang, (waiting[0].uid,), now)
+        else:
+            self.refused.learn_displaced(gang, now)
         gang.bound()
         self.core.drop_plan(gang)
         gang.waits()
         self.core.decide(events.BindFailed(gang.key, problem), now)
-        self.core.executor.say_failed(gang, f"{problem}; kube-scheduler has freed its devices, and it is planned again")
+        self.core.executor.say_failed(gang, f"{problem}; its devices were freed, and it is planned again")
         self.core.registry.look_again(gang)
 
     def _is_lost(self, pod: pods.Pod, node: str) -> bool:

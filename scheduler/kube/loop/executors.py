@@ -231,6 +231,10 @@ class Executor(gang_reports.GangReports):
         self.abandoned.update(pod.uid for pod in living)
         self._later(f"abandon {gang.key}", take_back())
 
+    def free_unreserved(self, plan: plans.Plan) -> None:
+        """Free the claims of released pods that are reserved for none: kube-scheduler can't bind these without a write."""
+        self._later(f"free {plan.identity.key}", self.writer.claims.take_back(plan.identity.namespace, plan.pods))
+
     def finished(self, gang: tracked_gangs.TrackedGang) -> None:
         """The gang is gone."""
         if gang.task is not None and not gang.task.done():

@@ -83,6 +83,23 @@ async def test_a_node_that_fails_it_for_no_known_reason_gets_one_more_try(tmp_pa
         assert not await node_after(home, 60)
 
 
+@pytest.mark.parametrize("reserved", [False, True])
+@clocks.virtual
+async def test_it_leaves_a_node_on_which_each_binding_fails(tmp_path: Path, reserved: bool) -> None:
+    """While its claim is reserved, kube-scheduler could bind it without another look at the claim."""
+    async with live.cluster(tmp_path, "hgx-h100=2") as home:
+        await own_devices(home)
+        await released(home, live.pod("p"))
+        first = await node_after(home, 0)
+        failed = {"type": "PodScheduled", "status": "False", "reason": "SchedulerError", "message": "no volume"}
+        await home.api.patch(paths.of("v1", "pods", "default", "p", "status"), {"status": {"conditions": [failed]}})
+        assert not reserved or await node_after(home, 400) == first
+        [claim], _ = await home.api.list(CLAIMS)
+        await home.api.patch(f"{CLAIMS}/{claim['metadata']['name']}/status", {"status": {"reservedFor": None}})
+        assert reserved or await node_after(home, 290) == first
+        assert await node_after(home, 30) not in ("", first)
+
+
 @pytest.mark.parametrize("why", ["controller", "gang", "many nodes", "devices are not owned", "tolerates"])
 @clocks.virtual
 async def test_other_pods_are_pinned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, why: str) -> None:
