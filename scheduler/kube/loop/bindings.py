@@ -161,6 +161,18 @@ class Bindings:
         )
         return messages.unprovisioned(unmade) if unmade else ""
 
+    def _refusal(self, waiting: list[pods.Pod], refused: list[pods.Pod]) -> str:
+        """Say why some released pods are refused, beside the others that wait and the volumes that are being made."""
+        text = messages.not_bound(refused)
+        if len(refused) < len(waiting):
+            text = f"{messages.unbound_count(waiting)}: {refused[0].name} is refused: {refused[0].unbound}"
+        return self._with_volumes(text, waiting)
+
+    def _with_volumes(self, text: str, waiting: list[pods.Pod]) -> str:
+        """Add the volumes that are being made: one that pods share has them refused on all nodes but one."""
+        volumes = self._unprovisioned(waiting)
+        return text if volumes in text else f"{text.removesuffix('.')}; {volumes}"
+
     def _unattachable(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], now: float) -> dict[str, str]:
         """Return the released pods, by UID, whose devices can't be attached, with what is said of that."""
         assert gang.released_at is not None
@@ -173,7 +185,7 @@ class Bindings:
     def _wait(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], now: float) -> None:
         assert gang.released_at is not None
         refused = [pod for pod in waiting if messages.is_refused(pod)]
-        why = messages.not_bound(refused) if refused else self._group_lacks(gang, waiting)
+        why = self._refusal(waiting, refused) if refused else self._group_lacks(gang, waiting)
         why = self._unattached(gang, waiting) or why  # what was refused before is not taken back meanwhile
         late = gang.released_at + self._bind_s(gang, waiting)
         said = gang.released_at + patience.SAY_S
@@ -221,7 +233,7 @@ class Bindings:
         waiting = [pod for pod in members if pod.uid in late]
         after_s, gated = now - gang.released_at, [pod for pod in waiting if names.GATE in pod.gates]
         unbound = messages.unbound(waiting, after_s, self._unprovisioned(waiting), cause or self._closed(gang, waiting))
-        problem = messages.unreleased(gated, after_s, gang.said) if gated else unbound
+        problem = messages.unreleased(gated, after_s, gang.said) if gated else self._with_volumes(unbound, waiting)
         lacks = self._group_lacks(gang, waiting)
         if asked is None or not asked.movable:
             self._leave_or_delete(gang, waiting, problem, now)

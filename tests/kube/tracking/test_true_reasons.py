@@ -233,6 +233,28 @@ def test_a_scheduler_has_its_time_anew_once_the_volume_is_made(lived: Live) -> N
     lived(play)
 
 
+def test_the_refusal_of_one_pod_hides_neither_the_others_nor_their_volume(lived: Live) -> None:
+    """While a shared volume is made for the node of one pod, kube-scheduler refuses the pods on other nodes."""
+
+    async def play(town: towns.Town) -> None:
+        disk_class(town, "disks.example.com")
+        shared = claim(town, "data")
+        for name in ("w-0", "w-1"):
+            pod(town, name, "train", 2, volumes=shared, schedulerName="slow")
+        await asyncio.sleep(5)
+        node = truths.given(town)["w-0"][0].partition("/")[0]
+        town.patch("persistentvolumeclaims", "data", {"metadata": {"annotations": {volumes.SELECTED_NODE: node}}})
+        refusal = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "0/3 nodes."}
+        town.patch("pods", "w-1", {"status": {"conditions": [refusal]}}, "status")
+        for pause_s in (30, 400):
+            await asyncio.sleep(pause_s)
+            [record] = town.of(truths.RECORDS)
+            text = record["status"]["message"]
+            assert text.startswith("2 ") and "0/3 nodes" in text and "PersistentVolumeClaim default/data" in text
+
+    lived(play)
+
+
 def test_a_refused_pod_names_the_node_that_was_closed_after_its_release(lived: Live) -> None:
     async def play(town: towns.Town) -> None:
         pod(town, "bare", schedulerName="slow")
