@@ -259,6 +259,20 @@ class ReservationRequests:
             gang.see(workload)
             prebuilt = self._prebuilt(workload, reserver)
             self.core.submit(workload, now, instead_of=prebuilt.key if prebuilt else "")
+        self._refuse_at_once(gang)
+
+    def _refuse_at_once(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Pass on the refusal of a gang whose pods came before its admission, as those of an elastic job do.
+
+        These end the reservation within this turn, so the check would get no answer at its end.
+        """
+        members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
+        let_in = any(set(pod.gates) == {names.GATE} and not (pod.gone or pod.deleting) for pod in members)
+        if gang.key not in self.core.answers or not let_in:
+            return
+        workloads = self.core.known.store[kueue.WORKLOADS].values()
+        if any(each.uid == gang.reserver and not each.admitted for each in workloads):
+            self.core.executor.answer(gang.reserver, self.core.answers[gang.key])
 
     def _change(
         self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, reserver: str, now: float

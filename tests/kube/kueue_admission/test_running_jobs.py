@@ -272,3 +272,33 @@ async def test_the_next_pods_of_a_job_that_outgrew_its_quota_start_together_with
         await home.api.patch(paths.of("v1", "pods", "default", name), let_in, client.MERGE)
     await home.bound("ring-0", "ring-1")
     assert len({pod["metadata"]["annotations"][names.PLANNED_RANK] for pod in (await home.pods()).values()}) == 4
+
+
+@pytest.mark.parametrize(("phase", "after_s"), [("Succeeded", 0), ("Failed", 20)])
+@pytest.mark.parametrize("size", [4, 6])
+async def test_the_check_of_a_job_that_could_not_grow_is_answered_when_no_pod_runs_any_more(
+    virtual_time: None, check_time: None, home: live.Cluster, size: int, phase: str, after_s: float
+) -> None:
+    """Kueue lets the new pods in as soon as the larger Workload has quota, so they are there before the answer."""
+    await home.start()
+    await runs(home, "other", 2)
+    owner = await runs(home, "ring", 2)
+    await home.api.patch(JOB, {"spec": {"parallelism": size, "completions": 20}})
+    await test_kueue_whole.job(home, "larger", size)
+    await home.api.patch(test_kueue_whole.workload_path("larger"), {"metadata": {"ownerReferences": [owner]}})
+    await test_kueue_whole.admit(home, "larger", size)
+    ended = {"conditions": [*ADMITTED, {"type": "Finished", "status": "True"}]}
+    await home.api.patch(test_kueue_whole.workload_path("ring", "status"), {"status": ended})
+    assert await test_kueue_whole.says(home, "larger", "2 pods run") == "Pending"
+    await asyncio.sleep(after_s)  # after 20 s, the next question finds the devices still kept
+    for index in range(2):
+        pod_status = paths.of("v1", "pods", "default", f"ring-{index}", "status")
+        await home.api.patch(pod_status, {"status": {"phase": phase}})
+    await asyncio.sleep(1)
+    for index in range(2, 2 + size):
+        pod = live.pod(f"ring-{index}")
+        pod["metadata"] |= {"ownerReferences": [owner], "annotations": {marks.COMPLETION_INDEX: str(index)}}
+        await home.create(pod)
+    await asyncio.sleep(90)
+    [check] = (await home.api.get(test_kueue_whole.workload_path("larger")))["status"]["admissionChecks"]
+    assert check["state"] == "Retry" and "lacks" in check["message"], check
