@@ -36,8 +36,13 @@ async def running(home: live.Cluster, name: str, node: str) -> None:
 
 
 async def ask(home: live.Cluster, count: int, *templates: dict[str, Any], owners: Any = None) -> None:
-    """Ask for a Workload with a pod set of each template; it is that of a PyTorchJob unless it has other owners."""
-    owner = await job(home, "ring", count) | {"apiVersion": "kubeflow.org/v1", "kind": "PyTorchJob"}
+    """Ask for a Workload with a pod set of each template; it is that of a Job, or with several of a PyTorchJob."""
+    owner = await job(home, "ring", count)
+    await home.api.patch(
+        paths.of("batch/v1", "jobs", "default", "ring"), {"spec": {"template": templates[0]}}, client.MERGE
+    )
+    if len(templates) > 1:
+        owner |= {"apiVersion": "kubeflow.org/v1", "kind": "PyTorchJob"}
     sets = [
         {"name": name, "count": count, "template": pod} for name, pod in zip(("main", "more"), templates, strict=False)
     ]
@@ -61,7 +66,6 @@ async def test_a_spread_counts_the_pods_that_run(home: live.Cluster, key: str) -
     await label(home, key, n0="a", n1="a", n2="b", n3="b")
     for number in range(3):
         await running(home, f"old-{number}", (await nodes(home))[0])
-    await running(home, "even", (await nodes(home))[2])
     await ask(home, 2, spread(labelled("web", "eight"), key))
     assert await kept(home) == [2, 3]
 
