@@ -51,6 +51,11 @@ def read_ordinals(item: dict[str, Any]) -> range:
     return range(first, first + wanted)
 
 
+def read_priority(item: dict[str, Any]) -> JsonObject:
+    """Project a PriorityClass to what it gives a gang, and whether it is for pods that name none."""
+    return {**batch_pod_groups.read_class(item), "globalDefault": bool(item.get("globalDefault"))}
+
+
 def read_labels(item: dict[str, Any]) -> Mapping[str, str]:
     """Project a namespace to its labels."""
     labels: Mapping[str, str] = item["metadata"].get("labels") or {}
@@ -127,9 +132,7 @@ KINDS = (
         )
         for kind, name in gang_index.BATCH_GROUPS.items()
     ),
-    mirror.Kind(
-        "priorityclasses", _each("scheduling.k8s.io", "priorityclasses", "v1"), batch_pod_groups.read_class, spare=True
-    ),
+    mirror.Kind("priorityclasses", _each("scheduling.k8s.io", "priorityclasses", "v1"), read_priority, spare=True),
     mirror.Kind(
         "hypernodes", _each("topology.volcano.sh", "hypernodes", "v1alpha1"), batch_pod_groups.read_tier, spare=True
     ),
@@ -591,7 +594,8 @@ class World:
     def pod_defaults(self, namespace: str) -> pod_defaults.PodDefaults:
         """Return what the API server adds to the pods of a namespace."""
         runtimes = {name: item for (_, name), item in self.store["runtimeclasses"].items()}
-        return pod_defaults.of(self.limit_ranges(namespace), runtimes)
+        priorities = {name: item for (_, name), item in self.store["priorityclasses"].items()}
+        return replace(pod_defaults.of(self.limit_ranges(namespace), runtimes), priorities=priorities)
 
     def limit_ranges(self, namespace: str) -> list[JsonObject]:
         """Return the LimitRanges of a namespace."""

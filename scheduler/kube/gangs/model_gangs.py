@@ -81,6 +81,30 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
     )
 
 
+def as_foreseen(
+    gang: gangs.Gang, outline: outlines.GangOutline, members: Sequence[pods.Pod], objects: outlines.Objects
+) -> gangs.Gang:
+    """Return a gang that was made from pod sets with what their templates say of tenant, priority and evictions.
+
+    Raises
+    ------
+    ValueError
+        They contradict each other.
+    """
+    said = [annotations.read(pod.annotations, outline.where, whole=False) for pod in members]
+    gang = replace(
+        gang,
+        tenant=_tenant(outline, members, objects),
+        priority=min(pod.priority for pod in members),
+        preemptible=all(each.preemptible is not False for each in said),
+        expected_s=max(each.expected_s or 0.0 for each in said),
+        alike=next(filter(None, (each.alike for each in said)), ()),
+    )
+    # A template that asks by an extended resource has no claims yet.
+    preempts = _may_preempt(outline.item, members, objects)
+    return replace(with_standing(gang, outline.item, members, objects), preempts=preempts)
+
+
 def with_standing(
     gang: gangs.Gang, owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects = lambda *_: None
 ) -> gangs.Gang:

@@ -12,20 +12,25 @@ from scheduler.kube.gangs import (
     identities,
     kueue_domains,
     marks,
+    model_gangs,
     observed_gangs,
     outlines,
     recognition,
     roles,
     templates,
+    topology_requests,
 )
 from scheduler.kube.gangs.owners import group_rules, jobs, jobsets, leader_worker_sets
 from scheduler.kube.kueue_admission import admission_check, coming_pods
 from scheduler.kube.objects import kueue, node_selection, pod_defaults, pods
-from scheduler.kube.views import foreseen_gangs, gang_views
+from scheduler.kube.views import foreseen_gangs, gang_views, workload_priorities
 from scheduler.model import annotations, gangs, names, requests
 
 OWNERS = (marks.JOBSET, marks.JOB, marks.LWS)
 """Kinds whose spec says what their pods will be."""
+
+PLAIN = ("KueuePodGroup", "Pod")
+"""Kinds whose pods exist before their Workload."""
 
 NAMING = {marks.JOBSET: jobsets.API, marks.JOB: "batch/v1"}
 """Those of them that may name a prebuilt Workload, with their API versions."""
@@ -150,17 +155,22 @@ def _gang(
         first = _of_owner(identity, asked, view, compiled)
     _check_shared_claims(identity, asked, view)
     if first is not None and first.gang is not None:
-        return _bound(replace(first, gang=replace(first.gang, priority=asked.priority)), asked, view, compiled)
+        return _bound(replace(first, gang=workload_priorities.given(first.gang, asked)), asked, view, compiled)
     parts = tuple(_role(asked, podset, view, compiled) for podset in asked.podsets)
     gang = gangs.Gang(
         name=identity.key,
         roles=parts,
-        tenant=view.known.tenant(asked.namespace),
-        priority=asked.priority,
         min_member=min(_minimum(asked), sum(part.count for part in parts)),
         template=templates.of(identity),
     )
     owner = asked.owner if asked.owner.uid else pods.Owner()
+    item = view.object(identity.kind, identity.namespace, identity.owner) if identity.kind in OWNERS else None
+    outline = outlines.GangOutline(identity, owner, f"Workload {asked.key}", (), item or {})
+    # Kueue copies only the specs of plain pods.
+    plain = view.known.gangs.members(identity.key) if identity.kind in PLAIN else ()
+    coming = [pod for pod in plain if pod.claims and not (pod.gone or pod.deleting)]
+    gang = model_gangs.as_foreseen(gang, outline, coming or [each.template for each in asked.podsets], view.object)
+    gang = workload_priorities.given(gang, asked)
     return _bound(observed_gangs.ObservedGang(identity, owner, gang), asked, view, compiled)
 
 
@@ -212,7 +222,7 @@ def _of_other_gangs(
     if identity.kind == marks.JOB:
         pod = replace(asked.podsets[0].template, namespace=asked.namespace, owner=asked.owner)
         return group_rules.is_part(pod, view.object)
-    if identity.kind not in ("KueuePodGroup", "Pod"):
+    if identity.kind not in PLAIN:
         return False
     owners = (owner["name"] for owner in raw["metadata"].get("ownerReferences") or () if owner.get("kind") == "Pod")
     theirs = (view.known.gangs.gang_of((identity.namespace, name)) for name in owners)
@@ -429,4 +439,8 @@ def _role(
     if podset.request.slice_size:
         slices = ((podset.request.slice_level, podset.request.slice_size),)
     count, request = roles.together(pod, podset.count, lambda pod: view.wanted(pod, compiled))
-    return gangs.Role(podset.name, count, request, constraint, gangs.nested(slices) if count > 1 else None)
+    role = gangs.Role(podset.name, count, request, constraint, gangs.nested(slices) if count > 1 else None)
+    if asked.owner.kind not in identities.TOGETHER or count < 2:  # elsewhere a segment may run across pod sets
+        return role
+    own = topology_requests.of_role(pod.annotations, {}, outlines.RoleOutline(podset.name, where, (), ()), count)
+    return replace(role, segment=role.segment or own.segment, spread=own.spread)

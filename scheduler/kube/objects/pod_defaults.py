@@ -1,12 +1,12 @@
-"""What the API server adds to pods when it makes them: limits as requests, defaults of LimitRanges, and a RuntimeClass.
+"""What the API server adds to pods when it makes them: limits as requests, defaults of LimitRanges, and their classes.
 
 References
 ----------
-The admission plugins LimitRanger and RuntimeClass of kube-apiserver.
+The admission plugins LimitRanger, Priority and RuntimeClass of kube-apiserver.
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from scheduler.apiserver.json_objects import JsonObject
@@ -22,10 +22,13 @@ class PodDefaults:
         Of containers that ask for nothing of a resource; quantities as written.
     runtimes : Mapping
         RuntimeClasses by name, as the API has them.
+    priorities : Mapping
+        PriorityClasses by name, with ``value``, ``preemptionPolicy`` and ``globalDefault``.
     """
 
     requests: tuple[tuple[str, str], ...]
     runtimes: Mapping[str, JsonObject]
+    priorities: Mapping[str, JsonObject] = field(default_factory=dict)
 
 
 def of(ranges: Iterable[JsonObject], runtimes: Mapping[str, JsonObject]) -> PodDefaults:
@@ -45,16 +48,24 @@ def applied(value: Any, defaults: PodDefaults) -> Any:
     if not isinstance(value, Mapping):
         return value
     if isinstance(value.get("containers"), list):
-        return _pod(value, defaults)
+        return {**_priority(value, defaults.priorities), **_pod(value, defaults)}
     return {key: applied(entry, defaults) for key, entry in value.items()}
+
+
+def _priority(spec: JsonObject, classes: Mapping[str, JsonObject]) -> JsonObject:
+    """Return the fields that a pod gets from its PriorityClass; of several default classes the lowest counts."""
+    usual = (each for each in classes.values() if each.get("globalDefault"))
+    name = spec.get("priorityClassName")
+    own = classes.get(name) if name else min(usual, key=lambda each: int(each["value"]), default=None)
+    return {"priority": own["value"], "preemptionPolicy": own["preemptionPolicy"]} if own else {}
 
 
 def _pod(spec: JsonObject, defaults: PodDefaults) -> JsonObject:
     """Return the spec of a pod with its defaults."""
     listed = {
-        field: [_container(container, defaults) for container in spec.get(field) or ()]
-        for field in ("containers", "initContainers")
-        if field in spec
+        key: [_container(container, defaults) for container in spec.get(key) or ()]
+        for key in ("containers", "initContainers")
+        if key in spec
     }
     runtime = defaults.runtimes.get(spec.get("runtimeClassName") or "")
     if runtime is None:

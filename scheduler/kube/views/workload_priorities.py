@@ -5,6 +5,13 @@ from dataclasses import dataclass, field, replace
 from scheduler.kube.cluster import mirror, world
 from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.objects import kueue
+from scheduler.model import gangs
+
+
+def given(gang: gangs.Gang, workload: kueue.Workload) -> gangs.Gang:
+    """Return a gang with the priority of a Workload; kube-scheduler still sees that of its pods."""
+    same = workload.priority == gang.priority
+    return gang if same else replace(gang, priority=workload.priority, pod_priority=gang.in_pods)
 
 
 @dataclass(slots=True, eq=False)
@@ -34,10 +41,9 @@ class WorkloadPriorities:
         if workload.gang is None:
             return workload
         admitted = self._present(workload)
-        if admitted is None or admitted.priority == workload.gang.priority:
+        if admitted is None:
             return workload
-        given = replace(workload.gang, priority=admitted.priority, pod_priority=workload.gang.in_pods)
-        return replace(workload, gang=given)
+        return replace(workload, gang=given(workload.gang, admitted))
 
     def _present(self, workload: observed_gangs.ObservedGang) -> kueue.Workload | None:
         """Return the Workload that the pods name, as those of a group do, else one of their owner.

@@ -1,10 +1,11 @@
-"""The check answers as the pods will be planned: by their spread, their anti-affinity and their volumes."""
+"""The check answers as the pods will be planned: by their spread, anti-affinity, volumes, tenant and priority class."""
 
 from typing import Any
 
 import pytest
 
 from scheduler.apiserver import client, paths
+from scheduler.model import names
 from tests.kube import live
 from tests.kube.cluster.test_pods_beside_others import ZONE, nodes, storage
 from tests.kube.cluster.test_refusals_foreseen import HOSTNAME, disks, label, spread, with_disk
@@ -35,9 +36,9 @@ async def running(home: live.Cluster, name: str, node: str) -> None:
     await home.create(pod)
 
 
-async def ask(home: live.Cluster, count: int, *templates: dict[str, Any], owners: Any = None) -> None:
+async def ask(home: live.Cluster, count: int, *templates: dict[str, Any], owners: Any = None, **settings: Any) -> None:
     """Ask for a Workload with a pod set of each template; it is that of a Job, or with several of a PyTorchJob."""
-    owner = await job(home, "ring", count)
+    owner = await job(home, "ring", count, priority=100)
     await home.api.patch(
         paths.of("batch/v1", "jobs", "default", "ring"), {"spec": {"template": templates[0]}}, client.MERGE
     )
@@ -48,7 +49,7 @@ async def ask(home: live.Cluster, count: int, *templates: dict[str, Any], owners
     ]
     patch = {"metadata": {"ownerReferences": owners or [owner]}, "spec": {"podSets": sets}}
     await home.api.patch(workload_path("ring"), patch, client.MERGE)
-    await home.start()
+    await home.start(**settings)
     await admit(home, "ring", count)
 
 
@@ -106,3 +107,37 @@ async def test_the_volume_of_one_pod_does_not_bind_its_group(home: live.Cluster)
     owners = [{"apiVersion": "v1", "kind": "Pod", "name": name, "uid": name} for name in "ab"]
     await ask(home, 2, {"spec": pods[0]["spec"]}, owners=owners)
     assert len(set(await kept(home))) == 2
+
+
+@pytest.mark.parametrize("sets", [1, 2], ids=["Job", "PyTorchJob"])
+@pytest.mark.parametrize(("policy", "answer"), [("Never", "Retry"), ("PreemptLowerPriority", "Ready")])
+async def test_others_leave_only_if_the_priority_class_allows_it(
+    home: live.Cluster, sets: int, policy: str, answer: str
+) -> None:
+    high = {"metadata": {"name": "high"}, "value": 100, "preemptionPolicy": policy}
+    await home.api.create(paths.of("scheduling.k8s.io/v1", "priorityclasses"), high)
+    await home.start()
+    await home.create(*map(live.pod, "abcd"))
+    await home.bound(*"abcd")
+    await home.stop()
+    pod = labelled("web")
+    pod["spec"]["priorityClassName"] = "high"
+    await ask(home, 1, *[pod] * sets, preempt="execute")
+    await state(home, "ring", answer)
+    assert sum(holding.gang.priority == 0 for holding in shell(home).machine.held) == 3 + (policy == "Never")
+
+
+async def test_the_templates_of_any_kind_name_tenant_protection_and_topology(home: live.Cluster) -> None:
+    master, worker = labelled("master"), labelled("worker")
+    for pod in (master, worker):
+        pod["metadata"]["labels"][names.TENANT] = "research"
+    master["metadata"]["annotations"] = {
+        names.PREEMPTIBLE: "false",
+        names.SEGMENT_SIZE: "2",
+        names.SEGMENT_LEVEL: "node",
+    }
+    worker["metadata"]["annotations"] = {names.SPREAD_LEVEL: "node", names.SPREAD_MAX: "1"}
+    await ask(home, 4, master, worker)
+    assert len(set(await kept(home))) == 4
+    [gang] = (holding.gang for holding in shell(home).machine.held)
+    assert (gang.tenant, gang.preemptible, gang.roles[0].segment.size) == ("research", False, 2)
