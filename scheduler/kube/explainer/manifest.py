@@ -18,8 +18,9 @@ from scheduler.kube.device_requests import pod_requests
 from scheduler.kube.explainer import manifest_fields
 from scheduler.kube.gangs import identities, marks, observed_gangs, outlines, recognition, roles
 from scheduler.kube.gangs.owners import group_rules
+from scheduler.kube.kueue_admission import foreseen_gangs
 from scheduler.kube.objects import claims, pod_defaults, pods
-from scheduler.kube.views import foreseen_gangs, gang_views
+from scheduler.kube.views import gang_views
 from scheduler.model import node_admission, requests
 
 _Value = TypeVar("_Value")

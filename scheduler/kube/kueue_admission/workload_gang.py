@@ -21,9 +21,9 @@ from scheduler.kube.gangs import (
     topology_requests,
 )
 from scheduler.kube.gangs.owners import group_rules, jobs, jobsets, leader_worker_sets
-from scheduler.kube.kueue_admission import admission_check, coming_pods
+from scheduler.kube.kueue_admission import admission_check, coming_pods, foreseen_gangs
 from scheduler.kube.objects import kueue, node_selection, pod_defaults, pods
-from scheduler.kube.views import foreseen_gangs, gang_views, workload_priorities
+from scheduler.kube.views import gang_views, workload_priorities
 from scheduler.model import annotations, gangs, names, requests
 
 OWNERS = (marks.JOBSET, marks.JOB, marks.LWS)

@@ -14,7 +14,7 @@ from tests.kube.cluster.test_refusals_foreseen import HOSTNAME, disks, label, sp
 from tests.kube.explainer import questions
 from tests.kube.explainer.test_explain import job
 from tests.kube.explainer.test_readable_namespaces import Rights
-from tests.kube.kueue_admission.test_foreseen_rules import apart, labelled, running
+from tests.kube.objects.test_foreseen_rules import apart, labelled, running
 
 Item = dict[str, Any]
 RACK = "muster.dev/rack"
