@@ -44,6 +44,7 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
     most = max(
         (seat.pod.priority for part in outline.parts for seat in part.seated if not seat.pod.gone), default=least
     )
+    most = max((most, *batch_pod_groups.kept_priorities(members, objects)))
     everyone = [above, *(asked[index].wishes for index in newest)]
     protected = _is_protected(outline.item, members, objects)
     guaranteed = protected and _is_guaranteed(outline.item, members, objects)
@@ -120,6 +121,7 @@ def with_standing(
     own = group_rules.priority(owner)
     own = batch_pod_groups.priority(with_devices, objects) if own is None else own
     most = max((pod.priority for pod in living), default=gang.priority)
+    most = max((most, *batch_pod_groups.kept_priorities(with_devices, objects)))
     above = annotations.read(outlines.annotations(owner), gang.name, whole=False)
     return replace(
         gang,

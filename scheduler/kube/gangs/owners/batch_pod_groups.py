@@ -497,14 +497,14 @@ def tenant(members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonOb
 
 def priority(members: Sequence[pods.Pod], objects: outlines.Objects) -> int | None:
     """Return the least priority of some pods, each with that of its PodGroup if it has one; None if no PodGroup has."""
-    classes = _priority_classes(members, objects)
+    classes = [_priority_class(pod, objects) for pod in members]
     pairs = zip(members, classes, strict=True)
     return min(own["value"] if own else pod.priority for pod, own in pairs) if any(classes) else None
 
 
 def preempts(members: Iterable[pods.Pod], objects: outlines.Objects) -> bool:
     """Return whether the classes of the PodGroups of some pods let others be evicted for them."""
-    return all((each or {}).get("preemptionPolicy") != "Never" for each in _priority_classes(members, objects))
+    return all((_priority_class(pod, objects) or {}).get("preemptionPolicy") != "Never" for pod in members)
 
 
 def evicts_from(members: Iterable[pods.Pod], objects: outlines.Objects) -> float:
@@ -587,8 +587,20 @@ def _is_marked(
     return any(map(has_mark, items)) or (group is not None and PROTECTION in group.spec.items())
 
 
-def _priority_classes(members: Iterable[pods.Pod], objects: outlines.Objects) -> list[JsonObject | None]:
-    return [group.priority_class(objects) if group else None for group in _last_known(members, objects)]
+def _priority_class(pod: pods.Pod, objects: outlines.Objects) -> JsonObject | None:
+    group = of(pod, objects)
+    return group.priority_class(objects) if group else None
+
+
+def kept_priorities(members: Iterable[pods.Pod], objects: outlines.Objects) -> Iterator[int]:
+    """Yield the priorities that placed pods have kept of deleted PodGroups.
+
+    Whoever may write a pod can forge them. So they only shield a gang from eviction, as its own annotation could.
+    """
+    for pod in members:
+        group = of(pod, objects) if names.PLANNED_GROUP in pod.annotations else None
+        if group and group.item is None and (kept := replace(group, item=_kept_by(pod)).priority_class(objects)):
+            yield kept["value"]
 
 
 def read_class(item: dict[str, Any]) -> JsonDict:

@@ -83,3 +83,15 @@ def test_terms_that_can_not_be_read_say_nothing(text: str) -> None:
     notes = marked(VOLCANO)["annotations"] | {"muster.dev/planned-rank": "0", TERMS: text}
     pod = bodies.pod("a", annotations=notes, gates=(), node="n")
     assert batch_pod_groups.tenant([pod], lambda kind, *_: {} if kind == marks.WATCHED else None) == ""
+
+
+def test_a_class_that_a_pod_has_kept_gets_no_other_pod_ahead() -> None:
+    notes = marked(VOLCANO)["annotations"]
+    forged = notes | {"muster.dev/planned-rank": "0", TERMS: '{"spec": {"priorityClassName": "top"}}'}
+    placed, waiting = bodies.pod("a", annotations=forged, gates=(), node="n"), bodies.pod("b", annotations=notes)
+
+    def objects(kind, *_):
+        return {marks.WATCHED: {}, marks.PRIORITY_CLASS: {"value": 100}}.get(kind)
+
+    assert list(batch_pod_groups.kept_priorities([placed, waiting], objects)) == [100]
+    assert batch_pod_groups.priority([placed, waiting], objects) is None
