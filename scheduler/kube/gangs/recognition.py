@@ -121,7 +121,7 @@ def expected(
 
     They equal those of the pods, when these have come as their templates are: so devices that were reserved for a
     Workload of Kueue are found again. `request_of` is asked for pods made from the templates, which have no UID. Priorities
-    are 0: only the API server knows them.
+    are those that `objects` writes into the templates.
 
     Raises
     ------

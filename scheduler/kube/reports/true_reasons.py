@@ -142,7 +142,7 @@ def kept_nodes(machine: decision_machine.Machine, refusal: reasons.Rejection) ->
         machine.is_kept_out(entry.gang, entry.key, entry.shape.lasts_s) if entry else refusal.reason is Reason.CLOSED
     ):
         return ""
-    if entry and not _selects_any(machine, entry.gang, drain.nodes):
+    if entry and not selects_any(machine, entry.gang, drain.nodes):
         return ""
     return f"; nodes are kept for gang {drain.gang}, which has waited too long: {drain}"
 
@@ -153,11 +153,11 @@ def kept_for_followers(machine: decision_machine.Machine, refusal: reasons.Rejec
     if entry is None or refusal.reason in (Reason.QUOTA, Reason.QUEUED):
         return ""
     keeping = machine.keeping_for_followers(entry.gang, entry.key)
-    names = sorted(other.gang.name for other in keeping if _selects_any(machine, entry.gang, other.nodes))
+    names = sorted(other.gang.name for other in keeping if selects_any(machine, entry.gang, other.nodes))
     return f"; room is kept for further pods of {reasons.some(names, closed_domains.NAMED)}" if names else ""
 
 
-def _selects_any(machine: decision_machine.Machine, gang: gangs.Gang, nodes: frozenset[str]) -> bool:
+def selects_any(machine: decision_machine.Machine, gang: gangs.Gang, nodes: frozenset[str]) -> bool:
     """Return whether the selectors and tolerations of a gang let a pod of it on one of some nodes."""
     fleet = machine.scoring.topology
     rows = [fleet.row[name] for name in nodes if name in fleet.row]

@@ -112,15 +112,15 @@ def stale(group: batch_pod_groups.Group, members: Iterable[pods.Pod]) -> dict[st
     ------
     BadInput
     """
-    root = group.subgroups()
-    if root is None:
+    root, members = group.subgroups(), list(members)
+    if root is None or any(map(outlines.has_succeeded, members)):  # as in KAI: the group may be finishing
         return {}
-    has: Counter[str] = Counter()
+    has, beside = Counter[str](), Counter[str]()
     placed: dict[str, list[pods.Pod]] = defaultdict(list)
-    for pod in members:
-        stays = not (pod.gone or pod.deleting)
-        has[group.task_of(pod)] += outlines.has_succeeded(pod) or (stays and bool(pod.place or not pod.claims))
-        if stays and pod.released:
+    for pod in (pod for pod in members if not (pod.gone or pod.deleting)):
+        has[group.task_of(pod)] += bool(pod.place)
+        beside[group.task_of(pod)] += not (pod.place or pod.claims)  # kube-scheduler may bind it any moment
+        if pod.released:
             placed[group.task_of(pod)].append(pod)
 
     def is_whole(each: batch_pod_groups.Subgroup) -> bool:
@@ -129,7 +129,7 @@ def stale(group: batch_pod_groups.Group, members: Iterable[pods.Pod]) -> dict[st
     def short(each: batch_pod_groups.Subgroup) -> list[str]:
         if is_whole(each):
             return [name for child in each.children for name in short(child)]
-        return [] if each.children else [each.name]
+        return [] if each.children or has[each.name] + beside[each.name] >= each.least else [each.name]
 
     return {name: placed[name] for name in short(root) if name in placed}
 

@@ -7,6 +7,7 @@ from scheduler.kube.gangs import identities, marks, observed_gangs
 from scheduler.kube.gangs.owners import batch_pod_groups, group_rules, task_minimums
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import pods
+from scheduler.kube.reports import true_reasons
 from scheduler.kube.tracking import tracked_gangs
 
 SUBGROUP_GRACE_S = 120.0
@@ -36,7 +37,7 @@ class StaleSubgroups:
             since = before.get(name, now)
             due = since + max(SUBGROUP_GRACE_S, batch_pod_groups.grace_s(rest, self.core.view.object))
             if now >= due and self._may_leave(gang, rest):
-                self.core.evicted += rest
+                self.core.note_evicted(rest)
                 self.core.executor.evict_subgroup(gang, name, rest)
                 # Its devices may make another subgroup whole, so the others get their time anew.
                 self._since[identity.key] = dict.fromkeys(stale, now)
@@ -61,8 +62,15 @@ class StaleSubgroups:
         machine, holding = self.core.machine, self.core.holding(gang)
         if holding is None or not gang.settled or not holding.may_leave or machine.budgets.get(gang.key):
             return False
-        others_wait = bool(machine.queue.waiting) or any(key != gang.key for key in machine.short)
-        return others_wait and all(pod.replaceable for pod in rest)
+        if not (machine.config.preempt and all(pod.replaceable for pod in rest)):
+            return False
+        others = [entry.gang for entry in machine.queue.waiting.values() if machine.ledger.allows(entry.gang)]
+        others += (other.gang for key, other in machine.short.items() if key != gang.key)
+        nodes, own = frozenset(pod.place for pod in rest), holding.gang.as_victim
+        return any(
+            other.preempts and other.priority >= own and true_reasons.selects_any(machine, other, nodes)
+            for other in others
+        )
 
 
 def graced(

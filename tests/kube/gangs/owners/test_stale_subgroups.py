@@ -60,7 +60,7 @@ def test_the_rest_leaves_once_a_gang_waits(tmp_path: Path, monkeypatch: pytest.M
         await asyncio.sleep(60)
         assert started(town) == ("aabb" if recreated else "aa")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
 
 @pytest.mark.parametrize(
@@ -83,4 +83,17 @@ def test_the_rest_stays_in_its_grace_period_or_if_it_is_needed_or_protected(
         await asyncio.sleep(after_s)
         assert started(town) == "aab"
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+
+
+@pytest.mark.parametrize(("preempt", "priority"), [("offer", 0), ("execute", -1)])
+def test_the_rest_stays_for_a_gang_that_may_evict_nobody(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, preempt: str, priority: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await lose_pod(town, {})
+        await job(town, "next", priority=priority)
+        await asyncio.sleep(300)
+        assert started(town) == "aab"
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt=preempt)
