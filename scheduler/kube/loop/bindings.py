@@ -54,7 +54,9 @@ class Bindings:
         elif lost := self._unattachable(gang, waiting, now):
             self._give_up(gang, set(lost), now, next(iter(lost.values())))
         elif self._fails_to_bind(gang, waiting[0]) and now >= self._due(gang, waiting):
-            if not self._unprovisioned(waiting):  # the volume would tie the pod to the node that it is to leave
+            if self._unprovisioned(waiting):  # the volume would tie the pod to the node that it is to leave
+                self._give_up(gang, {pod.uid for pod in waiting}, now)
+            else:
                 self.core.executor.free_unreserved(gang.plan)
             self.core.registry.look_at(gang, now + patience.BEHIND_S)
         elif now >= self._due(gang, waiting):

@@ -84,6 +84,7 @@ async def templates(home: live.Cluster) -> dict[str, Item]:
         ("one to a label", 2, True),
         ("one to a label", 3, False),
         ("disk", 1, True),
+        ("disk", 2, True),
     ],
 )
 async def test_pods_go_where_it_was_said(home: live.Cluster, rule: str, count: int, fits: bool) -> None:

@@ -18,13 +18,16 @@ from scheduler.model import fabrics, gangs, levels, node_admission
 def limited(seen: observed_gangs.ObservedGang, known: world.World) -> observed_gangs.ObservedGang:
     """Return a gang of which all pods need such disks, with the rule that it shares with others that need them.
 
-    Pods that are released count until their claims are bound: their disks look free for so long.
+    Pods that are released count until their claims are bound: their disks look free for so long. A claim of several pods
+    takes one disk for all of them, and sets no limit.
     """
     members = (member.pod for member in seen.members)
     waiting = [pod for pod in members if not (pod.node or pod.released) or _lacks_disks(pod, known)]
     if seen.gang is None or not any(pod.volumes for pod in waiting):
         return seen
-    needs = [Counter(storage for storage, _ in _wanted(pod, known)) for pod in waiting]
+    wanted = [{key: storage for storage, (key, _) in _wanted(pod, known)} for pod in waiting]
+    users = Counter(key for own in wanted for key in own)
+    needs = [Counter(storage for key, storage in own.items() if users[key] == 1) for own in wanted]
     rules = {
         _rule(waiting[0], storage, max(need[storage] for need in needs), known)
         for storage in needs[0]
