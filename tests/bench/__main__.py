@@ -104,11 +104,14 @@ def run_stock(version: str, nodes: str | None, check: bool) -> None:
     "--rounds", default=live.ROUNDS, show_default=True, help="Rounds of each fleet; twice as many without claims."
 )
 @click.option("--unclaimed", is_flag=True, help="Only pods without claims, which takes minutes.")
+@click.option(
+    "--shipped", is_flag=True, help="Leave out their limit and the guard, which take two thirds of that time."
+)
 @click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
-def run_live(version: str, nodes: str | None, rounds: int, unclaimed: bool, check: bool) -> None:
+def run_live(version: str, nodes: str | None, rounds: int, unclaimed: bool, shipped: bool, check: bool) -> None:
     """Take Muster on simulated nodes beside stock kube-scheduler, and the extender's latency."""
     fleets = tuple(fleet for fleet in live.FLEETS if nodes in (None, str(len(fleet))))
-    with live.Bench(version, rounds=rounds, unclaimed=unclaimed) as made:
+    with live.Bench(version, rounds=rounds, unclaimed=unclaimed, shipped=shipped) as made:
         figures = list(progress(figure.take("live", live.measurements(made, fleets))))
         finish("live", figures, check, parts=made.parts(), runs=made.as_json())
 

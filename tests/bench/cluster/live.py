@@ -81,10 +81,13 @@ class Bench(stock.Bench):
     ----------
     unclaimed : bool
         Only pods without claims are bound, which takes minutes.
+    shipped : bool
+        These are bound only beside Muster as it is shipped: no limit, no guard.
     """
 
     rounds: int = ROUNDS
     unclaimed: bool = False
+    shipped: bool = False
     seen: dict[str, Taken | Exception] = field(default_factory=dict)
     paired: dict[str, unclaimed_pods.Rounds | Exception] = field(default_factory=dict)
 
@@ -189,7 +192,7 @@ class Bench(stock.Bench):
             self.ready.clear()
             start = functools.partial(stock.started, self.version, fleet, heartbeats=False)
             with start() as (first, _), start() as (second, _):
-                return asyncio.run(unclaimed_pods.take((first, second), self.rounds))
+                return asyncio.run(unclaimed_pods.take((first, second), self.rounds, self.shipped))
 
         return stock.once(self.paired, f"{len(fleet)} nodes", take)
 
@@ -294,5 +297,7 @@ def _unclaimed_figures(made: Bench, fleet: presets.Fleet) -> Iterator[tuple[str,
     yield f"pods without claims bound {where}", functools.partial(made.foreign_rate, fleet)
     yield f"pods without claims, times stock {where}", functools.partial(made.foreign_ratio, fleet)
     yield f"pods without claims, times the CPU of stock {where}", functools.partial(made.foreign_cost, fleet)
+    if made.shipped:
+        return
     yield f"pods without claims, times stock with the guard {where}", functools.partial(made.foreign_guarded, fleet)
     yield f"pods without claims, limit times stock {where}", functools.partial(made.foreign_limit, fleet)

@@ -64,19 +64,21 @@ class Rounds:
     guarded: list[Round] = field(default_factory=list)
 
 
-async def take(pair: Sequence[clusters.Cluster], rounds: int) -> Rounds:
-    """Take so many rounds with Muster on each of two clusters, and as many of each other kind."""
+async def take(pair: Sequence[clusters.Cluster], rounds: int, shipped: bool = False) -> Rounds:
+    """Take so many rounds with Muster on each of two clusters, and unless `shipped` as many of each other kind."""
     taken = Rounds()
     async with contextlib.AsyncExitStack() as stack:
         apis = [await stack.enter_async_context(await client.Client.connect(made.kubeconfig)) for made in pair]
         first, second = [await product.Product.install(made, api) for made, api in zip(pair, apis, strict=True)]
         for plain, ours in ((first, second), (second, first)):
-            async with ours.idle():
-                taken.limit += await _rounds("limit", plain, ours, rounds)
+            if not shipped:
+                async with ours.idle():
+                    taken.limit += await _rounds("limit", plain, ours, rounds)
             await ours.on()
             taken.muster += await _rounds("muster", plain, ours, rounds)
-            ours.site.schedule(guarded=True)
-            taken.guarded += await _rounds("guarded", plain, ours, rounds)
+            if not shipped:
+                ours.site.schedule(guarded=True)
+                taken.guarded += await _rounds("guarded", plain, ours, rounds)
             await ours.off()
     return taken
 
