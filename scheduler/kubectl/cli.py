@@ -281,7 +281,7 @@ def top(limit: int, **values: Any) -> None:
     "--priority",
     type=click.IntRange(priorities.LEAST, priorities.MOST),
     default=0,
-    help="Value of the gangs' priority class.",
+    help="Priority of the gangs, in place of that of their PriorityClass.",
 )
 @click.option(
     "--replicas",

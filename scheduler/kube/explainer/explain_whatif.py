@@ -223,7 +223,7 @@ def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: 
     Parameters
     ----------
     priority : int
-        Of all gangs, where it is not 0: only the API server knows what a priority class is worth.
+        Of all gangs, where it is not 0; else that of their PriorityClass.
 
     Raises
     ------

@@ -18,7 +18,6 @@ from scheduler.kube.device_requests import pod_requests
 from scheduler.kube.explainer import manifest_fields
 from scheduler.kube.gangs import identities, marks, observed_gangs, outlines, recognition, roles
 from scheduler.kube.gangs.owners import group_rules
-from scheduler.kube.kueue_admission import foreseen_gangs
 from scheduler.kube.objects import claims, pod_defaults, pods
 from scheduler.kube.views import gang_views
 from scheduler.model import node_admission, requests
@@ -282,7 +281,7 @@ class _Reader:
         gang, templates = _whole(where, workload).gang, self.templates.get(workload.identity)
         seen = replace(workload, gang=gang and gang_views.spelled(gang, self.compiled.spellings))
         if templates:
-            seen = foreseen_gangs.ruled(seen, templates, self.known, self.compiled)
+            seen = self.view.foreseen(seen, self.compiled, templates)
             seen = served_pools.served(seen, self.known, templates.values())
         else:
             seen = self.view.ruled(seen, self.compiled)

@@ -21,7 +21,7 @@ from scheduler.kube.gangs import (
     topology_requests,
 )
 from scheduler.kube.gangs.owners import group_rules, jobs, jobsets, leader_worker_sets
-from scheduler.kube.kueue_admission import admission_check, coming_pods, foreseen_gangs
+from scheduler.kube.kueue_admission import admission_check, coming_pods
 from scheduler.kube.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.kube.views import gang_views, workload_priorities
 from scheduler.model import annotations, gangs, names, requests
@@ -335,7 +335,7 @@ def _bound(
     spelled = gang_views.spelled(gang, compiled.spellings)
     pods = {name: replace(podset.template, namespace=asked.namespace) for name, podset in sets.items()}
     by_role = {role: pods[podset.name] for role, podset in named.items() if podset is not None}
-    kept = foreseen_gangs.ruled(replace(workload, gang=spelled, within=tuple(bound)), by_role, view.known, compiled)
+    kept = view.foreseen(replace(workload, gang=spelled, within=tuple(bound)), compiled, by_role)
     if kept.problem:
         raise Outdated(kept.problem)
     return served_pools.served(kept, view.known, pods.values())

@@ -93,19 +93,45 @@ class GangView:
 
     def ruled(self, seen: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> observed_gangs.ObservedGang:
         """Return a gang with the rules between its pods, or with its problem."""
-        seen = shared_volumes.confined(seen, self.known, compiled)
-        seen = allocated_claims.confined(seen, self.known, compiled)
-        seen = spread_counts.evened(seen, self.known, compiled)
-        seen = label_rules.added(seen, self.known, compiled)
-        seen = assigned_domains.confined(seen, compiled.topology, compiled.spellings)
-        seen = spread_counts.counted(seen, self.known, compiled)
-        seen = member_affinity.separated(seen, self.known, compiled)
-        seen = member_affinity.gathered(seen, self.known, compiled)
+        seen = self._related(seen, compiled)
         seen = job_rules.kept(seen, self.known, compiled)
         seen = local_disks.limited(seen, self.known)
         seen = attached_volumes.limited(seen, self.known)
         seen = shared_claims.kept(seen, self.known)
         return served_pools.served(seen, self.known)
+
+    def foreseen(
+        self, seen: observed_gangs.ObservedGang, compiled: fleet.Compiled, templates: Mapping[str, pods.Pod]
+    ) -> observed_gangs.ObservedGang:
+        """Return the same of a gang that has only a template for each role. Disks are not summed: their claims come later."""
+        assert seen.gang is not None
+        alike = {role: member_affinity.stand_in(pod) for role, pod in templates.items()}
+        members = tuple(
+            observed_gangs.Member(rank, role.name, index, replace(alike[role.name], name=f"{role.name}/{index}"))
+            for rank, role, index in seen.gang.ranks()
+            if role.name in alike
+        )
+        coming = self._related(replace(seen, members=members), compiled, templates)
+        gang = coming.gang
+        if gang is not None and gang.roles_apart != seen.gang.roles_apart:  # those of the owner are in no template
+            gang = replace(gang, roles_apart=tuple(sorted({*seen.gang.roles_apart, *gang.roles_apart})))
+        return replace(coming, gang=gang, members=seen.members)
+
+    def _related(
+        self,
+        seen: observed_gangs.ObservedGang,
+        compiled: fleet.Compiled,
+        templates: Mapping[str, pods.Pod] | None = None,
+    ) -> observed_gangs.ObservedGang:
+        """Return a gang with the rules that keep its pods together, apart or even."""
+        seen = shared_volumes.confined(seen, self.known, compiled)
+        seen = allocated_claims.confined(seen, self.known, compiled)
+        seen = spread_counts.evened(seen, self.known, compiled)
+        seen = label_rules.added(seen, self.known, compiled, templates)
+        seen = assigned_domains.confined(seen, compiled.topology, compiled.spellings)
+        seen = spread_counts.counted(seen, self.known, compiled)
+        seen = member_affinity.separated(seen, self.known, compiled)
+        return member_affinity.gathered(seen, self.known, compiled, templates)
 
     def able(self, identity: observed_gangs.Identity, compiled: fleet.Compiled) -> observed_gangs.ObservedGang | None:
         """Return a gang without its waiting pods that can't be planned; None if there are none, or it can't be read anyhow."""

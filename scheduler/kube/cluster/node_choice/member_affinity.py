@@ -64,6 +64,14 @@ def gathered(
     return replace(seen, gang=gang)
 
 
+def stand_in(template: pods.Pod) -> pods.Pod:
+    """Return a template without the rules that may select fewer pods once controllers have added their labels."""
+    if template.has_label_keys:
+        return replace(template, affinity=(), spread=())
+    sure = (term for term in template.affinity if not any(label.holds(None) for label in term.pods.labels))
+    return replace(template, affinity=tuple(sure))
+
+
 def grouped_parts(gang: gangs.Gang) -> set[str]:
     """Return the roles that share a domain as parts of one: a level for one of them would hold for all together."""
     return {role.name for role in gang.roles if role.constraint.together.startswith(RUNS)}
