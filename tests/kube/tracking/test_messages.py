@@ -100,7 +100,7 @@ def test_only_pods_of_a_controller_are_said_to_be_made_anew() -> None:
         (2, requests.disk_use("pd-1", False)[0], "the use of disk pd-1"),
         (1, "1g.10gb,4g.40gb partition sets", "room for 1 set of the partitions 1g.10gb + 4g.40gb on one GPU"),
         (1, "sets of devices that agree in numa", "1 set of devices that agree in numa"),
-        (1, requests.devices_of_class("nic", 2), "1 device of class nic, of which each node has 2"),
+        (1, requests.devices_of_class("nic", 2), "1 device of class nic, of which a node has at most 2"),
     ],
 )
 def test_what_lacks_is_said_in_the_words_of_users(missing: int, resource: str, words: str) -> None:
