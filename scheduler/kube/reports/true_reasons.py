@@ -491,7 +491,15 @@ def _of_all_new_pods(
     new = _new_pods(asked, kept) if len(kept) < asked.size - 1 else None
     if vertex is None or not binds_all or new is None or alternatives.exist(asked):
         return refusal
-    summed = refusals.refuse(room, new, [machine.scoring.demand(role.request) for role in new.roles], vertex)
+    wanted = [machine.scoring.demand(role.request) for role in new.roles]
+    refusal = _at_least(refusal, refusals.refuse(room, new, wanted, vertex))
+    return _at_least(refusal, role_pools.short(room, new, wanted, vertex))
+
+
+def _at_least(refusal: reasons.Rejection, summed: reasons.Rejection | blocks.Block | None) -> reasons.Rejection:
+    """Return a refusal with the amount of a sum that shows a greater lack of the same thing in the same place."""
+    if summed is None:
+        return refusal
     alike = (summed.reason, summed.nearest, summed.resource) == (refusal.reason, refusal.nearest, refusal.resource)
     return replace(refusal, missing=summed.missing) if alike and summed.missing > refusal.missing else refusal
 

@@ -43,15 +43,17 @@ def least(request: requests.PodRequest, compiled: Callable[[requests.PodRequest]
     )
 
 
-def short(snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand]) -> blocks.Block | None:
-    """Return what the roles of a gang provably lack, None if no sum shows it.
+def short(
+    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], within: int = 0
+) -> blocks.Block | None:
+    """Return what the roles of a gang provably lack, None if no sum shows it; `within` is the only domain for it.
 
     Notes
     -----
     A pool is the GPUs that suit one role, or any role. The roles that can use nothing outside a pool have to fit into it.
     """
     tree, level = snapshot.topology.tree, gang.constraint.required
-    domains = tree.domains_at(tree.level_index(level) or 0)
+    domains = np.array([within]) if within else tree.domains_at(tree.level_index(level) or 0)
     roles = [each for each in zip(gang.roles, wanted, refusals.smallest(gang), strict=True) if each[2]]
     suiting = [pod.eligible for _, pod, _ in roles]
     pools = {pool.tobytes(): pool for pool in (np.bitwise_or.reduce(suiting), *suiting)}

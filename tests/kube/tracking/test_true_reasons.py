@@ -588,3 +588,16 @@ def test_a_gang_does_not_run_while_none_of_its_pods_can_start(tmp_path: Path, mo
 
     monkeypatch.setattr(towns.Town, "_kubelet", lambda *_: None)
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")
+
+
+@pytest.mark.parametrize("level", ["", "rack"])
+def test_unlike_new_pods_lack_their_gpus_together(level: str) -> None:
+    machine, small = core(), gang("g", 1, required=level)
+    for each in (small, gang("rest", len(NAMES) - 1)):
+        machine.handle(events.GangSubmitted(each), 0)
+        machine.handle(events.Bound(each.name), 0)
+    more = tuple(gangs.Role(f"of-{gpus}", 1, requests.PodRequest(gpus=gpus)) for gpus in (3, 4))
+    event = events.GangChanged(replace(small, roles=(*small.roles, *more), min_member=1), (0, -1, -1))
+    reported = true_reasons.of_effect(machine, machine.handle(event, 1)[0], event)
+    assert isinstance(reported, effects.Wait)
+    assert (reported.rejection.missing, reported.rejection.resource) == (7, "GPUs")
