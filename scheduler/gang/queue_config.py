@@ -14,7 +14,7 @@ are expected to end soon, and keeps nodes for the first gang that is due.
 Way = Literal["preempt", "defragment"]
 """How room is made for a gang: others go, or others move."""
 
-EDITION = 15
+EDITION = 16
 """Of the rules that this program follows by default."""
 
 
@@ -106,6 +106,7 @@ class QueueConfig:
         - up to 13: a gang that is due, gets its quota and has no room gets no nodes kept before the next pass. With
           `patience_s`, busy nodes are kept in place of those whose pods end already.
         - up to 14: the same nodes are kept for the followers of several leaders, and are closed to all of these.
+        - up to 15: gangs within their tenant's own quota move for a gang of another tenant that has to borrow.
     """
 
     mode: Mode = "skip"

@@ -440,7 +440,7 @@ def find_moves(search: searches.Search, gang: gangs.Gang, holders: Holders) -> d
     They are preemptible, of no higher priority, whole, and their controller recreates deleted pods. No disruption budget
     keeps them where they are: unlike a preemption, a move can wait.
     """
-    staying = pool_replicas.warm(holders.held)
+    staying = {*pool_replicas.warm(holders.held), *_guaranteed_against(gang, holders)}
     able = [
         holders.running(holding.counted(holders.edition))  # elsewhere it has as many pods as here
         for holding in holders.held
@@ -451,6 +451,15 @@ def find_moves(search: searches.Search, gang: gangs.Gang, holders: Holders) -> d
     ]
     plan = defragmentation.find_moves(search, gang, able, MOST_MOVED, TRIALS)
     return plan if isinstance(plan, defragmentation.Defragmentation) and plan.moves else None
+
+
+def _guaranteed_against(gang: gangs.Gang, holders: Holders) -> set[str]:
+    """Return the gangs within the quotas of other tenants, if a gang has to borrow: a move costs them their unsaved work."""
+    if holders.edition < 16 or not holders.ledger.quotas or holders.ledger.entitled(gang):
+        return set()
+    newest = sorted(holders.held, key=lambda holding: -holding.decision)
+    others = [holding.counted(holders.edition) for holding in newest if holding.gang.tenant != gang.tenant]
+    return {other.name for other in others} - {other.name for other in holders.ledger.borrowed(others)}
 
 
 def _is_movable(holding: holdings.Holding, gang: gangs.Gang) -> bool:
