@@ -6,9 +6,10 @@ from dataclasses import dataclass, field, replace
 from scheduler.kube.gangs import identities, marks, observed_gangs
 from scheduler.kube.gangs.owners import batch_pod_groups, group_rules, task_minimums
 from scheduler.kube.loop import decisions, patience
+from scheduler.kube.loop.gang_phases import wanted_room
 from scheduler.kube.objects import pods
-from scheduler.kube.reports import true_reasons
 from scheduler.kube.tracking import tracked_gangs
+from scheduler.snapshot import snapshots
 
 SUBGROUP_GRACE_S = 120.0
 """The least time that a subgroup has to get its lost pods back."""
@@ -16,35 +17,40 @@ SUBGROUP_GRACE_S = 120.0
 
 @dataclass(slots=True, eq=False)
 class StaleSubgroups:
-    """Evicts what is left of subgroups that do no work and that their gang does not need, while other gangs wait.
+    """Evicts what is left of subgroups that do no work and that their gang does not need, for gangs that then fit.
 
     Attributes
     ----------
     _since : dict of gang key to dict of str to float
         Since when each such subgroup is below its minimum.
+    _due : dict of gang key to list
+        The pods of each whose grace period is over.
     """
 
     core: decisions.Decisions
     _since: dict[str, dict[str, float]] = field(default_factory=dict)
+    _due: dict[str, list[list[pods.Pod]]] = field(default_factory=dict)
 
     def check(self, identity: observed_gangs.Identity, now: float) -> None:
         """Look at the subgroups of a gang, and forget one that has ended."""
         before, gang = self._since.pop(identity.key, {}), self.core.registry.gangs.get(identity.key)
+        self._due.pop(identity.key, None)
         if gang is None or identity.kind != marks.MARKED_GROUP or gang.plan is None or gang.workload.evicted:
             return
-        stale = self._stale(identity)
+        if not self.core.machine.config.preempt or not (stale := self._stale(identity)):
+            return
+        since = self._since[identity.key] = {name: before.get(name, now) for name in stale}
+        grace_s = {name: batch_pod_groups.grace_s(rest, self.core.view.object) for name, rest in stale.items()}
+        due = {name: since[name] + max(SUBGROUP_GRACE_S, grace_s[name]) for name in stale}
+        self._due[identity.key] = [rest for name, rest in stale.items() if now >= due[name]]
+        self.core.registry.look_at(gang, max(min(due.values()), now + patience.SAY_S))
         for name, rest in stale.items():
-            since = before.get(name, now)
-            due = since + max(SUBGROUP_GRACE_S, batch_pod_groups.grace_s(rest, self.core.view.object))
-            if now >= due and self._may_leave(gang, rest):
+            if now >= due[name] and self._is_needed(gang, rest):
                 self.core.note_evicted(rest)
                 self.core.executor.evict_subgroup(gang, name, rest)
                 # Its devices may make another subgroup whole, so the others get their time anew.
                 self._since[identity.key] = dict.fromkeys(stale, now)
-                self.core.registry.look_at(gang, now + SUBGROUP_GRACE_S)
                 return
-            self._since.setdefault(identity.key, {})[name] = since
-            self.core.registry.look_at(gang, max(due, now + patience.SAY_S))
 
     def _stale(self, identity: observed_gangs.Identity) -> dict[str, list[pods.Pod]]:
         members, objects = self.core.known.gangs.members(identity.key), self.core.view.object
@@ -58,19 +64,22 @@ class StaleSubgroups:
         except ValueError:  # the gang's status says what is wrong
             return {}
 
-    def _may_leave(self, gang: tracked_gangs.TrackedGang, rest: list[pods.Pod]) -> bool:
-        machine, holding = self.core.machine, self.core.holding(gang)
-        if holding is None or not gang.settled or not holding.may_leave or machine.budgets.get(gang.key):
+    def _is_needed(self, gang: tracked_gangs.TrackedGang, rest: list[pods.Pod]) -> bool:
+        """Return whether a waiting gang needs the room of a subgroup, alone or with that of other such subgroups."""
+        machine, tracked = self.core.machine, self.core.registry.gangs
+        if not (own := self._spare(gang, rest)):
             return False
-        if not (machine.config.preempt and all(pod.replaceable for pod in rest)):
-            return False
-        others = [entry.gang for entry in machine.queue.waiting.values() if machine.ledger.allows(entry.gang)]
-        others += (other.gang for key, other in machine.short.items() if key != gang.key)
-        nodes, own = frozenset(pod.place for pod in rest), holding.gang.as_victim
-        return any(
-            other.preempts and other.priority >= own and true_reasons.selects_any(machine, other, nodes)
-            for other in others
-        )
+        rests = ((tracked[key], each) for key, several in self._due.items() if key in tracked for each in several)
+        idle = [(machine.held[other.key].gang, grant) for other, each in rests for grant in self._spare(other, each)]
+        return wanted_room.is_needed(machine, machine.held[gang.key].gang, own, idle)
+
+    def _spare(self, gang: tracked_gangs.TrackedGang, rest: list[pods.Pod]) -> list[snapshots.Grant]:
+        """Return the grants of what is left of a subgroup; none where it may not leave."""
+        holding = self.core.holding(gang)
+        if holding is None or not gang.settled or not holding.may_leave or self.core.machine.budgets.get(gang.key):
+            return []
+        uids = {pod.uid for pod in rest} if all(pod.replaceable for pod in rest) else set()
+        return [grant for uid, grant in zip(gang.ranked, holding.placement.grants, strict=False) if uid in uids]
 
 
 def graced(

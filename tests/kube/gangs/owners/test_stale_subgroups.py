@@ -6,28 +6,34 @@ from pathlib import Path
 import pytest
 
 from scheduler.apiserver.json_objects import JsonDict
+from scheduler.kube.gangs.owners import batch_pod_groups, task_minimums
+from scheduler.kube.objects import pods
 from tests.kube import live
 from tests.kube.days import test_later_runs, towns
 from tests.kube.days.test_optional_subgroups import pairs
+from tests.kube.gangs import bodies
 from tests.kube.tracking.groups import job, running
 from tests.kube.views.test_batch_pod_groups import KAI, STORAGE, make, marked, said, serve, started
 
 
-async def lose_pod(town: towns.Town, spec: JsonDict, notes: JsonDict | None = None) -> JsonDict:
-    """Start two subgroups of two, close the node of b-1 and delete that pod; return the metadata for its successors."""
+async def lose_pod(town: towns.Town, spec: JsonDict, notes: JsonDict | None = None, subgroups: str = "ab") -> JsonDict:
+    """Start subgroups of two, of which all but the first lose a pod with its node; return the metadata for successors."""
     await serve(town, KAI)
     uid = town.create("configmaps", {"metadata": {"name": "g"}})["metadata"]["uid"]
     owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "g", "uid": uid, "controller": True}
-    town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": {"minSubGroup": 1, "subGroups": pairs("ab")} | spec})
-    for name in ("a-0", "a-1", "b-0", "b-1"):
+    town.create(
+        STORAGE[KAI], {"metadata": {"name": "g"}, "spec": {"minSubGroup": 1, "subGroups": pairs(subgroups)} | spec}
+    )
+    for name in (f"{subgroup}-{index}" for subgroup in subgroups for index in range(2)):
         metadata = marked(KAI, name[0]) | {"ownerReferences": [owner]}
         metadata["annotations"] |= notes or {}
         make(town, name, metadata)
     await asyncio.sleep(20)
-    assert started(town) == "aabb"
-    [node] = [pod["spec"]["nodeName"] for pod in town.pods("g") if pod["metadata"]["name"] == "b-1"]
-    await town.home.api.patch(f"/api/v1/nodes/{node}", {"spec": {"unschedulable": True}})
-    town.delete("pods", "b-1")
+    assert started(town) == "".join(sorted(subgroups * 2))
+    for lost in (f"{subgroup}-1" for subgroup in subgroups[1:]):
+        [node] = [pod["spec"]["nodeName"] for pod in town.pods("g") if pod["metadata"]["name"] == lost]
+        await town.home.api.patch(f"/api/v1/nodes/{node}", {"spec": {"unschedulable": True}})
+        town.delete("pods", lost)
     return metadata
 
 
@@ -86,14 +92,39 @@ def test_the_rest_stays_in_its_grace_period_or_if_it_is_needed_or_protected(
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
 
-@pytest.mark.parametrize(("preempt", "priority"), [("offer", 0), ("execute", -1)])
-def test_the_rest_stays_for_a_gang_that_may_evict_nobody(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, preempt: str, priority: int
+@pytest.mark.parametrize(("preempt", "size", "priority"), [("offer", 1, 0), ("execute", 1, -1), ("execute", 2, 0)])
+def test_the_rest_stays_for_a_gang_that_may_evict_nobody_or_needs_more(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, preempt: str, size: int, priority: int
 ) -> None:
     async def play(town: towns.Town) -> None:
         await lose_pod(town, {})
-        await job(town, "next", priority=priority)
+        await job(town, "next", size, priority)
         await asyncio.sleep(300)
         assert started(town) == "aab"
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt=preempt)
+
+
+@pytest.mark.parametrize(
+    ("waiting", "claims", "stale"),
+    [("b", (), []), ("b", (pods.ClaimRef("gpu"),), ["b"]), ("ab", (), []), ("a", (), [])],
+)
+def test_a_pending_pod_without_devices_saves_its_subgroup_and_makes_none_spare(
+    waiting: str, claims: tuple[pods.ClaimRef, ...], stale: list[str]
+) -> None:
+    group = batch_pod_groups.Group(KAI, "ml", "g", {"spec": {"minSubGroup": 1, "subGroups": pairs("ab")}})
+    placed = {"annotations": {"muster.dev/planned-rank": "0"}, "gates": (), "node": "n"}
+    there = ["a-0", "b-0", *(["a-1"] if "a" not in waiting else [])]
+    members = [bodies.pod(name, **marked(KAI, name[0]) | placed) for name in there]
+    members += [bodies.pod(f"{name}-1", **marked(KAI, name), claims=claims) for name in waiting]
+    assert list(task_minimums.stale(group, members)) == stale
+
+
+def test_two_subgroups_leave_for_a_gang_that_needs_both(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        await lose_pod(town, {}, subgroups="abc")
+        await job(town, "next", 2)
+        await asyncio.sleep(400)
+        assert (started(town), running(town, "next")) == ("aa", 2)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=6", preempt="execute")
