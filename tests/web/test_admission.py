@@ -124,7 +124,7 @@ def test_a_pod_that_is_restored_from_a_backup_is_planned_anew(wish: dict[str, An
     if wish is not None:
         placed["spec"]["affinity"] = copy.deepcopy(wish)
     placed["spec"]["schedulingGates"] = [{"name": names.GATE}]
-    pod_patch.release(placed, "gang-ring", plans.PlannedPod(0, "worker", "w-0", "uid", "old-node"))
+    pod_patch.release(placed, "gang-ring", plans.PlannedPod(0, "worker", "w-0", "uid", "old-node", group_terms="{}"))
     assert "old-node" in str(placed)
     made = patched(Cluster({"gpu": True}), placed)
     assert made["spec"]["schedulingGates"] == [{"name": names.GATE}]

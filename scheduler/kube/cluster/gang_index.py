@@ -228,7 +228,8 @@ class GangIndex:
     def _pod_group(self, change: mirror.Change) -> None:
         """Take note of a PodGroup of another scheduler; the coscheduling plugin rewrites the status for each pod."""
         before, after = (
-            item and (item.get("spec"), outlines.annotations(item)) for item in (change.before, change.after)
+            item and (item.get("spec"), outlines.annotations(item), outlines.labels(item))
+            for item in (change.before, change.after)
         )
         if before != after:
             self._regroup(self._naming(*change.key))

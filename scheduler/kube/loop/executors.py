@@ -94,6 +94,7 @@ class Executor(gang_reports.GangReports):
     overdue: Callable[[Sequence[pods.Pod]], str] = field(default=lambda _: "", init=False)
     abandoned: set[str] = field(default_factory=set, init=False)
     kept_until: dict[str, float] = field(default_factory=dict, init=False)
+    _terms: dict[str, str] = field(default_factory=dict, init=False)
     _still_gated: set[str] = field(default_factory=set, init=False)
 
     def __post_init__(self) -> None:
@@ -301,6 +302,25 @@ class Executor(gang_reports.GangReports):
             return self.known.pod((pod.namespace, pod.name)) is pod
 
         self._until_written(f"unplan {pod.key}", lambda: self.writer.pods.unplan(pod), holds)
+
+    def update_terms(self, pod: pods.Pod, terms: str) -> None:
+        """Have a released pod keep what its PodGroup says now; after a refusal only the next look tries again."""
+
+        async def write() -> None:
+            written = ""
+            while written != self._terms[pod.uid]:  # the group may change meanwhile
+                written = self._terms[pod.uid]
+                await self.writer.pods.set_terms(pod, written)
+
+        async def update() -> None:
+            try:
+                await gang_reports.insist(f"annotate {pod.key}", write, lambda: self.known.pod_of(pod.uid) is not None)
+            finally:
+                del self._terms[pod.uid]
+
+        if pod.uid not in self._terms:
+            self._later(f"annotate {pod.key}", update())
+        self._terms[pod.uid] = terms
 
     def say_without_level(self, group: batch_pod_groups.Group, pod: pods.Pod) -> None:
         """The pods of a PodGroup are no gang that Muster tracks, so the group and one pod get the Event."""

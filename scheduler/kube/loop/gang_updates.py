@@ -190,6 +190,9 @@ class GangUpdates:
         seen = list(self.core.view.see(identity, self.core.compiled))
         self._stages(identity, seen, now)
         self._subgroups.check(identity, now)
+        members = (member.pod for stage in seen for member in stage.members)
+        for pod, terms in batch_pod_groups.outdated(members, self.core.view.object):
+            self.core.executor.update_terms(pod, terms)
         self._say_unranked(identity, seen, now)
         if not seen and identity.kind != "Pod":
             self._say_without_level(identity)

@@ -10,6 +10,7 @@ from scheduler.kube.cluster import mirror
 from scheduler.kube.gangs import plans
 from scheduler.kube.objects import pods
 from scheduler.kube.writer import fenced_client, pod_patch
+from scheduler.model import names
 
 Seen = Callable[[mirror.Key], pods.Pod | None]
 """Finds a pod in the mirror, by namespace and name."""
@@ -65,6 +66,15 @@ class PodWriter:
             await self.api.patch(
                 paths.of("v1", "pods", pod.namespace, pod.name), pod_patch.unplanned(pod), client.MERGE
             )
+        except errors.ApiError as error:
+            if not (error.missing or error.conflict):
+                raise
+
+    async def set_terms(self, pod: pods.Pod, terms: str) -> None:
+        """Write what a pod keeps of its PodGroup."""
+        change = {"metadata": {"uid": pod.uid, "annotations": {names.PLANNED_GROUP: terms}}}
+        try:
+            await self.api.patch(paths.of("v1", "pods", pod.namespace, pod.name), change, client.MERGE)
         except errors.ApiError as error:
             if not (error.missing or error.conflict):
                 raise

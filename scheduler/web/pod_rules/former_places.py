@@ -6,14 +6,21 @@ from scheduler.apiserver.json_objects import JsonObject
 from scheduler.model import names
 
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
-PLANNED = (names.PLANNED_RANK, names.PLANNED_SIZE, names.PLANNED_DEVICES, names.PLANNED_NODE, names.TERM)
+PLANNED = (
+    names.PLANNED_RANK,
+    names.PLANNED_SIZE,
+    names.PLANNED_DEVICES,
+    names.PLANNED_NODE,
+    names.PLANNED_GROUP,
+    names.TERM,
+)
 """The stamp too: that of another cluster says nothing about the leaders of this one."""
 
 
 def without(pod: JsonObject) -> JsonObject:
     """Return a pod without the node and the devices that a plan gave it; as it is, if it never had a plan."""
     annotations = pod["metadata"].get("annotations") or {}
-    if names.PLANNED_RANK not in annotations and names.TERM not in annotations:
+    if not any(key in annotations for key in PLANNED):
         return pod
     kept = {key: value for key, value in annotations.items() if key not in PLANNED}
     pod = {**pod, "metadata": {**pod["metadata"], "annotations": kept}}

@@ -444,13 +444,21 @@ def of(pod: pods.Pod, objects: outlines.Objects) -> Group | None:
 
 def terms(members: Sequence[pods.Pod], objects: outlines.Objects) -> dict[str, str]:
     """Return by UID what pods have to keep of their PodGroups; the copy of a pod loses what its original has kept."""
-    texts = {}
-    for pod, group in zip(members, _last_known(members, objects), strict=True):
-        item = (group and group.item) or {}
-        kept = _lasting({**item["metadata"], "spec": item.get("spec")}) if item else {}
-        if kept or names.PLANNED_GROUP in pod.annotations:
-            texts[pod.uid] = orjson.dumps(kept).decode()
-    return texts
+    pairs = zip(members, _last_known(members, objects), strict=True)
+    return {pod.uid: text for pod, group in pairs if (text := _terms(pod, group and group.item))}
+
+
+def outdated(members: Iterable[pods.Pod], objects: outlines.Objects) -> Iterator[tuple[pods.Pod, str]]:
+    """Yield the released pods that have not kept what their PodGroup says now, each with its new terms."""
+    for pod in members:
+        group = of(pod, objects) if pod.released and not (pod.gone or pod.deleting) else None
+        if group and group.item and (text := _terms(pod, group.item)) != pod.annotations.get(names.PLANNED_GROUP, ""):
+            yield pod, text
+
+
+def _terms(pod: pods.Pod, item: JsonObject | None) -> str:
+    kept = _lasting({**item["metadata"], "spec": item.get("spec")}) if item else {}
+    return orjson.dumps(kept).decode() if kept or names.PLANNED_GROUP in pod.annotations else ""
 
 
 def _lasting(parts: JsonObject) -> JsonDict:
@@ -462,25 +470,24 @@ def _lasting(parts: JsonObject) -> JsonDict:
     return {part: entries for part, entries in kept.items() if entries}
 
 
-def _kept_by(pod: pods.Pod) -> JsonObject | None:
-    """Return what a pod has kept of its PodGroup, as such an object; None for nothing, and for what can't be read."""
+def _kept_by(pod: pods.Pod, objects: outlines.Objects) -> Group | None:
+    """Return the deleted PodGroup of a pod as that has kept it; None for one that exists, and without terms that can be read."""
+    group = of(pod, objects) if names.PLANNED_GROUP in pod.annotations and pod.released else None
+    if group is None or group.item is not None:
+        return None
     try:
-        parts = orjson.loads(pod.annotations.get(names.PLANNED_GROUP, "{}")) if pod.released else None
+        parts = orjson.loads(pod.annotations[names.PLANNED_GROUP])
     except ValueError:
         return None
     kept = _lasting(parts) if isinstance(parts, Mapping) else {}
-    return {"spec": kept.pop("spec", {}), "metadata": kept} if kept else None
+    return replace(group, item={"spec": kept.pop("spec", {}), "metadata": kept}) if kept else None
 
 
-def _last_known(members: Iterable[pods.Pod], objects: outlines.Objects) -> list[Group | None]:
+def _last_known(members: Sequence[pods.Pod], objects: outlines.Objects) -> list[Group | None]:
     """Return the PodGroup of each pod; one that is gone is as the newest of its pods has kept it."""
-    named = [(pod, of(pod, objects)) for pod in members]
-    orphans = [(pod, group) for pod, group in named if group and group.item is None]
-    kept: dict[str, Group] = {}
-    for pod, gone in sorted(orphans, key=lambda pair: (pair[0].created, pair[0].name), reverse=True):
-        if gone.name not in kept and (item := _kept_by(pod)):
-            kept[gone.name] = replace(gone, item=item)
-    return [group and kept.get(group.name, group) for _, group in named]
+    orphans = {(pod.created, pod.name): gone for pod in members if (gone := _kept_by(pod, objects))}
+    kept = {gone.name: gone for _, gone in sorted(orphans.items())}
+    return [group and kept.get(group.name, group) for group in (of(pod, objects) for pod in members)]
 
 
 def tenant(members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonObject | None = None) -> str:
@@ -563,10 +570,8 @@ def duration_s(text: object) -> float | None:
 
 def protects(pod: pods.Pod, objects: outlines.Objects = lambda *_: None, owner: JsonObject | None = None) -> bool:
     """Return whether a pod, an owner or its PodGroup forbids its eviction in another scheduler's words; Muster's come first."""
-    if names.PLANNED_GROUP in pod.annotations and (group := of(pod, objects)) and group.item is None:
-        kept = outlines.annotations(_kept_by(pod) or {})
-        if kept.get(names.PREEMPTIBLE) == "false":  # while the PodGroup exists, this is read as on any owner
-            return True
+    if (gone := _kept_by(pod, objects)) and outlines.annotations(gone.item or {}).get(names.PREEMPTIBLE) == "false":
+        return True  # while the PodGroup exists, this is read as on any owner
     return _is_marked(pod, objects, owner, group_marks.protects)
 
 
@@ -578,9 +583,7 @@ def guarantees(pod: pods.Pod, objects: outlines.Objects, owner: JsonObject | Non
 def _is_marked(
     pod: pods.Pod, objects: outlines.Objects, owner: JsonObject | None, has_mark: Callable[[JsonObject], bool]
 ) -> bool:
-    group = of(pod, objects)
-    if group and group.item is None:
-        group = replace(group, item=_kept_by(pod))
+    group = _kept_by(pod, objects) or of(pod, objects)
     items = [*group_marks.carriers(pod, objects, owner), (group and group.item) or {}]
     if any(outlines.annotations(item).get(names.PREEMPTIBLE) == "true" for item in items):
         return False
@@ -598,8 +601,7 @@ def kept_priorities(members: Iterable[pods.Pod], objects: outlines.Objects) -> I
     Whoever may write a pod can forge them. So they only shield a gang from eviction, as its own annotation could.
     """
     for pod in members:
-        group = of(pod, objects) if names.PLANNED_GROUP in pod.annotations else None
-        if group and group.item is None and (kept := replace(group, item=_kept_by(pod)).priority_class(objects)):
+        if (gone := _kept_by(pod, objects)) and (kept := gone.priority_class(objects)):
             yield kept["value"]
 
 

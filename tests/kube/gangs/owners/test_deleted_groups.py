@@ -95,3 +95,25 @@ def test_a_class_that_a_pod_has_kept_gets_no_other_pod_ahead() -> None:
 
     assert list(batch_pod_groups.kept_priorities([placed, waiting], objects)) == [100]
     assert batch_pod_groups.priority([placed, waiting], objects) is None
+
+
+def test_released_pods_follow_their_group_as_long_as_it_exists(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        async def kept() -> str:
+            await asyncio.sleep(10)
+            return str(town.pods("g")[0]["metadata"]["annotations"].get(TERMS))
+
+        await serve(town, VOLCANO)
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"queue": "first"}})
+        make(town, "a", marked(VOLCANO))
+        assert "first" in await kept()
+        town.patch("pods", "a", {"metadata": {"annotations": {TERMS: None}}})  # as released from a recovered plan
+        assert "first" in await kept()
+        town.patch(STORAGE[VOLCANO], "g", {"spec": {"queue": None}})
+        assert await kept() == "{}"
+        town.patch(STORAGE[VOLCANO], "g", {"metadata": {"labels": {"muster.dev/tenant": "second"}}})
+        assert "second" in await kept()
+        town.delete(STORAGE[VOLCANO], "g")
+        assert "second" in await kept()
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")
