@@ -7,7 +7,7 @@ from scheduler.gang import events
 from scheduler.kube.cluster import fleet, ownership
 from scheduler.kube.gangs import identities, plans, pod_quorums
 from scheduler.kube.loop import decisions, patience
-from scheduler.kube.loop.gang_phases import awaited_followers
+from scheduler.kube.loop.gang_phases import awaited_followers, driverless_pods, wanted_room
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.views import refused_nodes, scheduler_signs, unattached_devices
@@ -16,6 +16,9 @@ from scheduler.model import names, reasons
 
 ATTACH_S = 600.0
 """How long kube-scheduler waits for a driver to attach devices, unless its `bindingTimeout` says otherwise."""
+
+RIVALS_S = 60.0
+"""How often it is asked whether other gangs wait for the node of a pod that stays refused."""
 
 
 @dataclass(slots=True, eq=False)
@@ -33,7 +36,7 @@ class Bindings:
         Their owner recreates them, and the next plan avoids their nodes. A gang of which enough runs loses those pods alone,
         and gets others in their place. While their scheduler is away, they stay: others would fare no better. Pods whose
         devices can't be attached are given up at once. A lone pod without a pin is planned again as it is, once its claim
-        is freed. A gang that can't start anew loses only pods whose nodes stay closed for `bind_s`.
+        is freed. A gang that can't start anew loses only pods that hold their devices in vain for `bind_s`.
         """
         if gang.plan is None or not gang.settled:
             return
@@ -44,8 +47,7 @@ class Bindings:
         released = {pod.uid: pod.node for pod in gang.plan.pods}
         waiting = [member.pod for member in gang.workload.members if member.pod.uid in released and not member.pod.node]
         stranded = {pod.uid for pod in waiting if self._is_lost(pod, released[pod.uid])}
-        pinned = (pod for pod in waiting if not (pod.loose or pod.deleting))
-        gang.strands([pod.uid for pod in pinned if self.core.compiled.closes(released[pod.uid], pod.nodes)], now)
+        gang.strands([pod.uid for pod in waiting if self._holds_in_vain(gang, pod, released[pod.uid], now)], now)
         if not waiting:
             gang.bound()
             self._say_bound(gang, now)
@@ -82,6 +84,8 @@ class Bindings:
             self.core.executor.say_short(gang, messages.departed(left))
         elif stuck := [pod for pod in starting if self.core.compiled.closed.get(pod.node) == fleet.WITHDRAWN]:
             self.core.executor.say_short(gang, messages.driverless(stuck, self.patience.bind_s))
+        elif lost := driverless_pods.without_devices(self.core, gang):
+            self.core.executor.say_short(gang, driverless_pods.lost_text(lost))
         elif stalled := [pod for pod in bound if pod.stalled]:
             say = self.core.executor.say_short if len(stalled) < len(bound) else self.core.executor.say_not_started
             say(gang, _stalled(stalled))
@@ -133,6 +137,20 @@ class Bindings:
         """
         full = node in self.core.machine.foreign.short and messages.is_refused(pod) and pod.nominated != node
         return full or self.core.compiled.closes(node, pod.nodes)
+
+    def _holds_in_vain(self, gang: tracked_gangs.TrackedGang, pod: pods.Pod, node: str, now: float) -> bool:
+        """Return whether the node of a pinned pod is closed, or refuses it beyond `bind_s` while another gang waits for it."""
+        assert gang.released_at is not None
+        machine = self.core.machine
+        if pod.loose or pod.deleting:
+            return False
+        if self.core.compiled.closes(node, pod.nodes):
+            return True
+        # A nomination alone says nothing: kube-scheduler also writes one for each slow binding.
+        awaits_victims = pod.nominated == node and node in machine.foreign.short
+        if awaits_victims or not messages.is_refused(pod) or now < gang.released_at + self.patience.bind_s:
+            return False
+        return wanted_room.is_selected(machine, gang.key, node)
 
     def _due(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod]) -> float:
         """Return when released pods should have been bound; infinite while nothing tells that their scheduler works."""
@@ -256,17 +274,23 @@ class Bindings:
     def _leave_or_delete(
         self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], problem: str, now: float
     ) -> None:
-        """Go on watching the pods of a gang that can't start anew, but for those whose nodes stay closed.
+        """Go on watching the pods of a gang that can't start anew, but for those that have held their devices in vain.
 
-        These have never run, so no work is lost. A pod that is made in their place gets another node.
+        These have never run, so no work is lost. A pod that is made in their place is planned anew.
         """
         assert gang.released_at is not None
         due = {uid: since + self.patience.bind_s for uid, since in gang.stranded_since.items()}
         if over := [pod for pod in waiting if due.get(pod.uid, math.inf) <= now]:
             problem = messages.unbound(over, now - gang.released_at, cause=self._closed(gang, over))
-            self.core.executor.give_up(gang, over, problem, alone=True)
+            self.core.executor.give_up(gang, over, self._with_volumes(problem, over), alone=True)
         elif not all(pod.deleting for pod in waiting):
-            follows = messages.staying(waiting, self.patience.bind_s if due else None)
+            bind_s = self.patience.bind_s
+            follows = messages.staying(waiting, bind_s if due and self._closed(gang, waiting) else None)
+            if any(messages.is_refused(pod) and not pod.loose for pod in waiting):
+                follows += (
+                    f"; one that is refused for {bind_s:.0f} s more while another gang waits for its node is deleted"
+                )
+                self.core.registry.look_at(gang, now + RIVALS_S)
             self.core.executor.say_unbound(gang, problem, follows)
         self.core.registry.look_at(gang, min((at for at in due.values() if at > now), default=math.inf))
 

@@ -431,6 +431,11 @@ class Executor(gang_reports.GangReports):
         reason = effects.Eviction.DEVICE_FAILED.value
         self._later(f"replace pods of {gang.key}", self.evictor.evict(stuck, reason, evictors.DRIVERLESS))
 
+    def replace_deviceless(self, gang: tracked_gangs.TrackedGang, lost: list[pods.Pod], problem: str) -> None:
+        """Have bound pods of a gang deleted whose claims have no devices; the others run on."""
+        self._record(gang, kubernetes_events.Reason.PODS_REPLACED, f"{problem}; {messages.given_up(gang, lost)}")
+        self._later(f"replace pods of {gang.key}", self.evictor.evict(lost, "ClaimReplaced", evictors.DEVICELESS))
+
     def shrink(self, gang: tracked_gangs.TrackedGang, spare: Sequence[pods.Pod], reason: effects.Eviction) -> None:
         """Have pods deleted that a gang gives up for another one; the others run on."""
         some = reasons.first([pod.name for pod in spare], NAMED)

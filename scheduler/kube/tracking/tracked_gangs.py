@@ -126,7 +126,7 @@ class TrackedGang:
     driverless_since : float
         Since when bound pods of it wait for the driver of their node; infinite while none does.
     stranded_since : dict of UID to float
-        Since when the nodes are closed to which released pods of it are pinned.
+        Since when released pods of it hold their devices in vain: they are pinned to nodes that do not take them.
     preparing_since : dict of UID to float
         Since when bound pods of it are known to lack their sandboxes.
     nodeless : frozenset of str
@@ -332,7 +332,7 @@ class TrackedGang:
         return self.driverless_since
 
     def strands(self, uids: list[str], now: float) -> None:
-        """Take note of which released pods are pinned to closed nodes."""
+        """Take note of which released pods are pinned to nodes that do not take them."""
         self.stranded_since = {uid: self.stranded_since.get(uid, now) for uid in uids}
 
     def prepares(self, now: float, patience_s: float) -> float:

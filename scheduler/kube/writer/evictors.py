@@ -31,6 +31,9 @@ ALONE = "the node of this pod left the cluster; Muster keeps its gang going"
 DRIVERLESS = "the driver of this pod's node has gone, so the pod can't start; the next one gets other devices"
 """Takes the pod alone too."""
 
+DEVICELESS = "a claim of this bound pod has no devices, so the pod can't start; the next one gets some"
+"""Takes the pod alone too."""
+
 UNBOUND = "this pod was not bound to the node that it was released for; Muster keeps its gang going"
 """Takes the pod alone too."""
 

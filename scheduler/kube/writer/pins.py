@@ -54,8 +54,11 @@ class Pins:
 def is_displaced(pod: pods.Pod, known: world.World) -> bool:
     """Return whether a pod that has no pin and no gate waits, and its claim has lost the devices that we gave it.
 
-    Without our stamp, the claim is one that kube-scheduler allocates, or the mirror has not seen our writes yet.
+    Without our stamp, the claim is one that kube-scheduler allocates, or the mirror has not seen our writes yet. But a
+    released pod has had devices, so its claim that is in no plan has replaced ours.
     """
     claim = known.claim(pod.namespace, pod.claims[0].claim) if len(pod.claims) == 1 else None
     waits = not (pod.node or pod.gates or pod.gone) and (pod.loose or not pod.pinned)
-    return waits and claim is not None and claim.rows is None and fenced_client.TERM in (claim.annotations or {})
+    if not waits or claim is None or claim.rows is not None:
+        return False
+    return fenced_client.TERM in (claim.annotations or {}) or (pod.loose and claim.uid not in known.holders)

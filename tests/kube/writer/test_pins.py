@@ -91,8 +91,7 @@ async def test_it_leaves_a_node_on_which_each_binding_fails(tmp_path: Path, rese
         await own_devices(home)
         await released(home, live.pod("p"))
         first = await node_after(home, 0)
-        failed = {"type": "PodScheduled", "status": "False", "reason": "SchedulerError", "message": "no volume"}
-        await home.api.patch(paths.of("v1", "pods", "default", "p", "status"), {"status": {"conditions": [failed]}})
+        await fail_binding(home)
         assert not reserved or await node_after(home, 400) == first
         [claim], _ = await home.api.list(CLAIMS)
         await home.api.patch(f"{CLAIMS}/{claim['metadata']['name']}/status", {"status": {"reservedFor": None}})
@@ -198,3 +197,95 @@ async def test_a_pod_by_itself_hears_of_no_gang(tmp_path: Path) -> None:
         await asyncio.sleep(60)
         [condition] = (await home.pods())["p"]["status"]["conditions"]
         assert condition["message"].startswith("no node has room for this pod; ")
+
+
+async def fail_binding(home: live.Cluster, **status: str) -> None:
+    failed = {"type": "PodScheduled", "status": "False", "reason": "SchedulerError", "message": "no volume"}
+    path = paths.of("v1", "pods", "default", "p", "status")
+    await home.api.patch(path, {"status": {"conditions": [failed], **status}})
+
+
+@pytest.mark.parametrize("gang", ["", "g"])
+@clocks.virtual
+async def test_a_pinned_bare_pod_that_stays_refused_leaves_once_another_waits(tmp_path: Path, gang: str) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        pod = await released(home, live.pod("p", gang, 1))
+        await fail_binding(home, nominatedNodeName=pods.read(pod).pinned)
+        await asyncio.sleep(700)
+        assert "p" in await home.pods() and "while another gang waits for its node" in await told(home, "p")
+        await home.create(live.pod("next"))
+        await asyncio.sleep(200)
+        assert "p" in await home.pods()
+        await asyncio.sleep(200)
+        assert set(await home.claims()) == {"next"} and "no volume; the pod is deleted" in await told(home, "p")
+
+
+@pytest.mark.parametrize("nominated", [False, True], ids=["scheduler is away", "victims end"])
+@clocks.virtual
+async def test_a_pinned_bare_pod_that_only_waits_stays(tmp_path: Path, nominated: bool) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        pod = await released(home, live.pod("p"))
+        if nominated:
+            large = {"name": "c", "image": "i", "resources": {"requests": {"cpu": "1000"}}}
+            spec = {"nodeName": pods.read(pod).pinned, "containers": [large]}
+            await home.create({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "victim"}, "spec": spec})
+            await fail_binding(home, nominatedNodeName=pods.read(pod).pinned)
+        await home.create(live.pod("next"))
+        await asyncio.sleep(800)
+        assert "p" in await home.pods()
+
+
+@clocks.virtual
+async def test_the_volume_is_named_that_keeps_a_pod_without_a_pin_on_its_node(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=2") as home:
+        await own_devices(home)
+        storage = {"metadata": {"name": "s"}, "provisioner": "disks", "volumeBindingMode": "WaitForFirstConsumer"}
+        await home.api.create("/apis/storage.k8s.io/v1/storageclasses", storage)
+        volumes = paths.of("v1", "persistentvolumeclaims", "default")
+        await home.api.create(volumes, {"metadata": {"name": "data"}, "spec": {"storageClassName": "s"}})
+        pod = live.pod("p")
+        pod["spec"]["volumes"] = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
+        await released(home, pod)
+        first = await node_after(home, 0)
+        selected = {"volume.kubernetes.io/selected-node": first}
+        await home.api.patch(f"{volumes}/data", {"metadata": {"annotations": selected}})
+        await fail_binding(home)
+        [claim], _ = await home.api.list(CLAIMS)
+        await home.api.patch(f"{CLAIMS}/{claim['metadata']['name']}/status", {"status": {"reservedFor": None}})
+        assert await node_after(home, 400) == first
+        [late] = [note for note in (await told(home, "p")).split(" | ") if "not bound after" in note]
+        assert "PersistentVolumeClaim default/data" in late
+
+
+async def replace_claim(home: live.Cluster) -> None:
+    """Delete the claim by force; its controller makes another one."""
+    [claim], _ = await home.api.list(CLAIMS)
+    await home.api.patch(f"{CLAIMS}/{claim['metadata']['name']}", {"metadata": {"finalizers": None}})
+    await home.api.delete(f"{CLAIMS}/{claim['metadata']['name']}")
+
+
+@clocks.virtual
+async def test_a_pod_without_a_pin_gets_devices_for_a_claim_that_was_replaced(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await own_devices(home)
+        await released(home, live.pod("p"))
+        await replace_claim(home)
+        assert await node_after(home, 30)
+
+
+@pytest.mark.parametrize("leader", ["same", "next"])
+@pytest.mark.parametrize("gang", ["", "g"])
+@clocks.virtual
+async def test_a_pod_that_is_bound_while_its_claim_is_replaced_leaves(tmp_path: Path, gang: str, leader: str) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        pod = await released(home, live.pod("p", gang, 1))
+        await replace_claim(home)
+        await test_members_and_bindings.bind(home, "p", pods.read(pod).pinned)
+        await asyncio.sleep(30)
+        assert "has a claim without devices" in await told(home, "p")
+        if leader == "next":
+            await home.stop()
+            await home.start()
+        await asyncio.sleep(330)
+        assert all("deletionTimestamp" in each["metadata"] for each in (await home.pods()).values())
+        assert "the pod is deleted" in await told(home, "p")
