@@ -17,9 +17,9 @@ from scheduler.kube.explainer import answer_types, explain_gangs, manifest
 from scheduler.kube.gangs import assigned_domains, identities, marks, plans
 from scheduler.kube.tracking import messages
 from scheduler.model import gangs, node_admission, reasons
-from scheduler.placement import explanations, placements, scorings, searches
+from scheduler.placement import explanations, placements, scorings
 from scheduler.placement.evictions import preemption, victim_search
-from scheduler.snapshot import bulk, snapshots
+from scheduler.snapshot import snapshots
 
 SEARCH_S = 2.0
 """After so many seconds no further search for who would have to go is begun."""
@@ -53,11 +53,11 @@ class Trial:
     wanted : list of Wanted
         Gangs that ask for devices of ours.
     refusals : list of Rejection or None
-        What the tenant's quota says of each.
-    allowed : list of Gang
-        The same gangs with as many pods as that quota allows.
+        What the tenant's quota says of each; `search` writes them.
+    room, score
+        Those of the machine.
     machine : Machine or None
-        A copy, in which the gangs start. Without one only `room` counts, and no rule between gangs.
+        A copy, in which the gangs start. By default one in which nobody waits, and no nodes are kept for others.
     """
 
     explainer: explain_gangs.Explain
@@ -71,45 +71,37 @@ class Trial:
     searches: list[Search] = field(default_factory=list)
     machine: decision_machine.Machine | None = None
     compiled: fleet.Compiled = field(init=False)
-    allowed: list[gangs.Gang] = field(init=False)
     holders: room_search.Holders = field(init=False)
 
     def __post_init__(self) -> None:
         core, self.compiled = self.explainer.loop.machine, self.explainer.loop.compiled
         self.holders = replace(core.holders(self.explainer.loop.clock()), held=core.held.copy())
-        self.allowed = [core.ledger.startable(gang_of(asked)) for asked in self.wanted]
         self.running = [self.holders.running(each.gang) for each in self.running]
+        if self.machine is None:
+            alone = self.machine = core.copy(self.explainer.loop.clock())
+            alone.snapshot, alone.scoring = self.room, self.score
+            alone.drain, alone.short, alone.followed = None, {}, {}
+            for name in list(alone.queue.waiting):
+                alone.queue.remove(name)
 
     def search(self) -> None:
-        """Place the gangs one after the other, and look for room for those that do not fit."""
-        end = time.monotonic() + SEARCH_S
-        if self.machine is not None:
-            self._start_all(self.machine, end)
-            return
-        for gang, refused in zip(self.allowed, self.refusals, strict=True):
-            story = explanations.explain(self.room, gang, self.score)
-            opened = None
-            if isinstance(story.decision, placements.Placement):
-                if refused is None:
-                    bulk.take_all(self.room, story.decision.grants)
-            elif not story.decision.permanent and time.monotonic() < end:
-                opened = self._opened(gang)
-            self.searches.append(Search(story, opened))
-
-    def _start_all(self, machine: decision_machine.Machine, end: float) -> None:
-        """Start the gangs in a copy of the machine; beside those of the same names, where it has any."""
-        again = any(machine.knows(gang.name) for gang in self.allowed)
-        for turn, asked in enumerate(self.wanted):
+        """Start the gangs one after the other, beside any of the same names; look for room for those that do not fit."""
+        machine, end = self.machine, time.monotonic() + SEARCH_S
+        assert machine is not None
+        again = any(machine.knows(gang_of(asked).name) for asked in self.wanted)
+        self.refusals = []
+        for asked in self.wanted:
             gang, without_leader = self._beside_leader(asked)
             gang = replace(gang, name=gang.name.replace("/", AGAIN, 1)) if again else gang
-            refused = self.refusals[turn] = machine.ledger.refusal(gang) or without_leader
+            refused = machine.ledger.refusal(gang) or without_leader
+            self.refusals.append(refused)
             story, opened = _tried(machine, gang, starts=refused is None), None
             if (
                 isinstance(story.decision, reasons.Rejection)
                 and not story.decision.permanent
                 and time.monotonic() < end
             ):
-                opened = self._opened(machine.ledger.startable(gang))
+                opened = self._opened(machine, machine.ledger.startable(gang))
             self.searches.append(Search(story, opened))
 
     def _beside_leader(self, asked: manifest.ManifestGang) -> tuple[gangs.Gang, reasons.Rejection | None]:
@@ -132,25 +124,19 @@ class Trial:
                         return bound.gang or gang_of(asked), None
         return gang_of(asked), None
 
-    def _opened(self, gang: gangs.Gang) -> preemption.Preemption | None:
+    def _opened(self, machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.Preemption | None:
         """Return the cheapest room for a gang: of lower priority, or else of any."""
         highest = max((gang.gang.priority for gang in self.running), default=gang.priority)
-        search = self.machine.search_for(gang) if self.machine else searches.Search(self.room, self.score)
+        search = machine.search_for(gang)
         for priority in dict.fromkeys((gang.priority, max(gang.priority, highest + 1))):
-            asked = partial(self._asked, replace(gang, priority=priority))
+            asked = partial(_asked, machine, replace(gang, priority=priority))
             clearing = room_search.preempt(search, asked(()), self.running, self.holders)
             if isinstance(clearing, preemption.Preemption) and clearing.victims:
                 return clearing
             weaker = [each for each in self.running if each.gang.priority < priority]
-            if self.machine and (opening := room_search.open_nodes(search, asked, weaker, self.holders)):
+            if opening := room_search.open_nodes(search, asked, weaker, self.holders):
                 return opening
         return None
-
-    def _asked(self, gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
-        """Return a gang as the engine is asked for it when some others have left."""
-        if self.machine is None:
-            return gang
-        return followed_gangs.with_followers(self.machine.asked(gang, gone=gone), self.room.topology)
 
     def answer(self) -> answer_types.WhatIf:
         """Name the devices that were found.
@@ -194,6 +180,11 @@ class Trial:
             refusal=explain_gangs.refused(why) if why else None,
             needs_to_go=opened,
         )
+
+
+def _asked(machine: decision_machine.Machine, gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
+    """Return a gang as the engine is asked for it when some others have left."""
+    return followed_gangs.with_followers(machine.asked(gang, gone=gone), machine.snapshot.topology)
 
 
 def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) -> explanations.Explanation:
@@ -243,16 +234,17 @@ def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: 
     if any(news) or (loop.known.fleet_changed and any(rule.keys or rule.tolerations for rule in nodes)):
         loop.known.wake.set()
         raise FleetChanged("the labels and taints that it asks for are read from the nodes just now: ask again")
+    machine = core.copy(loop.clock())
     return Trial(
         explainer,
         wanted,
         [*asked.ignored, *(_named(gang) for gang in proposed if not _devices(gang))],
-        [core.ledger.refusal(gang_of(gang)) for gang in wanted],
-        explainer.room(),
-        explainer.scoring(),
+        [],
+        machine.snapshot,
+        machine.scoring,
         [victim_search.Running(gang.gang, gang.placement.grants) for gang in core.held],
         [gang.gang.priority for gang in core.queue.waiting.values()],
-        machine=core.copy(loop.clock()),
+        machine=machine,
     )
 
 

@@ -182,3 +182,14 @@ async def test_a_selector_finds_no_pod_that_the_caller_may_not_read(
 
     assert await answer("default", "secret") == await answer("default", "nobody")
     assert (await answer("default+amber", "secret"))["members"][0]["node"] == spec["nodeName"]
+
+
+async def test_the_console_knows_the_rules_that_keep_a_gang_waiting(home: live.Cluster) -> None:
+    asker = await started(home)
+    await home.create(*as_gang(*[apart(labelled("new"), "pool", "new")] * 3))
+
+    async def text() -> str:
+        said: str = (await asker.ask("/explain/room/default/gang/train"))["text"]
+        return "" if "not known yet" in said else said
+
+    assert "more or other nodes" in await home.until(text)

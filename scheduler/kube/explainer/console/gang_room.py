@@ -23,12 +23,11 @@ def room(explainer: explain_gangs.Explain, namespace: str, kind: str, name: str)
     if tracked.plan is not None or gang is None:
         why = "it has its devices" if tracked.plan is not None else "it is not known yet what it asks for"
         return lambda: console_types.Room(by=by, gang=key, text=why, clearing=None)
-    refusal = machine.ledger.refusal(gang)
     trial = explain_whatif.Trial(
         explainer,
         [manifest.ManifestGang(tracked.workload, {})],
         [],
-        [refusal],
+        [],
         explainer.room(),
         explainer.scoring(),
         [victim_search.Running(holding.gang, holding.placement.grants) for holding in machine.held],
@@ -37,7 +36,7 @@ def room(explainer: explain_gangs.Explain, namespace: str, kind: str, name: str)
 
     def job() -> console_types.Room:
         trial.search()
-        [search] = trial.searches
+        [search], [refusal] = trial.searches, trial.refusals
         clearing = explain_whatif.clearing(search.clearing, gang, explainer) if search.clearing else None
         if refusal is not None:
             text = f"tenant {gang.tenant} has used up its quota: a gang of it has to end, or the quota to grow"
