@@ -39,26 +39,64 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
     members = [pod for role in gang_roles for pod in _pods(role)]
     latest = outlines.latest(members)
     newest = sorted(range(len(gang_roles)), key=lambda index: latest not in gang_roles[index].seats.values())
+    everyone = [above, *(asked[index].wishes for index in newest)]
+    topology_requests.agreed(
+        filter(None, (each.expected_s for each in everyone)), outline.where, names.EXPECTED_S, latest is not None
+    )
+    topology_requests.agreed(
+        filter(None, (each.alike for each in everyone)), outline.where, names.ALIKE, latest is not None
+    )
+    shape = gangs.Gang(
+        name=outline.identity.key,
+        roles=tuple(_role(role, each, lifted) for role, each in zip(gang_roles, asked, strict=True)),
+        constraint=constraint,
+        min_member=_minimum(outline, everyone, gang_roles, latest is not None),
+        movable=outline.identity.kind in REMADE or all(pod.owner.uid and not _has_state(pod) for pod in members),
+    )
+    return _described(shape, outline, members, everyone, objects, gang_roles)
+
+
+def as_foreseen(
+    gang: gangs.Gang, outline: outlines.GangOutline, members: Sequence[pods.Pod], objects: outlines.Objects
+) -> gangs.Gang:
+    """Return a gang that was made from pod sets with all else that `of` reads from pods.
+
+    Pod sets may be of several stages, which need not agree in their annotations.
+
+    Raises
+    ------
+    ValueError
+        They name several tenants, or an annotation can't be read.
+    """
+    notes = (outlines.annotations(outline.item), *(pod.annotations for pod in members))
+    everyone = [annotations.read(each, outline.where, whole=False) for each in notes]
+    return _described(gang, outline, members, everyone, objects)
+
+
+def _described(
+    shape: gangs.Gang,
+    outline: outlines.GangOutline,
+    members: Sequence[pods.Pod],
+    everyone: Sequence[annotations.GangAnnotations],
+    objects: outlines.Objects,
+    gang_roles: Sequence[roles.Role] = (),
+) -> gangs.Gang:
+    """Return a gang with its tenant, priority, protection and shared rules; the owner is the first of `everyone`."""
+    latest = outlines.latest(members)
     least = min((pod.priority for pod in members), default=0)
     priority = _priority(outline, members, least, objects)
-    most = max(
-        (seat.pod.priority for part in outline.parts for seat in part.seated if not seat.pod.gone), default=least
-    )
-    most = max((most, *batch_pod_groups.kept_priorities(members, objects)))
-    everyone = [above, *(asked[index].wishes for index in newest)]
+    living = [seat.pod for part in outline.parts for seat in part.seated if not seat.pod.gone] or members
+    most = max((least, *(pod.priority for pod in living), *batch_pod_groups.kept_priorities(members, objects)))
     protected = _is_protected(outline.item, members, objects)
     guaranteed = protected and _is_guaranteed(outline.item, members, objects)
     allowed = all(each.preemptible is not False for each in everyone)
     by_pod = protected and allowed and not guaranteed
-    return gangs.Gang(
-        name=outline.identity.key,
-        roles=tuple(_role(role, each, lifted) for role, each in zip(gang_roles, asked, strict=True)),
+    return replace(
+        shape,
         tenant=_tenant(outline, [latest, *members] if latest else members, objects),
         priority=priority,
         pod_priority=least if members and priority != least else None,
         top_priority=most if most > least else None,
-        constraint=constraint,
-        min_member=_minimum(outline, everyone, gang_roles, latest is not None),
         preemptible=allowed and not protected,
         protected_pods=_protected_pods(outline.item, gang_roles, objects) if by_pod else 0,
         guaranteed=guaranteed,
@@ -66,44 +104,13 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         apart=outline.apart,
         preempts=_may_preempt(outline.item, members, objects),
         balances=_balances(members),
-        movable=outline.identity.kind in REMADE or all(pod.owner.uid and not _has_state(pod) for pod in members),
-        expected_s=topology_requests.agreed(
-            filter(None, (each.expected_s for each in everyone)), outline.where, names.EXPECTED_S, latest is not None
-        )
-        or 0.0,
-        decision_id=next(_decisions(above, members), ""),
+        expected_s=next(filter(None, (each.expected_s for each in everyone)), 0.0),
+        decision_id=next(_decisions(everyone[0], members), ""),
         template=templates.of(outline.identity),
         serves=outline.identity.kind == marks.LWS or {pod.owner.kind for pod in members} == {"ReplicaSet"},
         resident=_is_resident(members),
-        alike=topology_requests.agreed(
-            filter(None, (each.alike for each in everyone)), outline.where, names.ALIKE, latest is not None
-        )
-        or (),
+        alike=next(filter(None, (each.alike for each in everyone)), ()),
     )
-
-
-def as_foreseen(
-    gang: gangs.Gang, outline: outlines.GangOutline, members: Sequence[pods.Pod], objects: outlines.Objects
-) -> gangs.Gang:
-    """Return a gang that was made from pod sets with what their templates say of tenant, priority and evictions.
-
-    Raises
-    ------
-    ValueError
-        They contradict each other.
-    """
-    said = [annotations.read(pod.annotations, outline.where, whole=False) for pod in members]
-    gang = replace(
-        gang,
-        tenant=_tenant(outline, members, objects),
-        priority=min(pod.priority for pod in members),
-        preemptible=all(each.preemptible is not False for each in said),
-        expected_s=max(each.expected_s or 0.0 for each in said),
-        alike=next(filter(None, (each.alike for each in said)), ()),
-    )
-    # A template that asks by an extended resource has no claims yet.
-    preempts = _may_preempt(outline.item, members, objects)
-    return replace(with_standing(gang, outline.item, members, objects), preempts=preempts)
 
 
 def with_standing(

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler import bad_input
-from scheduler.kube.gangs import observed_gangs, outlines, ranks, topology_requests
+from scheduler.kube.gangs import marks, observed_gangs, outlines, ranks, topology_requests
 from scheduler.kube.gangs.owners import group_marks
 from scheduler.kube.objects import pod_spreading, pods
 from scheduler.model import annotations, gangs, names, node_admission, reasons, requests
@@ -453,7 +453,9 @@ def expected(part: outlines.RoleOutline, identity: observed_gangs.Identity, requ
         "name": f"{identity.owner}-{part.role}",
         "namespace": identity.namespace,
     }
-    pod = pods.read({"metadata": named, "spec": part.template.get("spec") or {}})
+    job = identity.owner if identity.kind == marks.JOB else f"{named['name']}-0" if part.slice_size == part.full else ""
+    workload = identity.name if identity.kind == marks.LWS else identity.owner
+    pod = pods.read_template({"metadata": named, "spec": part.template.get("spec") or {}}, workload, job)
     count, request = together(pod, len(part.slots), request_of)
     return Role(part.role, count, part, {0: pod}, request, spare=max(0, count - part.least) if part.least else 0)
 

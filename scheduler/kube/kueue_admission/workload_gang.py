@@ -1,7 +1,7 @@
 """A Kueue Workload as a gang whose pods do not exist yet: what an admission check is asked about."""
 
 import functools
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler import bad_input
@@ -17,14 +17,13 @@ from scheduler.kube.gangs import (
     outlines,
     recognition,
     roles,
-    templates,
     topology_requests,
 )
 from scheduler.kube.gangs.owners import group_rules, jobs, jobsets, leader_worker_sets
-from scheduler.kube.kueue_admission import admission_check, coming_pods
+from scheduler.kube.kueue_admission import admission_check, coming_pods, plain_pods
 from scheduler.kube.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.kube.views import gang_views, workload_priorities
-from scheduler.model import annotations, gangs, names, requests
+from scheduler.model import annotations, gangs, names, node_admission
 
 OWNERS = (marks.JOBSET, marks.JOB, marks.LWS)
 """Kinds whose spec says what their pods will be."""
@@ -38,8 +37,7 @@ NAMING = {marks.JOBSET: jobsets.API, marks.JOB: "batch/v1"}
 POD_SETS = {leader_worker_sets.BESIDE: leader_worker_sets.WORKER}
 """Pod sets of the roles that are called otherwise."""
 
-POD_SET = f"{kueue.GROUP}/role-hash"
-"""Annotation by which a pod of a plain group names its pod set."""
+POD_SET = plain_pods.POD_SET
 
 WISHES = (names.REQUIRED_LEVEL, names.PREFERRED_LEVEL, names.MIN_MEMBER)
 """Annotations that are read from the templates of pod sets."""
@@ -133,9 +131,10 @@ def _gang(
     asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
     asked, identity = _completed(asked, raw, view), identities.of_workload(raw)
+    every = asked.podsets
     if identity is not None and identity.kind == "KueuePodGroup":
         members = list(view.known.gangs.members(identity.key))
-        asked = _with_common_volumes(_with_wishes(_without_old_pins(asked, members), members), members)
+        asked = _with_common_volumes(_with_wishes(_without_old_pins(asked, members), members), members, view)
     podsets = tuple(podset for podset in asked.podsets if _has_devices(podset, asked, view, compiled))
     if not podsets:
         raise NoGang(f"the pods of Workload {asked.key} ask for no devices that Muster plans")
@@ -154,14 +153,15 @@ def _gang(
         asked = coming_pods.of(asked, identity, view.object)
         first = _of_owner(identity, asked, view, compiled)
     _check_shared_claims(identity, asked, view)
-    if first is not None and first.gang is not None:
-        return _bound(replace(first, gang=workload_priorities.given(first.gang, asked)), asked, view, compiled)
+    if first is not None:
+        return _bound(*first, asked, view, compiled)
+    if identity.kind in PLAIN and (seen := _of_pods(identity, replace(asked, podsets=every), view, compiled)):
+        return seen
     parts = tuple(_role(asked, podset, view, compiled) for podset in asked.podsets)
     gang = gangs.Gang(
         name=identity.key,
         roles=parts,
         min_member=min(_minimum(asked), sum(part.count for part in parts)),
-        template=templates.of(identity),
     )
     owner = asked.owner if asked.owner.uid else pods.Owner()
     item = view.object(identity.kind, identity.namespace, identity.owner) if identity.kind in OWNERS else None
@@ -170,8 +170,37 @@ def _gang(
     plain = view.known.gangs.members(identity.key) if identity.kind in PLAIN else ()
     coming = [pod for pod in plain if pod.claims and not (pod.gone or pod.deleting)]
     gang = model_gangs.as_foreseen(gang, outline, coming or [each.template for each in asked.podsets], view.object)
-    gang = workload_priorities.given(gang, asked)
-    return _bound(observed_gangs.ObservedGang(identity, owner, gang), asked, view, compiled)
+    templates = {podset.name: podset.template for podset in asked.podsets}
+    return _bound(observed_gangs.ObservedGang(identity, owner, gang), templates, asked, view, compiled)
+
+
+def _of_pods(
+    identity: observed_gangs.Identity, asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled
+) -> observed_gangs.ObservedGang | None:
+    """Return the gang of plain pods as the planner will read it, each pod with its own labels and volumes.
+
+    None where the pods don't tell, or where it is open which of them gets which of the places that Kueue has assigned.
+    """
+    coming = plain_pods.coming(identity, asked, view.known)
+    if not coming:
+        return None
+    members = [replace(pod, nodes=_flavored(pod.nodes, podset, asked, view)) for podset, pod in coming]
+    wanted = functools.partial(view.wanted, compiled=compiled)
+    with view.known.unchanged():
+        requests = {pod.name: wanted(pod) for pod in members}  # what they wait for is the check's answer
+    [seen] = recognition.recognize(identity, members, view.object, lambda pod: requests[pod.name])
+    sets = {pod.name: podset for podset, pod in coming}
+    pairs = {(member.role, sets[member.pod.name].name) for member in seen.members}
+    one_to_one = len(pairs) == len(dict(pairs)) == len({name for _, name in pairs})
+    if seen.gang is None or (any(podset.assignment for podset in asked.podsets) and not one_to_one):
+        return None
+    within = _assigned(seen.gang, {member.role: sets[member.pod.name] for member in seen.members}, asked)
+    gang = gang_views.spelled(workload_priorities.given(seen.gang, asked), compiled.spellings)
+    owner = asked.owner if asked.owner.uid else pods.Owner()
+    ruled = view.ruled(observed_gangs.ObservedGang(identity, owner, gang, seen.members, within=within), compiled)
+    if ruled.problem:
+        raise Outdated(ruled.problem)
+    return replace(ruled, members=())
 
 
 def is_promised(asked: kueue.Workload, known: world.World) -> bool:
@@ -283,19 +312,25 @@ def _with_wishes(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kueue.Wo
     return replace(asked, podsets=tuple(map(wishing, asked.podsets)))
 
 
-def _with_common_volumes(asked: kueue.Workload, members: Sequence[pods.Pod]) -> kueue.Workload:
+def _with_common_volumes(
+    asked: kueue.Workload, members: Sequence[pods.Pod], view: gang_views.GangView
+) -> kueue.Workload:
     """Return a pod group's Workload without the volumes of single pods: Kueue takes the spec of one for all of a set."""
 
     def common(podset: kueue.PodSet) -> kueue.PodSet:
         own = [pod for pod in members if pod.annotations.get(POD_SET) == podset.name and not pod.gone]
-        kept = (each for each in podset.template.volumes if len(own) > 1 and all(each in pod.volumes for pod in own))
-        return replace(podset, template=replace(podset.template, volumes=tuple(kept))) if podset.count > 1 else podset
+        template = plain_pods.with_common_volumes(podset.template, own, view.known)
+        return replace(podset, template=template) if podset.count > 1 else podset
 
     return replace(asked, podsets=tuple(map(common, asked.podsets)))
 
 
 def _bound(
-    workload: observed_gangs.ObservedGang, asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled
+    workload: observed_gangs.ObservedGang,
+    templates: Mapping[str, pods.Pod],
+    asked: kueue.Workload,
+    view: gang_views.GangView,
+    compiled: fleet.Compiled,
 ) -> observed_gangs.ObservedGang:
     """Return a workload whose gang is bound by what Kueue has assigned: flavours, and places of its own scheduling.
 
@@ -311,34 +346,40 @@ def _bound(
         role.name: sets.get(POD_SETS.get(role.name, role.name)) or sets.get(roles.origin(role.name), only)
         for role in workload.gang.roles
     }
-    flavored, bound = [], list(workload.within)
-    shared: dict[str, list[kueue_domains.RoleRanks]] = {}
+    flavored, by_role = [], {}
     for role in workload.gang.roles:
-        podset = named[role.name]
-        if podset is not None:
-            flavored.append(replace(role, request=_flavored(role.request, podset, asked, view)))
-            together = podset.count > 1 and roles.shares_devices(podset.template)
-            shared.setdefault(podset.name, []).append(kueue_domains.RoleRanks(role.name, role.count, together=together))
-        else:
-            flavored.append(role)
-    for name, sharing in shared.items():
-        assignment = sets[name].assignment
-        if assignment is not None:
-            _check_slices(sets[name], assignment, asked)
-            try:
-                bound += kueue_domains.places(assignment, sharing, f"Workload {asked.key}, pod set {name}")
-            except ValueError as problem:
-                raise Outdated(str(problem)) from problem
+        podset, template = named[role.name], templates[role.name]
+        add = functools.partial(_flavored, podset=podset, workload=asked, view=view)
+        flavored.append(replace(role, request=role.request.with_nodes(add)))
+        by_role[role.name] = replace(template, nodes=add(template.nodes))
     gang = replace(
         workload.gang, roles=tuple(flavored), decision_id=workload.gang.decision_id or _decision(workload, asked)
     )
-    spelled = gang_views.spelled(gang, compiled.spellings)
-    pods = {name: replace(podset.template, namespace=asked.namespace) for name, podset in sets.items()}
-    by_role = {role: pods[podset.name] for role, podset in named.items() if podset is not None}
-    kept = view.foreseen(replace(workload, gang=spelled, within=tuple(bound)), compiled, by_role)
+    gang = gang_views.spelled(workload_priorities.given(gang, asked), compiled.spellings)
+    within = (*workload.within, *_assigned(gang, named, asked))
+    kept = view.foreseen(replace(workload, gang=gang, within=within), compiled, by_role)
     if kept.problem:
         raise Outdated(kept.problem)
-    return served_pools.served(kept, view.known, pods.values())
+    return served_pools.served(kept, view.known, (podset.template for podset in asked.podsets))
+
+
+def _assigned(
+    gang: gangs.Gang, sets: Mapping[str, kueue.PodSet | None], asked: kueue.Workload
+) -> tuple[observed_gangs.AssignedDomain, ...]:
+    """Return the places that Kueue has assigned to a gang; `sets` has the pod set of each role."""
+    places: list[observed_gangs.AssignedDomain] = []
+    for podset in {each.name: each for each in sets.values() if each is not None}.values():
+        if podset.assignment is None:
+            continue
+        _check_slices(podset, podset.assignment, asked)
+        together = podset.count > 1 and roles.shares_devices(podset.template)
+        own = (role for role in gang.roles if sets[role.name] is podset)
+        sharing = [kueue_domains.RoleRanks(role.name, role.count, together=together) for role in own]
+        try:
+            places += kueue_domains.places(podset.assignment, sharing, f"Workload {asked.key}, pod set {podset.name}")
+        except ValueError as problem:
+            raise Outdated(str(problem)) from problem
+    return tuple(places)
 
 
 def _check_slices(podset: kueue.PodSet, assignment: kueue.Assignment, asked: kueue.Workload) -> None:
@@ -359,28 +400,30 @@ def _decision(workload: observed_gangs.ObservedGang, asked: kueue.Workload) -> s
 
 
 def _flavored(
-    asked: requests.PodRequest, podset: kueue.PodSet, workload: kueue.Workload, view: gang_views.GangView
-) -> requests.PodRequest:
-    """Return a request with the node labels and tolerations that Kueue will write into the pods, for flavours and checks.
+    own: node_admission.Admission, podset: kueue.PodSet | None, workload: kueue.Workload, view: gang_views.GangView
+) -> node_admission.Admission:
+    """Return a pod's nodes with the labels and tolerations that Kueue will write into the pods, for flavours and checks.
 
     Raises
     ------
     NotYet
         A flavour is not seen yet.
     """
+    if podset is None:
+        return own
     added = [nodes for name, nodes in workload.additions if name == podset.name]
     for name in podset.flavors:
         flavor: kueue.Flavor | None = view.known.store[kueue.FLAVORS].get(("", name))
         if flavor is None:
             raise outlines.NotYet(f"ResourceFlavor {name}")
         added.append(flavor.nodes)
-    return asked.with_nodes(lambda own: functools.reduce(node_selection.both, added, own))
+    return functools.reduce(node_selection.both, added, own)
 
 
 def _of_owner(
     identity: observed_gangs.Identity, asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled
-) -> observed_gangs.ObservedGang | None:
-    """Return the first stage with devices of the owner's gang, as its pods will be.
+) -> tuple[observed_gangs.ObservedGang, dict[str, pods.Pod]] | None:
+    """Return the first stage with devices of the owner's gang, as its pods will be, and the template of each role.
 
     None where Kueue admits other counts, or has spread leaders and their followers over several domains or flavours:
     then room is kept for all pod sets as they are assigned, until the leaders come.
@@ -392,17 +435,18 @@ def _of_owner(
         return _as_admitted(item, asked) if item is not None and kind == identity.kind == marks.JOB else item
 
     stages = [
-        stage
-        for stage in recognition.expected(identity, completed, lambda pod: view.wanted(pod, compiled))
+        (stage, templates)
+        for stage, templates in recognition.with_templates(identity, completed, lambda pod: view.wanted(pod, compiled))
         if stage.gang is not None and any(roles.has_devices(role.request) for role in stage.gang.roles)
     ]
-    size = sum(stage.gang.size for stage in stages if stage.gang)
+    size = sum(stage.gang.size for stage, _ in stages if stage.gang)
     counts = (
         min(podset.count, 1) if roles.shares_devices(podset.template) else podset.count for podset in asked.podsets
     )
     if not stages or size != sum(counts):
         return None
-    first = stages[0].gang.roles if stages[0].gang else ()
+    stage, _ = stages[0]
+    first = stage.gang.roles if stage.gang else ()
     flavors, assignments = [each.flavors for each in asked.podsets], [each.assignment for each in asked.podsets]
     spread = any(kueue_domains.has_spread(role.followers, flavors, assignments) for role in first)
     return None if spread else stages[0]

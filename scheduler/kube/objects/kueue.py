@@ -310,7 +310,7 @@ def _podset(item: JsonObject, assigned: JsonObject, metadata: JsonObject, where:
         # 0 where all pods of the set have ended before. An elastic job that is scaled down keeps its admission.
         count=min(assigned.get("count", count), count),
         minimum=item.get("minCount") or count,
-        template=pods.read({"metadata": named, "spec": template["spec"]}),
+        template=pods.read_template({"metadata": named, "spec": template["spec"]}, metadata["name"]),
         request=_request(item.get("topologyRequest") or {}),
         flavors=tuple(sorted(set((assigned.get("flavors") or {}).values()))),
         assignment=None if assignment is None else read_assignment(assignment, f"{where}, pod set {item['name']}"),

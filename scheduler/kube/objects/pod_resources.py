@@ -14,6 +14,7 @@ from dataclasses import dataclass
 import msgspec
 
 from scheduler.apiserver.json_objects import JsonObject
+from scheduler.kube.objects.volumes import VolumeClaim, read_claim
 from scheduler.model import quantities, requests
 
 EPHEMERAL_STORAGE = "ephemeral-storage"
@@ -69,11 +70,14 @@ class ClaimedVolume:
         Of a claim that is made from the pod; None where the claim itself says it.
     used : bool
         A container names it. The kubelet waits for no other volume; kube-scheduler counts all.
+    coming : VolumeClaim or None
+        What the claim of an ephemeral volume will be; None for other volumes.
     """
 
     claim: str
     storage_class: str | None = None
     used: bool = True
+    coming: VolumeClaim | None = None
 
 
 def read(spec: JsonObject, status: JsonObject, largest_sum: bool = False) -> PodResources:
@@ -249,10 +253,9 @@ def _volumes(pod: str, spec: JsonObject) -> Iterator[ClaimedVolume]:
         if "persistentVolumeClaim" in volume:
             yield ClaimedVolume(volume["persistentVolumeClaim"]["claimName"], used=_is_used(volume, spec))
         elif "ephemeral" in volume:
-            template = (volume["ephemeral"].get("volumeClaimTemplate") or {}).get("spec") or {}
-            yield ClaimedVolume(
-                f"{pod}-{volume['name']}", template.get("storageClassName") or "", _is_used(volume, spec)
-            )
+            template = volume["ephemeral"].get("volumeClaimTemplate") or {}
+            claim = read_claim({**template, "metadata": template.get("metadata") or {}})
+            yield ClaimedVolume(f"{pod}-{volume['name']}", claim.storage_class or "", _is_used(volume, spec), claim)
 
 
 def _is_used(volume: JsonObject, spec: JsonObject) -> bool:

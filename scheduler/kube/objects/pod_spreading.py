@@ -117,6 +117,28 @@ def has_label_keys(spec: JsonObject) -> bool:
     return any(rule.get("matchLabelKeys") or rule.get("mismatchLabelKeys") for rule in rules)
 
 
+def as_foreseen(labels: Mapping[str, str], spec: JsonObject, later: Mapping[str, str]) -> tuple[JsonObject, JsonObject]:
+    """Return labels and spec of a template with only the rules that are the same for all of its pods.
+
+    It gets those of the `later` labels that its rules name as keys. A rule with any other key that it lacks is left out:
+    without that label the rule would select more pods than it will.
+    """
+    own, required = dict(labels), "requiredDuringSchedulingIgnoredDuringExecution"
+
+    def is_known(rule: JsonObject) -> bool:
+        keys = {*(rule.get("matchLabelKeys") or ()), *(rule.get("mismatchLabelKeys") or ())} - own.keys()
+        # In a spec that was copied from a pod, the API server has written the values into the selector.
+        keys -= {each.key for each in node_selection.label_requirements(rule.get("labelSelector") or {}) if each.values}
+        own.update({key: later[key] for key in keys & later.keys()})
+        return keys <= later.keys()
+
+    affinity = dict(spec.get("affinity") or {})
+    for field in filter(affinity.get, ("podAffinity", "podAntiAffinity")):
+        affinity[field] = {**affinity[field], required: list(filter(is_known, affinity[field].get(required) or ()))}
+    spreads = list(filter(is_known, spec.get("topologySpreadConstraints") or ()))
+    return own, {**spec, "affinity": affinity, "topologySpreadConstraints": spreads}
+
+
 def group(selector: PodSelector) -> str:
     """Return the name that pods which count the same pods share."""
     labels = ",".join(map(str, selector.labels))

@@ -35,6 +35,24 @@ UNPULLED = (
 RULES = ("nodeSelector", "tolerations", "affinity", "topologySpreadConstraints")
 """Fields of a pod's spec that say where it may run."""
 
+OF_WORKLOAD = (
+    names.JOBSET_NAME,
+    "jobset.sigs.k8s.io/jobset-uid",
+    "leaderworkerset.sigs.k8s.io/group-key",
+    "training.kubeflow.org/job-name",
+    "ray.io/cluster",
+)
+"""Labels that controllers add, with one value on all pods that start together and on no others."""
+
+OF_JOB = (
+    "job-name",
+    "controller-uid",
+    "batch.kubernetes.io/job-name",
+    "batch.kubernetes.io/controller-uid",
+    "jobset.sigs.k8s.io/job-key",
+)
+"""The same for the pods of one Job."""
+
 
 @dataclass(frozen=True, slots=True)
 class Owner:
@@ -315,6 +333,31 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         rejected=status.get("phase") == "Failed" and bool(status.get("reason")) and not status.get("containerStatuses"),
         **_rules(metadata, spec),
     )
+
+
+def read_template(item: JsonObject, workload: str, job: str = "") -> Pod:
+    """Project a template that has got a name, with the rules that all of its pods will have.
+
+    Parameters
+    ----------
+    workload, job : str
+        Stand for the values of the labels `OF_WORKLOAD` and `OF_JOB`; `job` is "" unless the pods are those of one Job.
+    """
+    pod = read(item)
+    if not pod.has_label_keys:
+        return pod
+    later = dict.fromkeys(OF_WORKLOAD, workload) | dict.fromkeys(OF_JOB if job else (), job)
+    labels, spec = pod_spreading.as_foreseen(pod.labels, item["spec"], later)
+    return read({"metadata": {**item["metadata"], "labels": labels}, "spec": spec})
+
+
+def like(template: Pod, name: str) -> Pod:
+    """Return another pod of a template, which does not exist yet and has ephemeral volumes of its own."""
+    own = (
+        replace(each, claim=name + each.claim.removeprefix(template.name)) if each.coming else each
+        for each in template.volumes
+    )
+    return replace(template, name=name, uid="", volumes=tuple(own))
 
 
 class _SkimmedMetadata(TypedDict, total=False):

@@ -103,15 +103,17 @@ class GangView:
     def foreseen(
         self, seen: observed_gangs.ObservedGang, compiled: fleet.Compiled, templates: Mapping[str, pods.Pod]
     ) -> observed_gangs.ObservedGang:
-        """Return the same of a gang that has only a template for each role. Disks are not summed: their claims come later."""
+        """Return the same of a gang that has only a template for each role."""
         assert seen.gang is not None
-        alike = {role: member_affinity.stand_in(pod) for role, pod in templates.items()}
+        templates = member_affinity.with_shared_labels(templates)
+        alike = {role: member_affinity.stand_in(pod, templates.values()) for role, pod in templates.items()}
         members = tuple(
-            observed_gangs.Member(rank, role.name, index, replace(alike[role.name], name=f"{role.name}/{index}"))
+            observed_gangs.Member(rank, role.name, index, pods.like(alike[role.name], f"{role.name}/{index}"))
             for rank, role, index in seen.gang.ranks()
             if role.name in alike
         )
-        coming = self._related(replace(seen, members=members), compiled, templates)
+        coming = self._related(replace(seen, members=members), compiled, alike)
+        coming = attached_volumes.limited(local_disks.limited(coming, self.known), self.known)
         gang = coming.gang
         if gang is not None and gang.roles_apart != seen.gang.roles_apart:  # those of the owner are in no template
             gang = replace(gang, roles_apart=tuple(sorted({*seen.gang.roles_apart, *gang.roles_apart})))

@@ -8,11 +8,19 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 
 from scheduler.kube.cluster import world
-from scheduler.kube.objects import pods, volumes
+from scheduler.kube.objects import pod_resources, pods, volumes
 from scheduler.model import node_admission
 
 MOST_PODS = 256
 """More pods than a node takes: storage for so many sets no limit."""
+
+
+def claim_of(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.World) -> volumes.VolumeClaim | None:
+    """Return the claim of a volume; for a pod that does not exist yet, also one that will be made with it."""
+    if volume.coming is not None and pod.uid not in known.by_uid:
+        return volume.coming
+    claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, volume.claim))
+    return claim
 
 
 def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.Requirement]:
@@ -54,8 +62,7 @@ def room(storage_class: str, mib: int, known: world.World) -> Mapping[str, int]:
 
 def _to_make(pod: pods.Pod, known: world.World, alone: bool = False) -> Iterator[tuple[str, volumes.VolumeClaim]]:
     """Yield the claims of a pod whose volumes take counted storage, by their class; `alone` leaves out shared ones."""
-    for mounted in dict.fromkeys(volume.claim for volume in pod.volumes):
-        claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, mounted))
+    for mounted, claim in {volume.claim: claim_of(pod, volume, known) for volume in pod.volumes}.items():
         if claim is None or claim.volume:
             continue
         name, storage = volumes.storage_class(claim.storage_class, known.store["storageclasses"])

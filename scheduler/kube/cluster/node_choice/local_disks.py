@@ -112,7 +112,7 @@ def _balance(storage: str, room: Mapping[str, int]) -> gangs.Balance | None:
 def _wanted(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, tuple[str, volumes.VolumeClaim]]]:
     """Yield the claims of a pod that take a disk which exists when the pod is bound, by their class."""
     for volume in pod.volumes:
-        claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, volume.claim))
+        claim = free_storage.claim_of(pod, volume, known)
         claim = claim or volumes.VolumeClaim(storage_class=volume.storage_class or None)
         name, storage = volumes.storage_class(claim.storage_class, known.store["storageclasses"])
         if storage is not None and storage.waits and not storage.makes and not claim.volume:

@@ -4,7 +4,7 @@ Other gangs are `pod_affinity`'s matter: their pods are somewhere already. The m
 """
 
 import itertools
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler.kube.cluster import fleet, world
@@ -12,7 +12,7 @@ from scheduler.kube.cluster.node_choice import pod_affinity, shared_volumes
 from scheduler.kube.gangs import assigned_domains, marks, observed_gangs
 from scheduler.kube.gangs.owners import leader_worker_sets
 from scheduler.kube.gangs.roles import RUNS
-from scheduler.kube.objects import pods
+from scheduler.kube.objects import pod_spreading, pods
 from scheduler.model import gangs
 
 
@@ -64,12 +64,23 @@ def gathered(
     return replace(seen, gang=gang)
 
 
-def stand_in(template: pods.Pod) -> pods.Pod:
-    """Return a template without the rules that may select fewer pods once controllers have added their labels."""
-    if template.has_label_keys:
-        return replace(template, affinity=(), spread=())
-    sure = (term for term in template.affinity if not any(label.holds(None) for label in term.pods.labels))
-    return replace(template, affinity=tuple(sure))
+def stand_in(template: pods.Pod, others: Collection[pods.Pod] = ()) -> pods.Pod:
+    """Return the template of a gang with the `others` as its pods will be to each other.
+
+    An anti-affinity is left out that may select fewer of them once controllers have added their labels.
+    """
+    every = (template, *others)
+
+    def is_sure(term: pod_spreading.AffinityTerm) -> bool:
+        return all(label.key in pod.labels for label in term.pods.labels if label.holds(None) for pod in every)
+
+    return replace(template, affinity=tuple(term for term in template.affinity if not term.apart or is_sure(term)))
+
+
+def with_shared_labels(templates: Mapping[str, pods.Pod]) -> dict[str, pods.Pod]:
+    """Return the templates of a gang, each with those labels of the others that a controller gives to all pods."""
+    shared = {key: pod.labels[key] for pod in templates.values() for key in pods.OF_WORKLOAD if key in pod.labels}
+    return {role: replace(pod, labels={**shared, **pod.labels}) for role, pod in templates.items()}
 
 
 def grouped_parts(gang: gangs.Gang) -> set[str]:

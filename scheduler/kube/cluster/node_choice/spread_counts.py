@@ -104,18 +104,19 @@ def narrowed(pod: pods.Pod, known: world.World, compiled: fleet.Compiled) -> pod
     compares only the node to which a pod is pinned.
     """
     gang = known.gangs.gang_of((pod.namespace, pod.name)) if pod.spread or pod.spreads_of_others else None
-    if gang is None or pod.node or pod.released:
+    if not (gang or (pod.spreads_of_others and not pod.uid)) or pod.node or pod.released:  # a template is of no gang
         return pod
     terms = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}
     rules, closed = [(rule, term, 0) for rule, term in pod.spreads_of_others], []
-    for rule in pod.shared_rules if gang.kind == "Pod" else ():
+    for rule in pod.shared_rules if gang and gang.kind == "Pod" else ():
         if rule.skew and not (
             rule.soft or assigned_domains.is_level(rule.level, compiled.topology, compiled.spellings)
         ):
             rules.append((rule, terms[rule.level, rule.group], 1))
     plain = known.pod_of(pod.uid) or pod  # where its volumes are does not change which domains are compared
     for rule, term, itself in rules:
-        known.gangs.sensitive.add(gang.key)
+        if gang is not None:
+            known.gangs.sensitive.add(gang.key)
         counts = by_value(rule, term, plain, known, compiled, {pod.uid})
         least = min(counts.values(), default=0) if len(counts) >= rule.wanted else 0
         if full := tuple(sorted(value for value, count in counts.items() if count + itself - least > rule.skew)):

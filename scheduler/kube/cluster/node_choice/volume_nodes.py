@@ -111,7 +111,7 @@ def _named(pod: pods.Pod, terms: volumes.Terms) -> volumes.Terms:
 
 
 def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.World) -> volumes.Terms:
-    claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, volume.claim))
+    claim = free_storage.claim_of(pod, volume, known)
     key = f"{pod.namespace}/{volume.claim}"
     if claim is not None and claim.deleting:
         raise outlines.NotYet(f"PersistentVolumeClaim {key}, which is being deleted, to be made anew")
@@ -128,7 +128,7 @@ def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.Worl
         raise outlines.NotYet(f"PersistentVolumeClaim {key}, which does not exist")
     wanted = claim.storage_class if claim is not None else volume.storage_class or None
     name, storage = volumes.storage_class(wanted, known.store["storageclasses"])
-    if claim is None:
+    if claim is None or (claim is volume.coming and not (storage and storage.waits)):
         return storage.nodes if storage is not None else ()
     if storage is None or not storage.waits:
         raise outlines.NotYet(f"PersistentVolumeClaim {key} to be bound to a volume")

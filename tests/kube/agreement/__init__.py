@@ -1,0 +1,1 @@
+"""The admission check, `whatif` and the planner, asked about the same job."""

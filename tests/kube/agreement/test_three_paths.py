@@ -1,0 +1,80 @@
+"""Kueue's admission check, `whatif` and the planner agree on whether a job starts.
+
+``MUSTER_AGREEMENT_SEEDS=100:600`` tries other cases.
+"""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from tests.kube.agreement import cases, verdicts
+from tests.kube.agreement.cases import HOST, RACK, Case, own_disk, template, term, with_term
+
+pytestmark = pytest.mark.usefixtures("virtual_time")
+
+SEEDS = range(*map(int, os.environ.get("MUSTER_AGREEMENT_SEEDS", "0:20").split(":")))
+
+
+def apart(*rules: cases.Item) -> cases.Item:
+    return template("main", affinity={"podAntiAffinity": {cases.REQUIRED: list(rules)}})
+
+
+def with_disks(kind: str, count: int, gib: int) -> Case:
+    return Case(kind, {"main": (count, template("main", volumes=[own_disk(gib)]))}, disks=[(0, 1), (1, 2)])
+
+
+OWN_JOB = {"matchLabelKeys": [cases.JOB_NAME]}
+OWN_INDEX = {"matchLabelKeys": ["batch.kubernetes.io/job-completion-index"]}
+IN_BOTH_RACKS = [(0, template("main", "")), (2, template("main", ""))]
+
+START = {
+    "a disk for each pod": with_disks("Job", 2, 1),
+    "apart only from its own Job": Case(
+        "Job", {"main": (2, apart(term(RACK, "main", **OWN_JOB)))}, running=IN_BOTH_RACKS
+    ),
+    "apart only from its own index": Case("Job", {"main": (3, apart(term(RACK, "main", **OWN_INDEX)))}),
+}
+WAIT = {
+    "too few disks": with_disks("Job", 3, 1),
+    "too small disks": with_disks("PyTorchJob", 2, 2),
+    "too few disks for a group": with_disks("group", 3, 1),
+    "too few racks for its own Job": Case("JobSet", {"main": (3, apart(term(RACK, "main", **OWN_JOB)))}),
+    "a rule beside one with label keys": Case(
+        "JobSet",
+        {
+            "main": (1, apart(term(RACK, "more"), term(HOST, "main", **OWN_INDEX))),
+            "more": (3, template("more", "eight")),
+        },
+    ),
+    "others keep a plain pod off": Case(
+        "Pod",
+        {"main": (1, template("main"))},
+        running=[(node, with_term(template("shy", ""), "podAntiAffinity", term(RACK, "main"))) for node in (0, 2)],
+    ),
+}
+
+
+async def starts(case: Case, folder: Path) -> bool:
+    said = await verdicts.of(case, folder)
+    if len(set(said.values())) > 1:
+        pytest.fail("\n".join((*(f"{path}: {verdict}" for path, verdict in said.items()), str(case))), pytrace=False)
+    return said["planner"].starts
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+async def test_a_drawn_case(seed: int, tmp_path: Path) -> None:
+    await starts(cases.drawn(seed), tmp_path)
+
+
+@pytest.mark.parametrize("name", START | WAIT)
+async def test_a_written_case(name: str, tmp_path: Path) -> None:
+    assert await starts((START | WAIT)[name], tmp_path) == (name in START)
+
+
+@pytest.mark.parametrize(("disk", "fits"), [(0, False), (1, True)])
+async def test_the_volume_of_a_groups_first_pod_counts_for_that_pod(disk: int, fits: bool, tmp_path: Path) -> None:
+    """With fast admission Kueue asks before the others exist, which may name the same claim or their own."""
+    pod = template("main", "eight", volumes=[cases.SHARED_DISK])
+    async with verdicts.built(Case("group", {"main": (2, pod)}, tainted=[0], disks=[(disk, 1)]), tmp_path) as site:
+        assert (await site.check(made=1)).starts == fits

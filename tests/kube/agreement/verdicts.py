@@ -1,0 +1,219 @@
+"""Builds a case on the embedded server, and plays Kueue and the controllers of its job."""
+
+import asyncio
+import contextlib
+import copy
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import orjson
+
+from scheduler.apiserver import client, paths
+from scheduler.kube.gangs import marks
+from scheduler.kube.kueue_admission import admission_check, workload_gang
+from scheduler.model import names
+from tests.kube import live
+from tests.kube.agreement import cases
+from tests.kube.agreement.cases import Case, Item
+from tests.kube.cluster.test_pods_beside_others import nodes
+from tests.kube.explainer import questions
+from tests.kube.kueue_admission import test_kueue_whole as kueue
+
+NAME = "ring"
+VERSIONS = {"Job": "batch/v1", "JobSet": "jobset.x-k8s.io/v1alpha2", "PyTorchJob": "kubeflow.org/v1"}
+CLAIMS = paths.of("v1", "persistentvolumeclaims", "default")
+SETTLED_S = 4.0
+"""Of virtual time."""
+
+
+@dataclass(frozen=True)
+class Verdict:
+    starts: bool
+    why: str = field(compare=False)
+
+
+async def of(case: Case, folder: Path) -> dict[str, Verdict]:
+    """Return what each path says. The check gets a cluster of its own, since it keeps room and may evict."""
+    async with built(case, folder) as site:
+        said = {"whatif": await site.whatif(), "planner": await site.planner()}
+    async with built(case, folder) as site:
+        return said | {"check": await site.check()}
+
+
+@contextlib.asynccontextmanager
+async def built(case: Case, folder: Path) -> AsyncIterator["Site"]:
+    async with live.cluster(folder, f"hgx-h100={cases.NODES}") as home:
+        hosts, asker = await nodes(home), questions.Asker(questions.free_port())
+        await _install(home, case)
+        await _furnish(home, case, hosts)
+        quotas = folder / "quotas.yaml"
+        tenants = f"[{{name: default, nominal: 32}}, {{name: research, nominal: {case.quota}, borrow: 0}}]"
+        quotas.write_text(f"apiVersion: {names.API_VERSION}\nkind: Quotas\nspec: {{tenants: {tenants}}}\n")
+        await home.start(port=asker.port, preempt="execute", quotas=str(quotas) if case.quota else "")
+        for number, (node, template) in enumerate(case.running):
+            pod = _pod(f"old-{number}", template)
+            planned = "resourceClaims" in pod["spec"]
+            place = {"nodeSelector": {cases.HOST: hosts[node]}} if planned else {"nodeName": hosts[node]}
+            pod["spec"] |= {"tolerations": [cases.TAINT], **place}
+            await home.create(pod)
+            await home.bound(f"old-{number}")
+        await asyncio.sleep(1)
+        yield Site(case, home, asker)
+
+
+def _definition(kind: str) -> Item:
+    item = kueue.definition(f"{kind.lower()}s", kind, "Namespaced")
+    item["spec"]["group"], item["spec"]["versions"][0]["name"] = VERSIONS[kind].split("/")
+    return item | {"metadata": {"name": f"{kind.lower()}s.{item['spec']['group']}"}}
+
+
+async def _install(home: live.Cluster, case: Case) -> None:
+    owners = [_definition(kind) for kind in ("JobSet", "PyTorchJob") if kind == case.kind]
+    others = (kueue.definition(f"{kind.lower()}s", kind) for kind in ("AdmissionCheck", "ResourceFlavor"))
+    for each in (*owners, kueue.definition("workloads", "Workload", "Namespaced"), *others):
+        await home.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), each)
+    ours = {"controllerName": admission_check.CONTROLLER}
+    await kueue.create(home, "admissionchecks", "AdmissionCheck", kueue.CHECK, ours)
+    await kueue.create(home, "resourceflavors", "ResourceFlavor", "plain", {"nodeLabels": case.flavor})
+    if case.priority:
+        high = {"metadata": {"name": "high"}, "value": 100, "preemptionPolicy": case.priority}
+        await home.api.create(paths.of("scheduling.k8s.io/v1", "priorityclasses"), high)
+
+
+async def _furnish(home: live.Cluster, case: Case, hosts: list[str]) -> None:
+    for number, host in enumerate(hosts):
+        labels = {cases.RACK: "ab"[number // 2], cases.POOL: case.pools[number]}
+        node = {"metadata": {"labels": labels}, "spec": {"taints": [cases.TAINT] * (number in case.tainted)}}
+        await home.api.patch(paths.of("v1", "nodes", "", host), node, client.MERGE)
+        room = {"status": {"allocatable": {"cpu": "100", "memory": "1000Gi"}}}
+        await home.api.patch(paths.of("v1", "nodes", "", host, "status"), room, client.MERGE)
+    local = {"provisioner": "kubernetes.io/no-provisioner", "volumeBindingMode": "WaitForFirstConsumer"}
+    await home.api.create(paths.of("storage.k8s.io/v1", "storageclasses"), {"metadata": {"name": "disks"}, **local})
+    await home.api.create(CLAIMS, {"metadata": {"name": "shared"}, "spec": cases.disk_claim()})
+    for turn, (number, gib) in enumerate(case.disks):
+        term = {"matchExpressions": [{"key": cases.HOST, "operator": "In", "values": [hosts[number]]}]}
+        spec = {"capacity": {"storage": f"{gib}Gi"}, "accessModes": ["ReadWriteOnce"], "storageClassName": "disks"}
+        spec["nodeAffinity"] = {"required": {"nodeSelectorTerms": [term]}}
+        await home.api.create(paths.of("v1", "persistentvolumes"), {"metadata": {"name": f"d{turn}"}, "spec": spec})
+
+
+def _pod(name: str, template: Item) -> Item:
+    pod = {"apiVersion": "v1", "kind": "Pod", **copy.deepcopy(template)}
+    pod["metadata"]["name"] = name
+    pod["spec"]["schedulingGates"] = [{"name": names.GATE}] * ("resourceClaims" in pod["spec"])
+    return pod
+
+
+def _reference(item: Item, controller: bool = True) -> Item:
+    named = {key: item["metadata"][key] for key in ("name", "uid")}
+    return {"apiVersion": item["apiVersion"], "kind": item["kind"], "controller": controller, **named}
+
+
+@dataclass(repr=False)
+class Site:
+    """A cluster in which the job of a case does not exist yet."""
+
+    case: Case
+    home: live.Cluster
+    asker: questions.Asker
+
+    async def whatif(self) -> Verdict:
+        items = [self._owner(True)] if self.case.kind in ("Job", "JobSet") else list(self._pods(True, None))
+        status, _, body = await self.asker.raw("/explain/whatif", orjson.dumps({"kind": "List", "items": items}))
+        answer = orjson.loads(body)
+        if status == 400:
+            return Verdict(False, answer["detail"])
+        [gang] = answer["gangs"]
+        return Verdict(gang["fits"] or bool((gang["needsToGo"] or {}).get("allowed")), gang["text"])
+
+    async def planner(self) -> Verdict:
+        made = [await self._create(pod) for pod in self._pods(True, await self._create_owner(True))]
+        wanted = {pod["metadata"]["name"] for pod in made if "resourceClaims" in pod["spec"]}
+        await asyncio.sleep(SETTLED_S)
+        said = (gang.said for key, gang in kueue.shell(self.home).tracked.items() if NAME in key)
+        return Verdict(wanted <= set(await self.home.claims()), "; ".join(said))
+
+    async def check(self, made: int | None = None) -> Verdict:
+        """Ask the check; of plain pods only the first are `made`, if that is given."""
+        owner = await self._create_owner(False)
+        owners, templates = [owner] if owner else [], {role: pod for role, (_, pod) in self.case.roles.items()}
+        for pod in list(self._pods(False, None))[:made] if owner is None else ():
+            pod["spec"]["schedulingGates"].append({"name": marks.KUEUE_ADMISSION_GATE})
+            owners.append(_reference(await self._create(pod), self.case.kind == "Pod"))
+            templates[pod["metadata"]["annotations"][workload_gang.POD_SET]] = {"spec": pod["spec"]}
+        await asyncio.sleep(1)
+        counts = [{"name": role, "count": count} for role, (count, _) in self.case.roles.items()]
+        sets = [each | {"template": templates[each["name"]]} for each in counts]
+        spec = {"podSets": sets, "queueName": "q", "priority": 100 * bool(self.case.priority)}
+        path = paths.of(kueue.VERSION, "workloads", "default")
+        await self.home.api.create(path, {"metadata": {"name": NAME, "ownerReferences": owners}, "spec": spec})
+        status = {
+            "conditions": [{"type": "QuotaReserved", "status": "True"}],
+            "admission": {"podSetAssignments": [each | {"flavors": {"cpu": "plain"}} for each in counts]},
+            "admissionChecks": [{"name": kueue.CHECK, "state": "Pending", "message": ""}],
+        }
+        await self.home.api.patch(f"{path}/{NAME}/status", {"status": status}, client.MERGE)
+
+        async def answered() -> Verdict | None:
+            await asyncio.sleep(1)
+            [check] = (await self.home.api.get(f"{path}/{NAME}"))["status"]["admissionChecks"]
+            assert check["state"] != "Rejected", check
+            return None if check["state"] == "Pending" else Verdict(check["state"] == "Ready", check["message"])
+
+        verdict: Verdict = await self.home.until(answered)
+        return verdict
+
+    def _roles(self, admitted: bool) -> Iterator[tuple[str, int, Item]]:
+        for role, (count, template) in self.case.roles.items():
+            selector = template["spec"].get("nodeSelector", {}) | (self.case.flavor if admitted else {})
+            yield role, count, template | {"spec": template["spec"] | {"nodeSelector": selector}}
+
+    def _owner(self, admitted: bool) -> Item:
+        kind = self.case.kind
+        jobs = {
+            role: {"parallelism": count, "completions": count, "completionMode": "Indexed", "template": template}
+            for role, count, template in self._roles(admitted)
+        }
+        listed = [{"name": role, "replicas": 1, "template": {"spec": job}} for role, job in jobs.items()]
+        spec = (jobs["main"] if kind == "Job" else {"replicatedJobs": listed}) | {"suspend": not admitted}
+        return {"apiVersion": VERSIONS[kind], "kind": kind, "metadata": {"name": NAME}, "spec": spec}
+
+    async def _create_owner(self, admitted: bool) -> Item | None:
+        kind = self.case.kind
+        if kind not in VERSIONS:
+            return None
+        path = paths.of(VERSIONS[kind], f"{kind.lower()}s", "default")
+        return _reference(await self.home.api.create(path, self._owner(admitted)))
+
+    def _pods(self, admitted: bool, owner: Item | None) -> Iterator[Item]:
+        for role, count, template in self._roles(admitted):
+            for index in range(count):
+                pod = _pod(f"{NAME}-{role}-{index}", template)
+                self._mark(pod["metadata"], role, index, owner)
+                yield pod
+
+    def _mark(self, metadata: Item, role: str, index: int, owner: Item | None) -> None:
+        """Write into a pod what its controller and Kueue do."""
+        kind, labels, notes = self.case.kind, metadata["labels"], metadata["annotations"]
+        size = sum(count for count, _ in self.case.roles.values())
+        labels[cases.OWN_LABEL[kind]], notes[workload_gang.POD_SET] = NAME, role
+        if owner and kind in ("Job", "JobSet"):
+            labels[marks.COMPLETION_INDEX], metadata["ownerReferences"] = str(index), [owner]
+        if owner and kind == "JobSet":
+            labels |= {marks.JOBSET_UID: owner["uid"], marks.JOBSET_ROLE: role, marks.JOBSET_JOB: "0"}
+            labels |= {marks.JOBSET_ATTEMPT: "0", cases.JOB_NAME: f"{NAME}-{role}-0"}
+        if kind == "group":
+            labels[marks.KUEUE_GROUP], notes[marks.KUEUE_TOTAL] = NAME, str(size)
+        if kind == "PyTorchJob" and role != "driver":
+            size -= "driver" in self.case.roles
+            notes |= {names.GANG_NAME: NAME, names.GANG_SIZE: str(size), names.ROLE: role}
+
+    async def _create(self, pod: Item) -> Item:
+        if "priorityClassName" in pod["spec"]:
+            pod["spec"] |= {"priority": 100, "preemptionPolicy": self.case.priority}
+        for volume in (each for each in pod["spec"].get("volumes", ()) if "ephemeral" in each):
+            named = {"metadata": {"name": f"{pod['metadata']['name']}-{volume['name']}"}}
+            await self.home.api.create(CLAIMS, volume["ephemeral"]["volumeClaimTemplate"] | named)
+        made: Item = await self.home.api.create(paths.of("v1", "pods", "default"), pod)
+        return made
