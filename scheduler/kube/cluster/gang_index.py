@@ -18,6 +18,8 @@ Entry = TypeVar("Entry")
 OWNERS = ("jobsets", "jobs", "leaderworkersets", "workloads.raw")
 """Kinds that describe gangs; a change of one concerns the gangs that name it."""
 
+QUEUES, NETWORKS = "queues.scheduling.volcano.sh", "clusternetworktopologies"
+
 BATCH_GROUPS = {
     marks.VOLCANO_POD_GROUP: "podgroups.volcano.sh",
     marks.KAI_POD_GROUP: "podgroups.run.ai",
@@ -106,6 +108,8 @@ class GangIndex:
                 self._pod_group(change)
             case "priorityclasses" | "topologies.kai.scheduler":  # a PodGroup may name it
                 self._mark_grouped()
+            case kind if kind in (QUEUES, NETWORKS) and change.before != change.after:
+                self._mark_grouped()
             case "hypernodes":
                 self._hyper_node(change)
             case "statefulsets" if change.before is not None and change.before != change.after:
@@ -139,9 +143,9 @@ class GangIndex:
             self._mark_grouped()
 
     def note_levels(self, spellings: Iterable[str]) -> None:
-        """Take the levels of the fleet: the name of a tier may be one now, or no more."""
+        """Take the levels of the fleet: a tier or a layer may be one now, or no more."""
         before, self.levels = self.levels, frozenset(spellings)
-        if any((name in before) != (name in self.levels) for _, name in self.tiers):
+        if before != self.levels:
             self._mark_grouped()
 
     def served(self, kind: str) -> None:

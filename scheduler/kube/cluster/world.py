@@ -14,7 +14,7 @@ from scheduler.kube.cluster import fleet, gang_index, mirror, node_volumes
 from scheduler.kube.cluster.indexes import pod_sets, pod_terms
 from scheduler.kube.device_requests import claim_drivers
 from scheduler.kube.gangs import marks, observed_gangs
-from scheduler.kube.gangs.owners import batch_pod_groups
+from scheduler.kube.gangs.owners import batch_pod_groups, linked_groups
 from scheduler.kube.objects import (
     claims,
     device_classes,
@@ -140,6 +140,15 @@ KINDS = (
         "topologies.kai.scheduler",
         _each("kai.scheduler", "topologies", "v1alpha1"),
         batch_pod_groups.read_aliases,
+        spare=True,
+    ),
+    mirror.Kind(
+        gang_index.QUEUES, _each("scheduling.volcano.sh", "queues", "v1beta1"), batch_pod_groups.read_state, spare=True
+    ),
+    mirror.Kind(
+        gang_index.NETWORKS,
+        _each("scheduling.koordinator.sh", gang_index.NETWORKS, "v1alpha1"),
+        linked_groups.read_layers,
         spare=True,
     ),
     mirror.Kind("budgets", _each("policy", "poddisruptionbudgets", "v1"), mirror.raw),
@@ -299,7 +308,9 @@ class World:
             return self.store["topologies.kai.scheduler"].get(("", name))
         if kind == marks.TIERS:
             unknown = {called for _, called in self.gangs.tiers if called not in self.gangs.levels}
-            return {"tiers": tuple(self.gangs.tiers), "unknown": unknown}
+            labels = self.store[gang_index.NETWORKS].get(("", "default"), ())  # Koordinator reads no other
+            layers = {layer: label if label in self.gangs.levels else "" for layer, label in labels}
+            return {"tiers": tuple(self.gangs.tiers), "unknown": unknown, "layers": layers}
         return self.store[gang_index.GROUPS[kind]].get((namespace, name))
 
     def _serving(self, kind: str) -> None:

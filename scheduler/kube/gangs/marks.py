@@ -35,7 +35,8 @@ TENANT = "Tenant"
 TIERS = "Tiers"
 """Without a name: the distinct ``tiers`` of Volcano's HyperNodes, each a number and a name.
 
-The names that are no level of the fleet are also in ``unknown``.
+The names that are no level of the fleet are also in ``unknown``. ``layers`` has Koordinator's layers, the finest first,
+each with its level or "".
 """
 KAI_TOPOLOGY = "KaiTopology"
 """By the name of a Topology of KAI: its node labels by their aliases."""
@@ -127,6 +128,8 @@ POD_GROUP_KEYS = {
     "pod-group.scheduling.sigs.k8s.io": KOORDINATOR_POD_GROUP,
 }
 """The kind of object that a mark names if the pod carries no minimum."""
+GATHER = "gang.scheduling.koordinator.sh/network-topology-spec"
+"""Annotation of PodGroups, or of pods without one: JSON with the layers of the network in which a gang has to stay."""
 VOLCANO_TASK = "volcano.sh/task-spec"
 """Annotation or label of pods."""
 VOLCANO_PREEMPTABLE = names.VOLCANO_PREEMPTABLE

@@ -21,6 +21,7 @@ from scheduler.kube.loop import (
     usage_updates,
 )
 from scheduler.kube.loop.gang_phases import (
+    closed_queues,
     drawn_pods,
     driverless_pods,
     fellow_gangs,
@@ -336,6 +337,7 @@ class GangUpdates:
         self.core.places.meet(workload, now)
         if gang.plan is None and workload.gang is not None:
             self.core.registry.look_at(gang, self.refused.opens_at(workload))
+        workload = closed_queues.awaited(self.core, gang, workload)
         workload = self._fellows.awaited(gang, unplaced_members.awaited(self.core, gang, workload, now), now)
         workload = stale_gangs.graced(self.core, gang, workload, now)
         renewed = renewed or _outlives_owner(gang, workload)

@@ -81,7 +81,14 @@ def of_other_schedulers(workload: observed_gangs.ObservedGang, objects: outlines
         items = (*group_marks.carriers(pod, objects), made or {})
         own = {key for item in items for key in (*outlines.labels(item), *outlines.annotations(item))} - keys
         keys.update(key for key in own if _is_unknown_wish(key) and not (made and SOURCES.fullmatch(key)))
-    return [f"{key} is not read; {_remedy(key)}" for key in sorted(keys)[: annotations.MAX_SLIPS]]
+    texts = {key: f"{key} is not read; {_remedy(key)}" for key in sorted(keys)[: annotations.MAX_SLIPS]}
+    if marks.GATHER in texts and workload.identity.kind == marks.MARKED_GROUP:
+        level, is_all = linked_groups.gathered([member.pod for member in workload.members], objects)
+        if level and is_all:
+            del texts[marks.GATHER]
+        elif level:
+            texts[marks.GATHER] = f"of {marks.GATHER} only MustGather in {level} is read; {_remedy('segment-size')}"
+    return list(texts.values())
 
 
 def _is_unknown_wish(key: str) -> bool:

@@ -33,6 +33,8 @@ FOREIGN = (
     ("PodGroup", "podgroups", "scheduling.x-k8s.io", "v1alpha1"),
     ("PodGroup", "podgroups", "scheduling.sigs.k8s.io", "v1alpha1"),
     ("PodGroup", "podgroups", "scheduling.volcano.sh", "v1beta1"),
+    ("Queue", "queues", "scheduling.volcano.sh", "v1beta1"),
+    ("ClusterNetworkTopology", "clusternetworktopologies", "scheduling.koordinator.sh", "v1alpha1"),
     ("HyperNode", "hypernodes", "topology.volcano.sh", "v1alpha1"),
     ("PodGroup", "podgroups", "scheduling.run.ai", "v2alpha2"),
     ("Topology", "topologies", "kai.scheduler", "v1alpha1"),

@@ -64,6 +64,14 @@ rules:
   - apiGroups: [topology.volcano.sh]
     resources: [hypernodes]
     verbs: [list, watch]
+  # Whether the Queue is open that a PodGroup of Volcano names.
+  - apiGroups: [scheduling.volcano.sh]
+    resources: [queues]
+    verbs: [list, watch]
+  # The node label of the layer in which a gang of Koordinator has to stay.
+  - apiGroups: [scheduling.koordinator.sh]
+    resources: [clusternetworktopologies]
+    verbs: [list, watch]
   # The level that a PodGroup of KAI names by an alias.
   - apiGroups: [kai.scheduler]
     resources: [topologies]

@@ -73,6 +73,9 @@ LASTING_MARKS = (
 )
 """What holds for the pods of a PodGroup also after it is deleted."""
 
+OPEN = "Open"
+"""The only state of a Queue in which Volcano starts its pods."""
+
 Tier = tuple[int, str]
 """Number and name of the tier of a HyperNode of Volcano."""
 
@@ -164,7 +167,7 @@ class Group:
     def required(self, members: Iterable[pods.Pod]) -> str:
         """Return the level of its gang. The name of a tier of Volcano gives way to a level that is written for Muster."""
         notes = (outlines.annotations(self.item or {}), *(pod.annotations for pod in members))
-        own = self.level and self.kind == marks.VOLCANO_POD_GROUP and any(map(_has_level, notes))
+        own = self.level and self.kind == marks.VOLCANO_POD_GROUP and any(map(has_level, notes))
         return "" if own else self.level
 
     def neighbours(self, members: Sequence[pods.Pod]) -> dict[str, outlines.Neighbours]:
@@ -413,7 +416,8 @@ def _level_of_tier(highest: int, tiers: Collection[Tier]) -> str:
     return called.pop() if len(called) == 1 and len(named) == len(set(named)) else ""
 
 
-def _has_level(notes: Mapping[str, str]) -> bool:
+def has_level(notes: Mapping[str, str]) -> bool:
+    """Return whether annotations require a level in the words of Muster or Kueue."""
     return names.REQUIRED_LEVEL in notes or marks.KUEUE_REQUIRED in notes
 
 
@@ -614,6 +618,11 @@ def read_aliases(item: dict[str, Any]) -> JsonDict:
     """Project a Topology of KAI to its node labels by their aliases."""
     levels = (item.get("spec") or {}).get("levels") or ()
     return {each["alias"]: each["nodeLabel"] for each in levels if each.get("alias") and each.get("nodeLabel")}
+
+
+def read_state(item: dict[str, Any]) -> str:
+    """Project a Queue of Volcano to its state. It has none where Volcano's controller does not run."""
+    return str((item.get("status") or {}).get("state") or OPEN)
 
 
 def read_tier(item: dict[str, Any]) -> Tier:

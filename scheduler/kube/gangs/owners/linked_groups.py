@@ -4,11 +4,17 @@ Those of one namespace are one gang. Its owner's name is their names, joined by 
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import msgspec
 
 from scheduler.kube.gangs import marks, outlines
 from scheduler.kube.gangs.owners import batch_pod_groups, group_marks
 from scheduler.kube.objects import pods
+from scheduler.model import levels
+
+NODE_LAYER = "NodeTopologyLayer"
 
 JOINT = "+"
 """No object and no label value has it in its name."""
@@ -56,3 +62,44 @@ def listed(namespace: str, name: str, annotations: Mapping[str, str]) -> list[st
 def is_elsewhere(namespace: str, written: str) -> bool:
     """Return whether a listed group is of another namespace."""
     return written.rpartition("/")[0] not in ("", namespace)
+
+
+class _Rule(msgspec.Struct, rename="camel"):
+    layer: str
+    strategy: str = ""
+    pod_count_multiple: int = 0
+
+
+class _Gathering(msgspec.Struct, rename="camel"):
+    gather_strategy: tuple[_Rule, ...] = ()
+
+
+def gathered(members: Sequence[pods.Pod], objects: outlines.Objects) -> tuple[str, bool]:
+    """Return the level of the finest layer with ``MustGather``, "" for none, and whether nothing else is required.
+
+    It holds for all linked groups together, and gives way to a level that is written for Muster.
+    """
+    groups = (pod_group(pod, objects) for pod in members)
+    above = [outlines.annotations(group.item) for group in groups if group and group.item]
+    own = [pod.annotations for pod in members]
+    texts = {each[marks.GATHER] for each in above or own if marks.GATHER in each}
+    if not texts or any(map(batch_pod_groups.has_level, (*above, *own))):
+        return "", False
+    try:
+        rules = [rule for text in texts for rule in msgspec.json.decode(text, type=_Gathering).gather_strategy]
+    except (msgspec.DecodeError, RecursionError):
+        return "", False
+    layers = (objects(marks.TIERS, "", "") or {}).get("layers") or {}
+    must = {rule.layer for rule in rules if rule.strategy == "MustGather"}
+    level = next((level for layer, level in layers.items() if layer in must), "")
+    return level, must <= layers.keys() and all(rule.pod_count_multiple <= 1 for rule in rules)
+
+
+def read_layers(item: dict[str, Any]) -> tuple[tuple[str, str], ...]:
+    """Project a ClusterNetworkTopology to its layers from the node upwards, each with its node label; "" for several."""
+    listed = {each.get("topologyLayer"): each for each in (item.get("spec") or {}).get("networkTopologySpec") or ()}
+    layers, layer = [(NODE_LAYER, levels.HOSTNAME)], listed.pop(NODE_LAYER, {})
+    while layer := listed.pop(layer.get("parentTopologyLayer") or "", {}):
+        keys = layer.get("labelKey") or []
+        layers.append((layer["topologyLayer"], keys[0] if len(keys) == 1 else ""))
+    return tuple(layers)

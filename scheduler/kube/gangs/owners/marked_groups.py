@@ -102,12 +102,13 @@ def read(
     else:
         whole = pod_groups.grown(identity, members, where, least or 1, edited=edited)
     whole = task_minimums.applied(whole, tasks, needs.beside)
+    gathered, _ = linked_groups.gathered(living, objects)
     if only and only.item:
         owner = outlines.owner_of(only.item, batch_pod_groups.VERSIONS[only.kind], "PodGroup")
         living = [pod for pod in members if not pod.gone]
         whole = _with_neighbours(whole, only.neighbours(living))
-        return (replace(whole, owner=owner, item=only.item, required=only.required(living)),)
-    return (replace(whole, owner=pod_groups.eldest(members), item=described(members, objects)),)
+        return (replace(whole, owner=owner, item=only.item, required=only.required(living) or gathered),)
+    return (replace(whole, owner=pod_groups.eldest(members), item=described(members, objects), required=gathered),)
 
 
 def _with_neighbours(whole: outlines.GangOutline, near: Mapping[str, outlines.Neighbours]) -> outlines.GangOutline:
