@@ -128,7 +128,7 @@ EVICTED_BY = "Muster: "
 """Condition of pods that are about to be deleted, and how its message begins where it is Muster that evicts."""
 
 EVICTED = "muster.dev/Evicted"
-"""Condition of the pods of a gang that Muster evicts whole. Kubernetes overwrites and resets the other one."""
+"""Condition of the pods that Muster evicts. Kubernetes overwrites and resets the other one."""
 
 CLAIM_FINALIZER = "resource.kubernetes.io/delete-protection"
 """Must be on a claim before its allocation; kube-controller-manager takes it off after the last use."""

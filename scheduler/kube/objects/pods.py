@@ -146,7 +146,7 @@ class Pod:
     spreads_of_others : tuple of (Balance, AffinityTerm)
         Its topology spreads whose selectors do not match the pod itself.
     disrupted : str
-        The reason of its condition ``DisruptionTarget``, whoever wrote it; "" without one.
+        The reason of its condition ``DisruptionTarget``, whoever wrote it, or Muster's once it ends; "" without one.
     prepared : bool
         Whether its kubelet has made its sandbox, which it does after the drivers have prepared the devices.
     preparing : bool
@@ -324,7 +324,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         ends=metadata.get("deletionTimestamp") or "",
         ended=_ended(status) if status.get("phase") == "Succeeded" else "",
         evicted=_evicted(status),
-        disrupted=_true(status, names.DISRUPTED).get("reason") or "",
+        disrupted=_disrupted(status, "deletionTimestamp" in metadata),
         prepared=bool(spec.get("resourceClaims") and _true(status, SANDBOX)),
         preparing=bool(spec.get("resourceClaims")) and _is_false(status, SANDBOX),
         stalled=_stalled(status) if spec.get("resourceClaims") and "deletionTimestamp" not in metadata else "",
@@ -464,6 +464,12 @@ def _evicted(status: JsonObject) -> str:
         if ours and (condition.get("message") or "").startswith(names.EVICTED_BY):
             return str(condition.get("reason") or "")
     return ""
+
+
+def _disrupted(status: JsonObject, deleting: bool) -> str:
+    """Return why a pod has to leave. The Eviction API writes its own reason over Muster's before it deletes the pod."""
+    ours = _true(status, names.EVICTED) if deleting else {}
+    return str((ours or _true(status, names.DISRUPTED)).get("reason") or "")
 
 
 def _ended(status: JsonObject) -> str:

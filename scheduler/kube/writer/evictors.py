@@ -112,7 +112,8 @@ class Evictor:
             await asyncio.sleep(PAUSES.pause_s(failures))
 
     async def _mark(self, pod: pods.Pod, mark: Condition) -> None:
-        marks = [mark, mark | {"type": names.EVICTED}] if mark["message"] == WHOLE else [mark]
+        keeps_record = pod.evicted and mark["message"] != WHOLE  # that its whole gang has to leave
+        marks = [mark] if keeps_record else [mark, mark | {"type": names.EVICTED}]
         change = {"metadata": {"uid": pod.uid}, "status": {"conditions": marks}}
         if await self._reaches(pod, self.api.patch(f"{_path(pod)}/status", change, client.STRATEGIC)):
             faultpoint.reach("pod-marked")

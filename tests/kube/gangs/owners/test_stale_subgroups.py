@@ -8,6 +8,7 @@ import pytest
 from scheduler.apiserver.json_objects import JsonDict
 from scheduler.kube.gangs.owners import batch_pod_groups, task_minimums
 from scheduler.kube.objects import pods
+from scheduler.kube.writer import evictors
 from tests.kube import live
 from tests.kube.days import test_later_runs, towns
 from tests.kube.days.test_optional_subgroups import pairs
@@ -103,6 +104,26 @@ def test_the_rest_stays_for_a_gang_that_may_evict_nobody_or_needs_more(
         assert started(town) == "aab"
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt=preempt)
+
+
+def test_the_reason_outlasts_that_of_the_eviction_api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    mark, seen = evictors.Evictor._mark, []
+
+    async def play(town: towns.Town) -> None:
+        async def look_and_mark(self: evictors.Evictor, pod: pods.Pod, condition: evictors.Condition) -> None:
+            for item in (item for item in town.pods("g") if "deletionTimestamp" in item["metadata"]):
+                theirs = {"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI"}
+                others = [each for each in item["status"]["conditions"] if each["type"] != theirs["type"]]
+                seen.append(pods.read(item | {"status": {"conditions": [theirs, *others]}}))
+            await mark(self, pod, condition)
+
+        monkeypatch.setattr(evictors.Evictor, "_mark", look_and_mark)
+        await lose_pod(town, {})
+        await job(town, "next")
+        await asyncio.sleep(200)
+        assert [(pod.disrupted, pod.evicted) for pod in seen] == [(task_minimums.STALE, "")]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
 
 @pytest.mark.parametrize(
