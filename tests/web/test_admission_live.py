@@ -222,7 +222,7 @@ async def test_the_policy_gates_without_a_webhook(here: world.World) -> None:
         other_nodes = {"matchFields": [{"key": "metadata.name", "operator": "NotIn", "values": ["broken"]}]}
         for number, terms in enumerate([[], [test_admission.ONE_ZONE, other_nodes]]):
             wish = {former_places.REQUIRED: {"nodeSelectorTerms": terms}} if terms else {}
-            restored = pod(f"restored-{number}", annotations={"mine": "1", names.TERM: "99"})
+            restored = pod(f"restored-{number}", annotations={"mine": "1", names.TERM: "99", names.PLANNED_GROUP: "{}"})
             restored["spec"] |= {"affinity": {"nodeAffinity": copy.deepcopy(wish)}}
             restored["spec"]["schedulingGates"] = [{"name": names.GATE}]
             pod_patch.release(restored, "gang-ring", plans.PlannedPod(0, "worker", "w-0", "uid", "old-node"))
