@@ -449,7 +449,7 @@ def of(pod: pods.Pod, objects: outlines.Objects) -> Group | None:
 def terms(members: Sequence[pods.Pod], objects: outlines.Objects) -> dict[str, str]:
     """Return by UID what pods have to keep of their PodGroups; the copy of a pod loses what its original has kept."""
     pairs = zip(members, _last_known(members, objects), strict=True)
-    return {pod.uid: text for pod, group in pairs if (text := _terms(pod, group and group.item))}
+    return {pod.uid: text for pod, group in pairs if (text := _terms(pod, group.item if group else None))}
 
 
 def outdated(members: Iterable[pods.Pod], objects: outlines.Objects) -> Iterator[tuple[pods.Pod, str]]:
