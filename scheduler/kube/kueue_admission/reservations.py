@@ -10,7 +10,7 @@ from scheduler.kube.kueue_admission import check_controller, workload_gang
 from scheduler.kube.loop import control_loop, patience
 from scheduler.kube.objects import kueue
 from scheduler.kube.reports import reservation_answer
-from scheduler.model import gangs
+from scheduler.model import gangs, node_admission
 
 NOT_YET_S = patience.BEHIND_S
 """An object of the Workload that was not seen yet is waited for so long; then Kueue is to ask again after the same time.
@@ -100,8 +100,24 @@ class Reservations:
         except ValueError as problem:
             self._check.answer(workload.uid, reservation_answer.Reject(str(problem)))
             return
+        running = asyncio.get_running_loop()
+        if gang.gang is not None and self._awaits_labels(gang.gang, workload) and running.time() < until:
+            self.known.wake.set()
+            self._looks[workload.uid] = running.call_later(LOOK_S, self._look, workload, until)
+            return
         self._asked[workload.uid] = gang.gang
         self.loop.reserve(gang, workload.uid)
+
+    def _awaits_labels(self, gang: gangs.Gang, workload: kueue.Workload) -> bool:
+        """Have the node labels read that a gang asks for; return whether its spreads were counted without them.
+
+        A Workload with a promise does not wait: others would take its devices meanwhile.
+        """
+        labels = tuple(node_admission.Requirement(rule.label, "Exists") for rule in gang.label_rules)
+        for nodes in (node_admission.Admission(labels), *(role.request.nodes for role in gang.roles)):
+            self.known.look_for(nodes)
+        counts = labels or gang.balances or any(podset.template.spreads_of_others for podset in workload.podsets)
+        return bool(counts) and self.known.fleet_changed and not workload_gang.is_promised(workload, self.known)
 
     def _cancel_prebuilt(self, workload: kueue.Workload) -> None:
         """Give back what was kept for a prebuilt Workload before it had its job: no pod would get it."""

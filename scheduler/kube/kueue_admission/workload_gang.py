@@ -23,7 +23,7 @@ from scheduler.kube.gangs.owners import group_rules, jobs, jobsets, leader_worke
 from scheduler.kube.kueue_admission import admission_check, coming_pods, plain_pods
 from scheduler.kube.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.kube.views import gang_views, workload_priorities
-from scheduler.model import annotations, gangs, names, node_admission
+from scheduler.model import annotations, gangs, names, node_admission, requests
 
 OWNERS = (marks.JOBSET, marks.JOB, marks.LWS)
 """Kinds whose spec says what their pods will be."""
@@ -187,8 +187,8 @@ def _of_pods(
     members = [replace(pod, nodes=_flavored(pod.nodes, podset, asked, view)) for podset, pod in coming]
     wanted = functools.partial(view.wanted, compiled=compiled)
     with view.known.unchanged():
-        requests = {pod.name: wanted(pod) for pod in members}  # what they wait for is the check's answer
-    [seen] = recognition.recognize(identity, members, view.object, lambda pod: requests[pod.name])
+        by_name = {pod.name: wanted(pod) for pod in members}  # what they wait for is the check's answer
+    [seen] = recognition.recognize(identity, members, view.object, lambda pod: by_name[pod.name])
     sets = {pod.name: podset for podset, pod in coming}
     pairs = {(member.role, sets[member.pod.name].name) for member in seen.members}
     one_to_one = len(pairs) == len(dict(pairs)) == len({name for _, name in pairs})
@@ -340,12 +340,7 @@ def _bound(
         The assignment has places for another number of pods.
     """
     assert workload.gang is not None
-    sets = {podset.name: podset for podset in asked.podsets}
-    only = asked.podsets[0] if len(asked.podsets) == 1 else None
-    named = {
-        role.name: sets.get(POD_SETS.get(role.name, role.name)) or sets.get(roles.origin(role.name), only)
-        for role in workload.gang.roles
-    }
+    named = {role.name: _pod_set(role.name, asked) for role in workload.gang.roles}
     flavored, by_role = [], {}
     for role in workload.gang.roles:
         podset, template = named[role.name], templates[role.name]
@@ -361,6 +356,21 @@ def _bound(
     if kept.problem:
         raise Outdated(kept.problem)
     return served_pools.served(kept, view.known, (podset.template for podset in asked.podsets))
+
+
+def _pod_set(role: str, asked: kueue.Workload) -> kueue.PodSet | None:
+    sets = {podset.name: podset for podset in asked.podsets}
+    only = asked.podsets[0] if len(asked.podsets) == 1 else None
+    return sets.get(POD_SETS.get(role, role)) or sets.get(roles.origin(role), only)
+
+
+def _wanted(
+    template: pods.Pod, role: str, asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled
+) -> requests.PodRequest:
+    """Return what the pods of a role will ask for; a spread compares only the domains that their flavours leave."""
+    if template.spreads_of_others:
+        template = replace(template, nodes=_flavored(template.nodes, _pod_set(role, asked), asked, view))
+    return view.wanted(template, compiled)
 
 
 def _assigned(
@@ -434,9 +444,12 @@ def _of_owner(
         item: JsonObject | None = pod_defaults.applied(view.object(kind, namespace, name), defaults)
         return _as_admitted(item, asked) if item is not None and kind == identity.kind == marks.JOB else item
 
+    def wanted(template: pods.Pod) -> requests.PodRequest:
+        return _wanted(template, template.name.removeprefix(f"{identity.owner}-"), asked, view, compiled)
+
     stages = [
         (stage, templates)
-        for stage, templates in recognition.with_templates(identity, completed, lambda pod: view.wanted(pod, compiled))
+        for stage, templates in recognition.with_templates(identity, completed, wanted)
         if stage.gang is not None and any(roles.has_devices(role.request) for role in stage.gang.roles)
     ]
     size = sum(stage.gang.size for stage, _ in stages if stage.gang)
@@ -482,7 +495,7 @@ def _role(
     slices = podset.request.layers
     if podset.request.slice_size:
         slices = ((podset.request.slice_level, podset.request.slice_size),)
-    count, request = roles.together(pod, podset.count, lambda pod: view.wanted(pod, compiled))
+    count, request = roles.together(pod, podset.count, lambda pod: _wanted(pod, podset.name, asked, view, compiled))
     role = gangs.Role(podset.name, count, request, constraint, gangs.nested(slices) if count > 1 else None)
     if asked.owner.kind not in identities.TOGETHER or count < 2:  # elsewhere a segment may run across pod sets
         return role

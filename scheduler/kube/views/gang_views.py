@@ -253,8 +253,8 @@ class GangView:
                 *shared_claims.borrowed(pod, self.known),
             ):
                 specs.pop(name, None)
-        pod, *beside = map(self.counted, (pod, *shared_claims.followers(pod, self.known)))
-        pod = shared_claims.together(spread_counts.narrowed(pod, self.known, compiled), beside)
+        counted, *beside = map(self.counted, (pod, *shared_claims.followers(pod, self.known)))
+        pod = shared_claims.together(spread_counts.narrowed(counted, self.known, compiled, pod), beside)
         request = pod_requests.of(pod, specs, self.classes(), self.known.live)
         selects = any(part.closed for way in (request, *request.alternatives) for part in way.gpu_parts)
         if gang is not None and (selects or request.nodes.closed != pod.nodes.closed):

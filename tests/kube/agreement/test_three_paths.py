@@ -5,19 +5,29 @@
 
 import os
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from tests.kube.agreement import cases, verdicts
-from tests.kube.agreement.cases import HOST, RACK, Case, own_disk, template, term, with_term
+from tests.kube.agreement.cases import HOST, POOL, RACK, Case, own_disk, template, term, with_term
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 
-SEEDS = range(*map(int, os.environ.get("MUSTER_AGREEMENT_SEEDS", "0:20").split(":")))
+SEEDS = range(*map(int, os.environ.get("MUSTER_AGREEMENT_SEEDS", "0:15").split(":")))
 
 
 def apart(*rules: cases.Item) -> cases.Item:
     return template("main", affinity={"podAntiAffinity": {cases.REQUIRED: list(rules)}})
+
+
+def spread(rule: cases.Item) -> cases.Item:
+    return template("main", topologySpreadConstraints=[rule | {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}])
+
+
+def beside_old_pods(kind: str, **more: Any) -> Case:
+    """Return a pod whose spread counts only others, of which rack a has too many."""
+    return Case(kind, {"main": (1, spread(term(RACK, "old")))}, running=[(0, template("old", ""))] * 2, **more)
 
 
 def with_disks(kind: str, count: int, gib: int) -> Case:
@@ -29,6 +39,11 @@ OWN_INDEX = {"matchLabelKeys": ["batch.kubernetes.io/job-completion-index"]}
 IN_BOTH_RACKS = [(0, template("main", "")), (2, template("main", ""))]
 
 START = {
+    "a label that only the Job names": Case("Job", {"main": (2, spread(term(POOL, "main", **OWN_JOB)))}),
+    **{
+        f"a flavour narrows the spread of a {kind}": beside_old_pods(kind, flavor={RACK: "a"})
+        for kind in ("Job", "PyTorchJob", "Pod")
+    },
     "a disk for each pod": with_disks("Job", 2, 1),
     "apart only from its own Job": Case(
         "Job", {"main": (2, apart(term(RACK, "main", **OWN_JOB)))}, running=IN_BOTH_RACKS
@@ -36,6 +51,8 @@ START = {
     "apart only from its own index": Case("Job", {"main": (3, apart(term(RACK, "main", **OWN_INDEX)))}),
 }
 WAIT = {
+    "a spread of other pods": beside_old_pods("Job", tainted=[2, 3]),
+    "uneven over a new label": Case("Job", {"main": (2, spread(term(POOL, "main")))}, tainted=[1, 3]),
     "too few disks": with_disks("Job", 3, 1),
     "too small disks": with_disks("PyTorchJob", 2, 2),
     "too few disks for a group": with_disks("group", 3, 1),

@@ -97,11 +97,11 @@ def _without_deleted_nodes(
     return replace(rule, there=tuple(sorted(there.items())))
 
 
-def narrowed(pod: pods.Pod, known: world.World, compiled: fleet.Compiled) -> pods.Pod:
+def narrowed(pod: pods.Pod, known: world.World, compiled: fleet.Compiled, plain: pods.Pod | None = None) -> pods.Pod:
     """Return a pod that waits without the nodes that those of its spreads close which the machine does not follow.
 
     These are the spreads of a lone pod over a label that is no level, and all that count only other pods. kube-scheduler
-    compares only the node to which a pod is pinned.
+    compares only the node to which a pod is pinned. `plain` is the pod before volumes and other pods narrowed its nodes.
     """
     gang = known.gangs.gang_of((pod.namespace, pod.name)) if pod.spread or pod.spreads_of_others else None
     if not (gang or (pod.spreads_of_others and not pod.uid)) or pod.node or pod.released:  # a template is of no gang
@@ -113,7 +113,7 @@ def narrowed(pod: pods.Pod, known: world.World, compiled: fleet.Compiled) -> pod
             rule.soft or assigned_domains.is_level(rule.level, compiled.topology, compiled.spellings)
         ):
             rules.append((rule, terms[rule.level, rule.group], 1))
-    plain = known.pod_of(pod.uid) or pod  # where its volumes are does not change which domains are compared
+    plain = plain or known.pod_of(pod.uid) or pod  # where its volumes are does not change which domains are compared
     for rule, term, itself in rules:
         if gang is not None:
             known.gangs.sensitive.add(gang.key)
