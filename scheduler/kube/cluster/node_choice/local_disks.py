@@ -19,7 +19,7 @@ def limited(seen: observed_gangs.ObservedGang, known: world.World) -> observed_g
     """Return a gang of which all pods need such disks, with the rule that it shares with others that need them.
 
     Pods that are released count until their claims are bound: their disks look free for so long. A claim of several pods
-    takes one disk for all of them, and sets no limit.
+    takes one disk for all of them. It sets no limit within a gang, nor for pods that follow the first.
     """
     members = (member.pod for member in seen.members)
     waiting = [pod for pod in members if not (pod.node or pod.released) or _lacks_disks(pod, known)]
@@ -27,7 +27,10 @@ def limited(seen: observed_gangs.ObservedGang, known: world.World) -> observed_g
         return seen
     wanted = [{key: storage for storage, (key, _) in _wanted(pod, known)} for pod in waiting]
     users = Counter(key for own in wanted for key in own)
-    needs = [Counter(storage for key, storage in own.items() if users[key] == 1) for own in wanted]
+    needs = [
+        Counter(storage for key, storage in own.items() if users[key] == 1 and not _follows(pod, key, known))
+        for pod, own in zip(waiting, wanted, strict=True)
+    ]
     rules = {
         _rule(waiting[0], storage, max(need[storage] for need in needs), known)
         for storage in needs[0]
@@ -36,6 +39,11 @@ def limited(seen: observed_gangs.ObservedGang, known: world.World) -> observed_g
     rules.update(_storage_rules(waiting, known))
     balances = tuple(sorted({*seen.gang.balances, *(rule for rule in rules if rule is not None)}))
     return replace(seen, gang=replace(seen.gang, balances=balances))
+
+
+def _follows(pod: pods.Pod, claim: str, known: world.World) -> bool:
+    """Return whether a pod that waits gets the disk of a claim, ``namespace/name``, from one that has its place."""
+    return not known.node_of(pod) and any(known.sharing(pod, claim.partition("/")[2]))
 
 
 def _lacks_disks(pod: pods.Pod, known: world.World) -> bool:

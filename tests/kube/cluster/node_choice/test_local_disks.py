@@ -61,3 +61,21 @@ async def test_two_claims_of_a_pod_do_not_take_the_same_disk(home: live.Cluster)
     assert "too few free PersistentVolumes" in " ".join(await home.until(lambda: notes(home, "w")))
     await disk(home, "c", "host-1")
     assert await home.bound("w") == {"w": (await nodes(home))[1]}
+
+
+@pytest.mark.usefixtures("virtual_time")
+@pytest.mark.parametrize("at_once", [True, False])
+async def test_replicas_that_share_a_claim_take_one_disk(home: live.Cluster, at_once: bool) -> None:
+    for host in ("host-0", "host-1"):
+        await disk(home, host, host)
+    if not at_once:
+        await home.start()
+    for app in "ab":
+        first = await with_claims(home, live.pod(f"{app}-2", claim="one"), "1Gi")
+        await home.create(first, *(live.pod(f"{app}-{i}") | {"spec": first["spec"]} for i in range(2)))
+    if at_once:
+        await home.start()
+    bound = await home.bound(*(f"{app}-{i}" for app in "ab" for i in range(3)))
+    assert len({(name[0], node) for name, node in bound.items()}) == len(set(bound.values())) == 2
+    for name in bound:
+        assert "lack disks" not in " ".join(await notes(home, name))
