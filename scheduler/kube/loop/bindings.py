@@ -36,7 +36,8 @@ class Bindings:
         Their owner recreates them, and the next plan avoids their nodes. A gang of which enough runs loses those pods alone,
         and gets others in their place. While their scheduler is away, they stay: others would fare no better. Pods whose
         devices can't be attached are given up at once. A lone pod without a pin is planned again as it is, once its claim
-        is freed. A gang that can't start anew loses only pods that hold their devices in vain for `bind_s`.
+        is freed. A gang that can't start anew loses only pods that hold their devices in vain for `bind_s`. One
+        that is under way loses only its unbound pods, and goes on as after any lost pod.
         """
         if gang.plan is None or not gang.settled:
             return
@@ -49,7 +50,7 @@ class Bindings:
         stranded = {pod.uid for pod in waiting if self._is_lost(pod, released[pod.uid])}
         gang.strands([pod.uid for pod in waiting if self._holds_in_vain(gang, pod, released[pod.uid], now)], now)
         if not waiting:
-            gang.bound()
+            gang.runs()
             self._say_bound(gang, now)
         elif self._is_displaced(gang, waiting[0], now):
             self._plan_again(gang, waiting, now)
@@ -120,7 +121,7 @@ class Bindings:
         assert gang.released_at is not None
         problem = messages.unbound(waiting, now - gang.released_at, cause=self._closed(gang, waiting))
         if now >= gang.released_at + self.patience.bind_s and messages.is_refused(waiting[0]):
-            self.refused.learn(gang, (waiting[0].uid,), now)
+            self.refused.learn(gang, {waiting[0].uid} - self._shut_out(gang, waiting), now)
         else:
             self.refused.learn_displaced(gang, now)
         gang.bound()
@@ -260,11 +261,17 @@ class Bindings:
             return
         gang.bound()
         if cause or not lacks:  # no node is to blame for what a group lacks
-            self.refused.learn(gang, late - {pod.uid for pod in gated}, now, faulty=bool(cause))
+            explained = {pod.uid for pod in gated} | (set() if cause else self._shut_out(gang, waiting))
+            self.refused.learn(gang, late - explained, now, faulty=bool(cause))
         if gated:
             self.refused.hold_back(gang, now)
         if len(members) - len(waiting) >= asked.minimum:
             self.core.executor.give_up(gang, waiting, problem, alone=True)
+            return
+        if gang.under_way:
+            released = {pod.uid for pod in _planned(gang, members)}
+            unplaced = [pod for pod in members if pod.uid in released and not (pod.node or pod.gone)]
+            self.core.executor.give_up(gang, unplaced, problem, alone=True)
             return
         self.core.drop_plan(gang)
         gang.evicted(now)
@@ -293,6 +300,16 @@ class Bindings:
                 self.core.registry.look_at(gang, now + RIVALS_S)
             self.core.executor.say_unbound(gang, problem, follows)
         self.core.registry.look_at(gang, min((at for at in due.values() if at > now), default=math.inf))
+
+    def _shut_out(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod]) -> set[str]:
+        """Return the released pods, by UID, whose nodes are closed or tainted: plans see by themselves how long that lasts."""
+        admitted, shut = {pod.uid: pod.nodes for pod in waiting}, set()
+        for pod in _planned(gang, waiting):
+            node, admission = self.core.known.live.node(pod.node), admitted[pod.uid]
+            tainted = node is not None and not admission.tolerates(taint.plain for taint in node.taints)
+            if tainted or self.core.compiled.closes(pod.node, admission):
+                shut.add(pod.uid)
+        return shut
 
     def _closed(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod]) -> str:
         """Say why a released pod can't start on its node any more; "" where all can."""

@@ -105,6 +105,8 @@ class TrackedGang:
         Since when an evicted gang has no pods at all.
     released_at : float or None
         When its pods were released; None once all of them are bound.
+    ran_together : frozenset of str
+        Its pods, by UID, when all that were released last had their nodes.
     unexplained_since : float
         Since when released pods that had a known cause for not being bound have none; infinite while they have one.
     lacks_nodes_since : float or None
@@ -181,6 +183,7 @@ class TrackedGang:
     stranded_since: dict[str, float] = field(default_factory=dict)
     preparing_since: dict[str, float] = field(default_factory=dict, kw_only=True)
     last_pod: pods.Pod | None = field(default=None, kw_only=True)
+    ran_together: frozenset[str] = field(default=frozenset(), kw_only=True)
 
     @property
     def key(self) -> str:
@@ -383,6 +386,17 @@ class TrackedGang:
     def bound(self) -> None:
         """All released pods have their nodes, or those without are given up."""
         self.released_at = None
+
+    def runs(self) -> None:
+        """All released pods have their nodes: later ones join work that is under way."""
+        self.bound()
+        self.ran_together = frozenset(member.pod.uid for member in self.workload.members if member.pod.node)
+
+    @property
+    def under_way(self) -> bool:
+        """Return whether a pod with devices still runs from an earlier start."""
+        staying = (member.pod for member in self.workload.members if not (member.pod.gone or member.pod.deleting))
+        return any(pod.claims and pod.uid in self.ran_together for pod in staying)
 
     # What the machine decided.
 
