@@ -165,8 +165,8 @@ class Machine(machine_state.MachineState):
             case events.Ending(holder):
                 self.foreign.end(holder)
                 return False
-            case events.Vacated(holder):
-                return self.foreign.drop(self.snapshot, holder)
+            case events.Vacated(holder, also_gone):
+                return sum(self.foreign.drop(self.snapshot, each) for each in (holder, *also_gone)) > 0
             case events.NodeCordoned(node, entrance):
                 changed = self.entrances.get(node, ()) != entrance
                 self.entrances.pop(node, None)

@@ -199,9 +199,16 @@ class Ending:
 
 @dataclass(frozen=True, slots=True)
 class Vacated:
-    """A holder that is no gang of ours is gone."""
+    """A holder that is no gang of ours is gone.
+
+    Attributes
+    ----------
+    also_gone : tuple of str
+        More such holders: the queue is served once for all.
+    """
 
     holder: str
+    also_gone: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,7 +20,8 @@ class ForeignPod:
     Attributes
     ----------
     taken : Grant or None
-        What of `wanted` could be taken, None on a node that the fleet does not have.
+        What of `wanted` could be taken, None on a node that the fleet does not have. It may have the node's row
+        in an earlier fleet; `ForeignPods.taken` has the present one.
     taints : tuple of Taint
         The taints that close it, if no pod holds it.
     waits : int or None
@@ -53,6 +54,8 @@ class ForeignPods:
         Tainted partitions, with their MIG profiles.
     _tainted : set of str
         Holders that are taints.
+    _rows : dict of node to int
+        In the fleet of the last `move`.
     """
 
     short: set[str] = field(default_factory=set)
@@ -63,6 +66,7 @@ class ForeignPods:
     _yields: Counter[int] = field(default_factory=Counter)
     profiles: dict[str, str] = field(default_factory=dict)
     _tainted: set[str] = field(default_factory=set)
+    _rows: dict[str, int] = field(default_factory=dict)
 
     def __len__(self) -> int:
         return len(self._by_holder)
@@ -71,7 +75,7 @@ class ForeignPods:
         """Return holders of their own."""
         by_node = {node: dict(holders) for node, holders in self._by_node.items()}
         marks = set(self.short), dict(self._by_holder), by_node, set(self.ending), set(self.waiting)
-        return ForeignPods(*marks, self._yields.copy(), dict(self.profiles), set(self._tainted))
+        return ForeignPods(*marks, self._yields.copy(), dict(self.profiles), set(self._tainted), self._rows)
 
     @property
     def least(self) -> float:
@@ -149,11 +153,8 @@ class ForeignPods:
         places, or more so.
         """
         wanted = node_admission.Admission(tolerations=tuple(tolerations))
-        tolerated = (
-            holder
-            for holder, pod in (self._by_holder.items() if tolerations else ())
-            if pod.taints and wanted.tolerates(pod.taints)
-        )
+        tainted = self._tainted if tolerations else ()
+        tolerated = (holder for holder in tainted if wanted.tolerates(self._by_holder[holder].taints))
         return {*tolerated, *(holder for holder in self.waiting if (self._by_holder[holder].waits or 0) < priority)}
 
     def closed_gpus(self, tolerations: Sequence[node_admission.Toleration]) -> Iterator[tuple[str, int]]:
@@ -206,23 +207,22 @@ class ForeignPods:
 
         What they leave goes first to other holders that could not have all that they hold.
         """
-        leaving = [self._by_holder[holder] for holder in sorted(gone)]
-        grants = [*given_back, *(pod.taken for pod in leaving if pod.taken is not None)]
+        grants = [*given_back, *self._all_taken(sorted(gone))]
         if not grants:
             return snapshot
         room = snapshot.copy()
         bulk.release_all(room, grants)
         nodes = {snapshot.topology.nodes[grant.node].name for grant in grants} if self.short else set()
         for node in sorted(self.short & nodes):
-            staying = [self._by_holder[holder] for holder in self._in_turn(node) if holder not in gone]
-            bulk.release_all(room, [pod.taken for pod in staying if pod.taken is not None])
-            for pod in staying:
-                _take(room, replace(pod.wanted, node=room.topology.row[pod.node]))
+            staying = [holder for holder in self._in_turn(node) if holder not in gone]
+            bulk.release_all(room, list(self._all_taken(staying)))
+            for holder in staying:
+                _take(room, replace(self._by_holder[holder].wanted, node=room.topology.row[node]))
         return room
 
     def drop(self, snapshot: snapshots.Snapshot, holder: str) -> bool:
         """Forget a holder; return whether room may have appeared."""
-        pod = self._by_holder.pop(holder, None)
+        taken, pod = self.taken(holder), self._by_holder.pop(holder, None)
         self.ending.discard(holder)
         self.waiting.discard(holder)
         self.profiles.pop(holder, None)
@@ -230,18 +230,25 @@ class ForeignPods:
         if pod is None:
             return False
         self._count(pod.yields, -1)
-        if pod.taken is not None:
-            snapshot.release(pod.taken)
+        if taken is not None:
+            snapshot.release(taken)
         del self._by_node[pod.node][holder]
         if not self._by_node[pod.node]:
             del self._by_node[pod.node]
         self.settle(snapshot, pod.node)
-        return pod.taken is not None
+        return taken is not None
 
     def taken(self, holder: str) -> snapshots.Grant | None:
         """Return what a holder has on the snapshot now."""
         pod = self._by_holder.get(holder)
-        return None if pod is None else pod.taken
+        if pod is None or pod.taken is None:
+            return None
+        if (row := self._rows.get(pod.node, pod.taken.node)) != pod.taken.node:
+            pod = self._by_holder[holder] = replace(pod, taken=replace(pod.taken, node=row))
+        return pod.taken
+
+    def _all_taken(self, holders: Iterable[str]) -> Iterator[snapshots.Grant]:
+        return filter(None, map(self.taken, holders))
 
     def settle(self, snapshot: snapshots.Snapshot, node: str) -> None:
         """Something became free on a node: those who could not have all try again."""
@@ -252,10 +259,9 @@ class ForeignPods:
     def leave(self, snapshot: snapshots.Snapshot, node: str) -> None:
         """Give everything on a node back, to be taken again by `enter`."""
         for holder in self._by_node.get(node, ()):
-            pod = self._by_holder[holder]
-            if pod.taken is not None:
-                snapshot.release(pod.taken)
-                self._by_holder[holder] = replace(pod, taken=None)
+            if (taken := self.taken(holder)) is not None:
+                snapshot.release(taken)
+                self._by_holder[holder] = replace(self._by_holder[holder], taken=None)
 
     def enter(self, snapshot: snapshots.Snapshot, node: str) -> None:
         """Take what is held on a node, as far as it is free."""
@@ -265,15 +271,38 @@ class ForeignPods:
 
     def move(self, snapshot: snapshots.Snapshot) -> None:
         """Take everything on the snapshot of another fleet; nothing of it is taken there yet."""
-        self.short.clear()
-        for holder, pod in self._by_holder.items():
-            self._by_holder[holder] = replace(pod, taken=None)
+        short, self.short, self._rows = self.short, set(), dict(snapshot.topology.row)
         for node in self._by_node:
-            self.enter(snapshot, node)
+            holders = self._in_turn(node)
+            for holder in holders if node in short else self._take_together(snapshot, node, holders):
+                self._by_holder[holder] = replace(self._by_holder[holder], taken=None)
+                self._take(snapshot, holder)
+
+    def _take_together(self, snapshot: snapshots.Snapshot, node: str, holders: list[str]) -> list[str]:
+        """Take again what the holders without devices had on a node, if the order does not matter; return the others.
+
+        Most pods of a cluster are such. One by one they would take many seconds whenever a node comes or goes.
+        """
+        plain, others = [], []
+        for holder in holders:
+            had = self._by_holder[holder].taken
+            if had is None or node not in self._rows:
+                return holders
+            if not (had.mask or had.nic_mask or had.accelerators):
+                plain.append(had)
+            elif +_amounts(had):
+                return holders
+            else:
+                others.append(holder)
+        whole = _sum(self._rows[node], plain)
+        if not plain or _possible(snapshot, whole) != whole:
+            return holders
+        snapshot.hold(whole)
+        return others
 
     def grants(self) -> Iterator[snapshots.Grant]:
         """Yield what is taken."""
-        return (pod.taken for pod in self._by_holder.values() if pod.taken is not None)
+        return self._all_taken(self._by_holder)
 
     def _in_turn(self, node: str) -> list[str]:
         """Return the holders on a node: those that run as they came, then those that wait, the most important first."""
@@ -298,6 +327,20 @@ class ForeignPods:
 def _amounts(grant: snapshots.Grant) -> Counter[str]:
     """Return what a grant takes of its node beside devices."""
     return Counter({"cpu": grant.cpu_milli, "memory": grant.memory_mib, "pods": grant.pods, **dict(grant.resources)})
+
+
+def _sum(row: int, grants: Sequence[snapshots.Grant]) -> snapshots.Grant:
+    """Return grants without devices as one."""
+    resources = Counter[str]()
+    for name, amount in (each for grant in grants for each in grant.resources):
+        resources[name] += amount
+    return snapshots.Grant(
+        row,
+        cpu_milli=sum(grant.cpu_milli for grant in grants),
+        memory_mib=sum(grant.memory_mib for grant in grants),
+        pods=sum(grant.pods for grant in grants),
+        resources=tuple(resources.items()),
+    )
 
 
 def _take(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshots.Grant:

@@ -63,6 +63,7 @@ ADDED: dict[type, tuple[str, ...]] = {
     events.GangSubmitted: ("waited_s", "queued_us", "lasts_s", "instead_of"),
     events.NodeCordoned: ("entrance",),
     events.Occupied: ("device_taints", "waits", "yields", "profile"),
+    events.Vacated: ("also_gone",),
     queue_config.QueueConfig: ("patience_s", "least_bandwidth", "shrink", "awaits_pods"),
 }
 """By class; each has a default, and no other class has a field of that name whose default means something."""

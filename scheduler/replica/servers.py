@@ -56,7 +56,7 @@ class Served:
         known = self.known()
         if known is None:
             raise explain_routes.NotSynced("this replica is not synced with the API server yet")
-        yield from dict.fromkeys(identity.namespace for identity in known.gangs.identities())
+        yield from dict.fromkeys(identity.namespace for identity in known.gangs.heeded())
         yield from (name for _, name in known.store["namespaces"])
 
 

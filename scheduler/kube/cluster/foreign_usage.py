@@ -97,6 +97,11 @@ class ForeignUsage:
         if self.coming and self.coming.pop(stand_in := _stand_in(node, pod), None) is not None:
             yield from self._gone(stand_in)
 
+    def ended(self, uids: Iterable[str]) -> Iterator[events.Event]:
+        """Yield one event for all of some pods that held anything."""
+        if gone := [event.holder for uid in uids for event in self._gone(f"pod/{uid}")]:
+            yield events.Vacated(gone[0], tuple(gone[1:]))
+
     def expect(self, node: str, like: pods.Pod, until: float) -> Iterator[events.Event]:
         """Yield that room is left on a node for a pod that a DaemonSet is about to make.
 
@@ -271,7 +276,7 @@ class ForeignUsage:
             self._by_kind.setdefault(_kind(holder), {})[holder] = None
             yield there
 
-    def _gone(self, holder: str) -> Iterator[events.Event]:
+    def _gone(self, holder: str) -> Iterator[events.Vacated]:
         if self.reported.pop(holder, None) is not None:
             self._by_kind[_kind(holder)].pop(holder)
             called = self._called(holder)

@@ -79,6 +79,7 @@ class GangIndex:
     _named: dict[tuple[str, str], set[str]] = field(default_factory=lambda: defaultdict(set))
     _users: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _granted: dict[mirror.Key, set[tuple[str, int]]] = field(default_factory=lambda: defaultdict(set))
+    _heeded: dict[str, observed_gangs.Identity] = field(default_factory=dict)  # `_known` without bystanders
 
     def change(self, change: mirror.Change) -> None:
         """Take note of a change of any kind."""
@@ -90,10 +91,10 @@ class GangIndex:
             case "templates":
                 self._mark(self._of_template(*change.key))
             case "namespaces" if change.before != change.after:
-                self._mark(key for key, identity in self._known.items() if identity.namespace == change.key[1])
+                self._mark(key for key, identity in self._heeded.items() if identity.namespace == change.key[1])
                 self.mark_sensitive()  # terms of pods elsewhere may select it by its labels
             case "inferencepools" if _policy(change.before) != _policy(change.after):
-                self._mark(key for key, identity in self._known.items() if identity.namespace == change.key[0])
+                self._mark(key for key, identity in self._heeded.items() if identity.namespace == change.key[0])
             case kueue.WORKLOADS:
                 self._workload(change)
             case "podgroups":
@@ -123,7 +124,7 @@ class GangIndex:
         """Take note of a Workload of Kueue. An elastic job has one for each size, and its pods may name an old one."""
         (namespace, name), before, after = change.key, change.before, change.after
         if before and _concerns_pods(before, after):
-            self._mark(key for key, identity in self._known.items() if identity.namespace == namespace)
+            self._mark(key for key, identity in self._heeded.items() if identity.namespace == namespace)
         had, has = _elastic_pods(before), _elastic_pods(after)
         if had:
             _discard(self._granted, (namespace, before.owner.uid), (name, had))
@@ -165,13 +166,17 @@ class GangIndex:
         """Return all gangs that have pods, by name."""
         return [identity for _, identity in sorted(self._known.items())]
 
+    def heeded(self) -> list[observed_gangs.Identity]:
+        """Return the same without the lone pods that ask nothing of Muster; most pods of a cluster are such."""
+        return [identity for _, identity in sorted(self._heeded.items())]
+
     def mark(self, gang: str) -> None:
         """Have a gang looked at again."""
         self._mark((gang,))
 
     def mark_all(self) -> None:
         """Have every gang looked at again."""
-        self._mark(list(self._known))
+        self._mark(list(self._heeded))
 
     def mark_sensitive(self) -> None:
         """Have the gangs looked at again whose places depend on other pods, or on volumes."""
@@ -185,7 +190,7 @@ class GangIndex:
         new_kinds : bool
             Otherwise only the gangs `by_node` are.
         """
-        gangs = list(self._known) if new_kinds else sorted(self.by_node)
+        gangs = list(self._heeded) if new_kinds else sorted(self.by_node)
         self._mark(gang for gang in gangs if any(not pod.node for pod in self._members.get(gang, {}).values()))
 
     def for_question(self) -> "GangIndex":
@@ -241,7 +246,7 @@ class GangIndex:
 
     def _ending_in(self, namespace: str) -> list[str]:
         """Return the gangs of a namespace of which a pod is being deleted."""
-        there = (key for key, identity in self._known.items() if identity.namespace == namespace)
+        there = (key for key, identity in self._heeded.items() if identity.namespace == namespace)
         return [key for key in there if any(pod.deleting for pod in self._members.get(key, {}).values())]
 
     def _mark(self, gangs: Iterator[str] | list[str] | tuple[str, ...] | set[str]) -> None:
@@ -288,6 +293,7 @@ class GangIndex:
                 self._users[key[0], ref.claim].add(key)
         if new.kind == "Pod" and _is_bystander(after) and (before is None or (old == new and _is_bystander(before))):
             return
+        self._heeded[new.key] = new
         runs = bool(after.node) and not (after.finished or after.deleting)
         cools = names.VOLCANO_COOLDOWN in after.labels or names.VOLCANO_COOLDOWN in after.annotations  # from its start
         if old != new or not _alike(before, after, "version", *(pods.PROGRESS if runs and not cools else ())):
@@ -341,10 +347,13 @@ class GangIndex:
 
     def _of_template(self, namespace: str, template: str) -> set[str]:
         """Return the gangs with a pod whose claim is made from a template."""
+        there = (key for key, identity in self._heeded.items() if identity.namespace == namespace)
         return {
-            identity.key
-            for key, identity in self._identity.items()
-            if key[0] == namespace and any(ref.template == template for ref in self._members[identity.key][key].claims)
+            key
+            for key in there
+            for pod in self._members[key].values()
+            for ref in pod.claims
+            if ref.template == template
         }
 
     def _beside(self, namespace: str, pod: pods.Pod | None) -> None:
@@ -360,6 +369,7 @@ class GangIndex:
         if not self._members.get(gang.key):
             self._members.pop(gang.key, None)
             self._known.pop(gang.key, None)
+            self._heeded.pop(gang.key, None)
             self.sensitive.discard(gang.key)
             self.by_node.discard(gang.key)
             self.starting.pop(gang.key, None)

@@ -176,7 +176,7 @@ class Explain:
             yield from self.loop.tracked.values()
             yield from self.loop.declined()
             return
-        for identity in self._known.gangs.identities():
+        for identity in self._known.gangs.heeded():
             yield from self._recognised(identity)
 
     def listed(self) -> Iterator[tracked_gangs.TrackedGang]:
@@ -185,7 +185,7 @@ class Explain:
 
     def namespaces(self) -> set[str]:
         """Return the namespaces of all gangs that run, wait, or have ended lately."""
-        here = {identity.namespace for identity in self._known.gangs.identities()}
+        here = {identity.namespace for identity in self._known.gangs.heeded()}
         return here | {key.partition("/")[0] for key in self.past.gangs()}
 
     def tenants(self) -> set[str] | None:

@@ -153,6 +153,19 @@ class ControlLoop:
         runs : tuple of KnownRuns
             How long gangs ran under earlier leaders.
         """
+        for _ in self._beginning(runs):
+            pass
+
+    async def begin_in_steps(self, runs: tuple[run_times.KnownRuns, ...] = ()) -> None:
+        """Do as `begin`, and let other tasks run meanwhile: a kubelet ends a scheduler that answers no probe."""
+        try:
+            for _ in self._beginning(runs):
+                await asyncio.sleep(0)
+        except asyncio.CancelledError:
+            await self._close()
+            raise
+
+    def _beginning(self, runs: tuple[run_times.KnownRuns, ...]) -> Iterator[None]:
         self._assemble()
         self.known.with_quota = frozenset(self.machine.ledger.quotas)
         now = self._aged_at = self.clock()
@@ -161,6 +174,7 @@ class ControlLoop:
         self._usage.begin(now)
         if self.leads:
             self._gangs.adopt_running(now)
+        yield from self._usage.count_crowd(now)
         self._usage.update_foreign_usage(now)
         self._usage.update_taints(now)
         awaited_followers.restore(self.core, now)
@@ -172,9 +186,12 @@ class ControlLoop:
                 await self._sleep()
                 self.turn()
         finally:
-            await self.executor.close()
-            if isinstance(self.journal, journals.Journal):
-                self.journal.close()
+            await self._close()
+
+    async def _close(self) -> None:
+        await self.executor.close()
+        if isinstance(self.journal, journals.Journal):
+            self.journal.close()
 
     def turn(self) -> None:
         """Send the machine everything that changed."""

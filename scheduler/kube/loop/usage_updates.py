@@ -2,7 +2,7 @@
 
 import math
 from collections import Counter
-from collections.abc import Collection, Container, Iterable
+from collections.abc import Collection, Container, Iterable, Iterator
 from dataclasses import dataclass, field
 
 from scheduler.gang import events
@@ -21,6 +21,9 @@ SETTLE_S = 5.0
 
 SETTLE_MOST_S = 30.0
 """... or the first has waited so long: a gang that starts on the first few keeps their bandwidth for life."""
+
+CROWD = 1000
+"""So many pods are counted in one step at the start; that takes a tenth of a second or two."""
 
 
 @dataclass(slots=True, eq=False)
@@ -118,7 +121,21 @@ class UsageUpdates:
 
         The changes of a turn span seconds where the mirror has put them off: one pod may have the room that another has left.
         """
-        for uid, pod in list(self.known.moved_pods.items()):
+        self._report_bound(list(self.known.moved_pods), now)
+
+    def count_crowd(self, now: float) -> Iterator[None]:
+        """Do as `update_bound_pods` where there are many pods, in steps between which the cluster may change."""
+        uids = list(self.known.moved_pods)
+        if len(uids) <= CROWD:
+            return
+        for first in range(0, len(uids), CROWD):
+            yield
+            self._report_bound(uids[first : first + CROWD], now)
+        self.update_fleet(now)
+
+    def _report_bound(self, uids: Iterable[str], now: float) -> None:
+        for uid in uids:
+            pod = self.known.moved_pods[uid]
             if pod.node and not (pod.claims or pod.finished or self._is_ours(uid, pod)):
                 self._report(pod, False, now)
 
@@ -143,8 +160,7 @@ class UsageUpdates:
         self._update_ending(moved, now)  # before a gang asks for what these pods leave
         mounted, self.known.mounted.moved = self.known.mounted.moved, set()
         self._update_volumes(mounted, now)  # before a pod gives back what is still attached
-        for uid, pod in moved.items():
-            self._report(pod, self._is_ours(uid, pod), now)
+        self._report_moved(moved, now)
         for uid, claim in claims.items():
             there = self.known.claim(claim.namespace, claim.name)
             ours = uid in planned or there is None or there.uid != uid
@@ -162,6 +178,17 @@ class UsageUpdates:
             self.core.decide(event, now)
         self.next_due = min((self.next_due, *self.foreign.coming.values()))
         self._update_overdue(now)
+
+    def _report_moved(self, moved: dict[str, pods.Pod], now: float) -> None:
+        """Report pods. Those without claims that have ended are one event: each would have the queue served."""
+        ended = []
+        for uid, pod in moved.items():
+            if not pod.claims and (pod.finished or uid not in self.known.by_uid):
+                ended.append(uid)
+            else:
+                self._report(pod, self._is_ours(uid, pod), now)
+        for event in self.foreign.ended(ended):
+            self.core.decide(event, now)
 
     def _update_volumes(self, changed: Iterable[str], now: float) -> None:
         """Report the volumes that some nodes have attached beyond those that the machine counts with their pods."""
