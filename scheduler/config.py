@@ -107,7 +107,7 @@ class Config(pydantic.BaseModel):
         "", description="URL of Prometheus, from which the console has the memory use of GPUs; not shown where empty."
     )
     sync_s: Annotated[float, pydantic.Field(gt=0, le=3600)] = pydantic.Field(
-        120.0, description="Seconds within which everything has to be listed at the start."
+        120.0, description="Seconds after which the start fails if a list is refused or does not advance."
     )
     log_level: Literal["debug", "info", "warning", "error"] = pydantic.Field("info", description="Least level logged.")
 

@@ -21,6 +21,7 @@ from scheduler.model import nodes
 
 GROUP = "/apis/resource.k8s.io/v1"
 GET_S = 10.0  # of the kubelet's 45 s for a whole call
+LIST_S = 120.0  # for all claims of a large cluster; the API can't select those of a node
 WRITERS = 4  # of the status of claims: one that is not answered holds up no more than its part
 PAUSE_S = 2.0  # after a first failure; it doubles with each further one
 MAX_PAUSE_S = 120.0
@@ -34,7 +35,7 @@ def path(reference: allocated_claims.Reference) -> str:
     return f"{GROUP}/namespaces/{reference.namespace}/resourceclaims/{reference.name}"
 
 
-async def asked(what: str, request: Awaitable[Any]) -> Any:
+async def asked(what: str, request: Awaitable[Any], limit_s: float | None = None) -> Any:
     """Return an answer of the API server; every reason for no answer is one kind of error.
 
     Raises
@@ -43,36 +44,40 @@ async def asked(what: str, request: Awaitable[Any]) -> Any:
         The object does not exist.
     UnreachableError
     """
+    limit_s = limit_s or GET_S
     try:
-        async with asyncio.timeout(GET_S):
+        async with asyncio.timeout(limit_s):
             return await request
     except errors.ApiError as error:
         if error.missing:
             raise allocated_claims.ClaimError(f"{what}: the API server has no such object") from error
         raise claim_owner.UnreachableError(f"{what}: {error}") from error
     except TimeoutError as error:
-        raise claim_owner.UnreachableError(f"{what}: the API server did not answer within {GET_S:.0f} s") from error
+        raise claim_owner.UnreachableError(f"{what}: the API server did not answer within {limit_s:.0f} s") from error
     except (aiohttp.ClientError, OSError) as error:
         raise claim_owner.UnreachableError(f"{what}: the API server cannot be reached: {error}") from error
 
 
 class ApiClaims:
-    """Reads claims; a `claim_owner.Claims`."""
+    """Reads claims; a `claim_owner.Claims`. Given a `pool`, it lists only claims with a device of that."""
 
-    def __init__(self, api: client.Client) -> None:
-        self._api = api
+    def __init__(self, api: client.Client, pool: str = "") -> None:
+        self._api, self._pool = api, pool
 
     async def get(self, reference: allocated_claims.Reference) -> JsonObject:
         claim: JsonObject = await asked(str(reference), self._api.get(path(reference)))
         return claim
 
     async def allocated(self) -> list[JsonObject]:
-        items, _ = await asked("list of claims", self._api.list(f"{GROUP}/resourceclaims"))
-        return [
-            obj
-            for obj in items
-            if (obj.get("status") or {}).get("allocation") and (obj.get("status") or {}).get("reservedFor")
-        ]
+        items, _ = await asked("list of claims", self._api.projected(f"{GROUP}/resourceclaims", self._in_use), LIST_S)
+        return list(items)
+
+    def _in_use(self, claim: JsonObject) -> JsonObject | None:
+        status = claim.get("status") or {}
+        if not (status.get("allocation") and status.get("reservedFor")):
+            return None
+        rows = (status["allocation"].get("devices") or {}).get("results") or ()
+        return claim if not self._pool or any(row.get("pool") == self._pool for row in rows) else None
 
     async def of_pod(self, namespace: str, pod: str) -> frozenset[str]:
         path = f"/api/v1/namespaces/{namespace}/pods/{pod}"

@@ -65,7 +65,10 @@ class Burst:
         self._timer, self._count = None, 0
 
     def _end(self) -> None:
+        goes_on = self._count > 2 * AT_ONCE
         self.close()
+        if goes_on:  # the cluster is not quiet, and an event that is taken alone costs a turn of the control loop
+            self._timer, self._count = asyncio.get_running_loop().call_later(PERIOD_S, self._end), AT_ONCE
         self.take_all()
 
 

@@ -12,14 +12,16 @@ import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Self, TypeVar
 
 import aiohttp
+import msgspec
 import orjson
 
 from scheduler.apiserver import access, credentials, errors
 
 PAGE = 500  # objects for each page of a list, as kubectl and client-go ask
+AT_ONCE = 100  # objects of a page that are decoded before other tasks run
 JSON = "application/json"
 MERGE = "application/merge-patch+json"
 JSON_PATCH = "application/json-patch+json"
@@ -28,6 +30,18 @@ APPLY = "application/apply-patch+yaml"
 
 Observe = Callable[[str, str, int, float], None]
 """Called with each request when it has ended: method, path, HTTP status (0 where there was no answer), seconds."""
+
+Projected = TypeVar("Projected")
+
+
+class _Page(msgspec.Struct):
+    """A page of a list; its objects are not decoded yet."""
+
+    metadata: dict[str, Any]
+    items: list[msgspec.Raw] | None = None
+
+
+_read_page = msgspec.json.Decoder(_Page).decode
 
 
 class Client:
@@ -194,20 +208,32 @@ class Client:
         while True:
             body = await self.request("GET", path, params=more)
             yield body
-            token = orjson.loads(body)["metadata"].get("continue")
+            token = _read_page(body).metadata.get("continue")
             if not token:
                 return
             more["continue"] = token
 
+    async def projected(
+        self, path: str, project: Callable[[dict[str, Any]], Projected | None], **params: str
+    ) -> tuple[list[Projected], str]:
+        """Return what a function makes of each object of a collection, unless that is None, and the resource version.
+
+        One object is decoded at a time: the pods of a large cluster would take gigabytes together.
+        """
+        kept, version = [], ""
+        async for body in self.pages(path, **params):
+            page = _read_page(body)
+            version = page.metadata.get("resourceVersion", "")
+            for count, item in enumerate(page.items or (), 1):
+                if (projection := project(orjson.loads(memoryview(item)))) is not None:
+                    kept.append(projection)
+                if count % AT_ONCE == 0:
+                    await asyncio.sleep(0)
+        return kept, version
+
     async def list(self, path: str, **params: str) -> tuple[list[dict[str, Any]], str]:
         """Return all objects of a collection, and the resource version from which to watch on."""
-        items: list[dict[str, Any]] = []
-        version = ""
-        async for body in self.pages(path, **params):
-            page = orjson.loads(body)
-            items += page.get("items") or []
-            version = page["metadata"].get("resourceVersion", "")
-        return items, version
+        return await self.projected(path, lambda item: item, **params)
 
     async def create(self, path: str, obj: Mapping[str, Any], **params: str) -> Any:
         return orjson.loads(await self.request("POST", path, orjson.dumps(obj), params=params))

@@ -37,9 +37,9 @@ BACKLOG = 64 << 10  # bytes; where so many came at once, more may wait behind ai
 
 @dataclass(frozen=True, slots=True)
 class Listed:
-    """All objects there are; replaces everything before."""
+    """All objects there are, or what `follow` was to make of them; replaces everything before."""
 
-    items: list[dict[str, Any]]
+    items: list[Any]
     version: str
 
 
@@ -107,6 +107,7 @@ async def follow(
     stall_s: float = STALL_S,
     gather_s: float = 0.0,
     skimmed: type | None = None,
+    project: Callable[[dict[str, Any]], object] | None = None,
     **params: str,
 ) -> AsyncIterator[Event]:
     """Yield a list, then its changes, for as long as the kind is served; a list of one that is not raises `ApiError` 404.
@@ -117,6 +118,8 @@ async def follow(
         While the watch is `BUSY`, its events gather for so long: taken together they cost less than one by one.
     skimmed : TypedDict, optional
         The fields that the `item` of a change has, among them ``metadata.resourceVersion``; None for all.
+    project : callable, optional
+        Returns what a `Listed` has in place of an object. It is also called for lists that break off.
 
     Notes
     -----
@@ -141,8 +144,9 @@ async def follow(
                 version, restores = "", api.restores
             expected = False
             if not version:
-                items, version = await api.list(path, **params)
+                items, version = await (api.projected(path, project, **params) if project else api.list(path, **params))
                 yield Listed(items, version)
+                del items  # they would stay for as long as the watch lasts
             async with contextlib.aclosing(_changes(api, path, version, lines, read, params)) as changes:
                 async for reached, event in changes:
                     if api.restores != restores:

@@ -1,9 +1,10 @@
 """What the API server says now, kind by kind, kept by watches and projected to what is needed of it."""
 
 import asyncio
+import contextlib
 import functools
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -75,6 +76,11 @@ class Change:
     after: Any
 
 
+@dataclass(frozen=True, slots=True)
+class _Unreadable:
+    problem: str
+
+
 @dataclass(slots=True, eq=False)
 class Mirror:
     """All watched objects.
@@ -117,6 +123,7 @@ class Mirror:
     _versions: served_versions.ServedVersions = field(init=False)
     _burst: bursts.Burst = field(default_factory=bursts.Burst)
     _newcomers: bursts.Newcomers = field(default_factory=bursts.Newcomers)
+    _advancing: set[str] = field(default_factory=set, init=False)
 
     def __post_init__(self) -> None:
         self._versions = served_versions.ServedVersions(self.api, self.versions_s)
@@ -130,20 +137,26 @@ class Mirror:
         return self._all.is_set()
 
     async def wait_synced(self, timeout_s: float) -> None:
-        """Wait for the first lists.
+        """Wait for the first lists: for `timeout_s`, and as long again whenever all that are late have advanced.
 
         Raises
         ------
         TimeoutError
             Names the kinds that are missing, and why.
         """
-        try:
-            async with asyncio.timeout(timeout_s):
-                await self._all.wait()
-        except TimeoutError:
+        waited_s = 0.0
+        while not self.synced:
+            self._advancing.clear()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(timeout_s):
+                    await self._all.wait()
+            waited_s += timeout_s
             late = sorted({kind.name for kind in self.kinds} - self._synced)
-            why = "; ".join(f"{name}: {self.trouble.get(name, 'no answer yet')}" for name in late)
-            raise TimeoutError(f"not listed after {timeout_s:g} s: {why}") from None
+            if stuck := [name for name in late if name in self.trouble or name not in self._advancing]:
+                why = "; ".join(f"{name}: {self.trouble.get(name, 'no answer yet')}" for name in stuck)
+                raise TimeoutError(f"not listed after {waited_s:g} s: {why}")
+            if late:
+                log.info("still listing", kinds=late)
 
     def catch_up(self) -> None:
         """Take the changes that wait: whoever decides has to know all that the server has sent, but idle objects."""
@@ -183,7 +196,7 @@ class Mirror:
                 self.trouble[kind.name] = f"the server has no {kind.paths[0]}"
             else:
                 if running.time() >= since + self.absent_s:
-                    self._replace(kind, [])
+                    self._replace(kind, {})
                 self._note_synced(kind)
             await self._versions.wait(self.absent_s)
 
@@ -196,8 +209,10 @@ class Mirror:
         """Watch in the first version that is served, until it is served no more; return False where none is."""
         only: dict[str, Any] = {"labelSelector": kind.label} if kind.label else {}
         for path in kind.paths:
+            project = functools.partial(self._read_listed, kind, _version(path))
+            events = watch.follow(self.api, path, gather_s=GATHER_S, skimmed=kind.skimmed, project=project, **only)
             try:
-                async for event in watch.follow(self.api, path, gather_s=GATHER_S, skimmed=kind.skimmed, **only):
+                async for event in events:
                     if kind.spare and isinstance(event, watch.Interrupted) and kind.name not in self.served:
                         self._refused(kind, event.cause)
                         return False
@@ -205,6 +220,8 @@ class Mirror:
                     if not isinstance(event, watch.Interrupted) and kind.name not in self.served:
                         self.served[kind.name] = path
                         self.serving(kind.name)
+                    if isinstance(event, watch.Listed) and kind.name not in self._synced:
+                        await self._fill(kind, event.items)
                     self._note(kind, event)
             except errors.ApiError as error:
                 if not error.missing:
@@ -215,17 +232,23 @@ class Mirror:
                 return True
         return False
 
+    async def _fill(self, kind: Kind, listed: Iterable[tuple[Key, Any]]) -> None:
+        """Take the first list of a kind in steps. Nobody decides yet, and probes have to be answered."""
+        for count, (key, after) in enumerate(listed, 1):
+            if not isinstance(after, _Unreadable):
+                self._keep(kind, key, after)
+            self._advancing.add(kind.name)
+            if count % client.AT_ONCE == 0:
+                await asyncio.sleep(0)
+
     def _note(self, kind: Kind, event: watch.Event) -> None:
         self.heard(kind.name, event)
         match event:
             case watch.Listed(items):
-                version = _version(self.served[kind.name])
-                for item in items:  # a list says it once, an event of each object
-                    item.setdefault("apiVersion", version)
-                self._replace(kind, items)
+                self._replace(kind, dict(items))
                 self._note_synced(kind)
             case watch.Changed(item):
-                self._take(kind, item, functools.partial(self._put, kind, _key(item), event), event.new)
+                self._take(kind, item, lambda: self._put(kind, _key(item), _read(kind, event)), event.new)
             case watch.Deleted(item):
                 self._take(kind, item, functools.partial(self._miss, kind, _key(item)))
             case watch.Interrupted(cause, wait_s):
@@ -258,24 +281,28 @@ class Mirror:
             log.warning("plans are made without a kind", kind=kind.name, cause=cause)
         self.trouble[kind.name] = cause
 
-    def _replace(self, kind: Kind, items: list[dict[str, Any]]) -> None:
+    def _read_listed(self, kind: Kind, version: str, item: dict[str, Any]) -> tuple[Key, Any]:
+        """Project an object of a list. One that is known as it is takes no memory a second time."""
+        item.setdefault("apiVersion", version)  # a list says it once, an event of each object
+        self._advancing.add(kind.name)
+        key = _key(item)
+        before, after = self[kind.name].get(key), _read(kind, watch.Changed(item))
+        return key, before if before == after else after
+
+    def _replace(self, kind: Kind, present: Mapping[Key, Any]) -> None:
         """Take a whole list: what is not in it is gone."""
         if kind.name in self.served or self[kind.name]:  # what waits is older than the list
             self.catch_up()
             self._newcomers.take_all()
-        present = {_key(item): item for item in items}
         for key in [key for key in self[kind.name] if key not in present]:
             self._miss(kind, key)
-        for key, item in present.items():
-            self._put(kind, key, watch.Changed(item))
+        for key, after in present.items():
+            self._put(kind, key, after)
 
-    def _put(self, kind: Kind, key: Key, change: watch.Changed) -> None:
-        try:
-            after = kind.read(change.whole())
-        except (ValueError, KeyError, TypeError, AttributeError) as error:
-            problem = f"{type(error).__name__}: {error}"
-            log.error("object left out", kind=kind.name, object="/".join(key).lstrip("/"), problem=problem)
-            self.unreadable[kind.name, key] = problem
+    def _put(self, kind: Kind, key: Key, after: Any) -> None:
+        if isinstance(after, _Unreadable):
+            log.error("object left out", kind=kind.name, object="/".join(key).lstrip("/"), problem=after.problem)
+            self.unreadable[kind.name, key] = after.problem
             self._drop(kind, key, keep_problem=True)
             return
         self.unreadable.pop((kind.name, key), None)
@@ -286,7 +313,7 @@ class Mirror:
     def _keep(self, kind: Kind, key: Key, after: Any) -> None:
         store = self._stores.setdefault(kind.name, {})
         before = store.get(key)
-        if before != after:
+        if before is not after and before != after:
             store[key] = after
             self.listener(Change(kind.name, key, before, after))
 
@@ -322,6 +349,13 @@ def raw(item: dict[str, Any]) -> dict[str, Any]:
     """Keep an object as it is, less its field managers."""
     item.get("metadata", {}).pop("managedFields", None)
     return item
+
+
+def _read(kind: Kind, change: watch.Changed) -> Any:
+    try:
+        return kind.read(change.whole())
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        return _Unreadable(f"{type(error).__name__}: {error}")
 
 
 def _version(path: str) -> str:

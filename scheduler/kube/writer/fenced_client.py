@@ -132,6 +132,10 @@ class FencedClient:
         items, _ = await self._ask(lambda: self.api.list(path, **params))
         return list(items)
 
+    async def projected(self, path: str, project: Callable[[dict[str, Any]], Any]) -> list[Any]:
+        items, _ = await self._ask(lambda: self.api.projected(path, project))
+        return list(items)
+
     async def create(self, path: str, item: Mapping[str, Any]) -> Any:
         return await self._write(lambda: self.api.create(path, item))
 

@@ -114,20 +114,42 @@ class KnownPlan:
         return [claim for claim in claimed if claim.uid not in self.claims or self.claims[claim.uid].rows != claim.rows]
 
 
+Pods = dict[str, pods.Pod]
+Claims = dict[str, claims.Claim]
+"""Both by UID."""
+
+
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """Pods, claims and classes as the API has them."""
+    """Pods, claims and classes as the API has them; `read` gives pods and claims only in their projected form."""
 
     pods: list[JsonDict]
     claims: list[JsonDict]
     classes: list[JsonDict]
+    read_pods: Pods = dataclasses.field(default_factory=dict)
+    read_claims: Claims = dataclasses.field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self.read_pods.update((pod.uid, pod) for pod in map(pods.read, self.pods))
+        self.read_claims.update((claim.uid, claim) for claim in map(claims.read, self.claims))
+
+    @classmethod
+    async def read(cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan]) -> "Cluster":
+        """List the pods of some plans, and all claims and classes."""
+        of_pods, of_claims, of_classes = LISTS
+        uids = {pod.uid for plan in recorded for pod in plan.pods}
+
+        def planned(item: JsonDict) -> pods.Pod | None:
+            return pods.read(item) if item["metadata"]["uid"] in uids else None
+
+        read_pods = {pod.uid: pod for pod in await api.projected(of_pods, planned)} if uids else {}
+        read_claims = {claim.uid: claim for claim in await api.projected(of_claims, _readable_claim)}
+        return cls([], [], await api.listed(of_classes), read_pods, read_claims)
 
     def compare(self, plan: plans.Plan) -> KnownPlan:
         """Return a plan beside what there is of it."""
-        uids = {pod.uid for pod in plan.pods}
-        own = {claim.uid for pod in plan.pods for claim in pod.claims}
-        read = [pods.read(item) for item in self.pods if item["metadata"]["uid"] in uids]
-        have = (claims.read(item) for item in self.claims if item["metadata"]["uid"] in own)
+        read = [self.read_pods[pod.uid] for pod in plan.pods if pod.uid in self.read_pods]
+        have = filter(None, (self.read_claims.get(claim.uid) for pod in plan.pods for claim in pod.claims))
         return KnownPlan(
             plan,
             {pod.uid: pod for pod in read if not pod.deleting and not pod.finished},
@@ -139,12 +161,20 @@ class Cluster:
         """Return the claims outside a plan that have devices of it, by namespace and name; shares don't count."""
         own = {claim.uid for pod in plan.pods for claim in pod.claims}
         wanted = {_device(row) for pod in plan.pods for claim in pod.claims for row in claim.rows if not row.share_id}
-        others = (claims.read(item) for item in self.claims if item["metadata"]["uid"] not in own)
+        others = (claim for uid, claim in self.read_claims.items() if uid not in own)
         return sorted(claim.key for claim in others if any(_device(row) in wanted for row in claim.rows or ()))
 
     def device_class(self, name: str) -> JsonDict | None:
         """Return a DeviceClass."""
         return next((item for item in self.classes if item["metadata"]["name"] == name), None)
+
+
+def _readable_claim(item: JsonDict) -> claims.Claim | None:
+    """Project a claim; the mirror reports those that can't be read."""
+    try:
+        return claims.read(item)
+    except (ValueError, KeyError, TypeError, AttributeError):
+        return None
 
 
 async def recover(writer: plan_writer.PlanWriter) -> int:
@@ -153,8 +183,8 @@ async def recover(writer: plan_writer.PlanWriter) -> int:
     writer.records.inherited = gang_placement.read_queued(item for item, _ in recorded)
     expected = (item["metadata"] for item, _ in recorded if (item.get("status") or {}).get("starts"))
     writer.records.forecast = {f"{metadata['namespace']}/{metadata['name']}" for metadata in expected}
-    there = Cluster(*[await writer.fenced.listed(path) for path in LISTS])
-    await _touch_begun(writer.fenced, there.claims)
+    there = await Cluster.read(writer.fenced, [plan for _, plan in recorded if plan is not None])
+    await _touch_begun(writer.fenced, there.read_claims)
     planned = [(item, there.compare(plan)) for item, plan in recorded if plan is not None]
     unfinished = [known for _, known in planned if not known.finished]
     published = await _published(writer.fenced, unfinished)
@@ -231,11 +261,9 @@ async def _records(api: fenced_client.FencedClient) -> list[JsonDict]:
         raise
 
 
-async def _touch_begun(api: fenced_client.FencedClient, listed: list[JsonDict]) -> None:
+async def _touch_begun(api: fenced_client.FencedClient, listed: Claims) -> None:
     """Change every claim of a lone pod that was begun and has no devices: its allocation may still be on its way."""
-    stamped = [
-        claims.read(item) for item in listed if fenced_client.TERM in (item["metadata"].get("annotations") or {})
-    ]
+    stamped = (claim for claim in listed.values() if fenced_client.TERM in (claim.annotations or {}))
     begun = [claim for claim in stamped if claim.rows is None and not claim.deleting]
     await api.all(
         _stamp(api, paths.of(paths.RESOURCE, "resourceclaims", claim.namespace, claim.name), claim) for claim in begun

@@ -6,6 +6,7 @@ seconds, and the only work beside what is measured is the measuring.
 
 import asyncio
 import contextlib
+import itertools
 from collections.abc import AsyncIterator, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NoReturn
@@ -36,10 +37,15 @@ class Table(client.Client):
         super().__init__(access.Access("http://still.invalid"))
         self.items = items
 
-    async def list(self, path: str, **params: str) -> tuple[list[JsonDict], str]:
+    async def pages(self, path: str, **params: str) -> AsyncIterator[bytes]:
         if path not in self.items:
             raise errors.ApiError(404, "NotFound", f"there is no {path}")
-        return self.items[path], "1"
+        items, more = iter(self.items[path]), True
+        while more:
+            page = list(itertools.islice(items, client.PAGE))
+            more = len(page) == client.PAGE
+            yield orjson.dumps({"metadata": {"resourceVersion": "1"}, "items": page})
+            await asyncio.sleep(0)
 
     async def open(self, *_: Any, **__: Any) -> NoReturn:
         await asyncio.Event().wait()

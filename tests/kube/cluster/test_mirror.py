@@ -177,15 +177,15 @@ async def test_a_kind_whose_version_changes_is_followed_in_the_new_one_and_dropp
 async def test_a_kind_that_was_never_there_is_not_missed_after_the_server_was_away(
     api: client.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    original, asked = client.Client.list, []
+    original, asked = client.Client.projected, []
 
-    async def fail_once(self: client.Client, path: str, **params: str) -> Any:
+    async def fail_once(self: client.Client, path: str, project: Any, **params: str) -> Any:
         asked.append(path)
         if len(asked) == 1:
             raise ConnectionRefusedError
-        return await original(self, path, **params)
+        return await original(self, path, project, **params)
 
-    monkeypatch.setattr(client.Client, "list", fail_once)
+    monkeypatch.setattr(client.Client, "projected", fail_once)
     monkeypatch.setattr(served_versions.ServedVersions, "may_have", lambda *_: True)
     kind = mirror.Kind("ghosts", (paths.of("test.dev/v1", "ghosts"),), mirror.raw)
     with testing.capture_logs() as said:
@@ -206,14 +206,14 @@ async def test_a_kind_that_may_not_be_listed_holds_nobody_up_if_plans_only_get_b
     api: client.Client, monkeypatch: pytest.MonkeyPatch, spare: bool
 ) -> None:
     """The rights of an older installation may lack it."""
-    original = client.Client.list
+    original = client.Client.projected
 
-    async def refuse(self: client.Client, path: str, **params: str) -> Any:
+    async def refuse(self: client.Client, path: str, project: Any, **params: str) -> Any:
         if path.endswith("/secrets"):
             raise errors.ApiError(403, "Forbidden", "secrets is forbidden")
-        return await original(self, path, **params)
+        return await original(self, path, project, **params)
 
-    monkeypatch.setattr(client.Client, "list", refuse)
+    monkeypatch.setattr(client.Client, "projected", refuse)
     kind = mirror.Kind("secrets", (paths.of("v1", "secrets"),), mirror.raw, spare=spare)
     async with mirrored(api, kind, nodes()) as (watched, _):
         if spare:

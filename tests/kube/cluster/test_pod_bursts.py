@@ -28,6 +28,10 @@ def item(name: str, version: int, gated: bool = False) -> dict[str, Any]:
     return {"metadata": {"name": name}, "spec": {"schedulingGates": [{"name": "x"}] * gated}, "version": version}
 
 
+def listed(stored):
+    return watch.Listed([(("", name), each["version"]) for name, each in stored.items()], "1")
+
+
 def mirrored(changes: list[mirror.Change]) -> mirror.Mirror:
     return mirror.Mirror(cast(client.Client, None), (PODS,), changes.append, served={"pods": PODS.paths[0]})
 
@@ -49,7 +53,7 @@ async def test_a_mirror_is_late_by_one_period_at_most_and_never_goes_back(seed: 
         else:
             if step < 0.99:
                 stored = {name: item(name, version) for name in list(stored)[1:]}  # changed during a gap
-                watched._note(PODS, watch.Listed(list(stored.values()), "1"))
+                watched._note(PODS, listed(stored))
             if chance.random() < 0.5:
                 watched.catch_up()
             else:
@@ -64,8 +68,11 @@ async def test_only_the_last_change_of_a_pod_in_a_burst_is_read() -> None:
     for version in range(200):
         watched._note(PODS, watch.Changed(item("busy", version)))
     await asyncio.sleep(bursts.PERIOD_S + 0.001)
-    watched._note(PODS, watch.Changed(item("busy", 200)))
-    assert [change.after for change in changes] == [*range(bursts.AT_ONCE), 199, 200]
+    for version in (200, 201):
+        watched._note(PODS, watch.Changed(item("busy", version)))
+    await asyncio.sleep(bursts.PERIOD_S)
+    watched._note(PODS, watch.Changed(item("busy", 202)))
+    assert [change.after for change in changes] == [*range(bursts.AT_ONCE), 199, 201, 202]
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -87,7 +94,7 @@ async def test_only_pods_that_hold_nothing_are_unknown_to_a_decision(seed: int) 
         else:
             if step < 0.953:
                 stored, idle = {name: item(name, version) for name in list(stored)[1:]}, set()
-                watched._note(kind, watch.Listed(list(stored.values()), "1"))
+                watched._note(kind, listed(stored))
             elif step < 0.956:
                 idle.clear()
                 await asyncio.sleep(bursts.NEW_S + 0.001)
