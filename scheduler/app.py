@@ -7,11 +7,12 @@ last is surely seen.
 
 import asyncio
 import contextlib
+import functools
 import os
 import signal
 import socket
 import uuid
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -19,8 +20,8 @@ from typing import TYPE_CHECKING, Any
 import structlog
 import uvicorn
 
-from scheduler import explanation
-from scheduler.apiserver import client
+from scheduler import explanation, heap
+from scheduler.apiserver import client, side_threads
 from scheduler.config import Config
 from scheduler.kube.cluster import world
 from scheduler.kube.loop import control_loop
@@ -51,6 +52,8 @@ class Scheduler:
     live : bool
         Whether that term still runs.
     leading : bool
+    connect : callable, optional
+        Makes another client, for the Lease. Without it the Lease is renewed on the event loop that plans.
     """
 
     config: Config
@@ -63,6 +66,7 @@ class Scheduler:
     meters: metering.Meters = field(init=False)
     tracing: "exporter.Tracing | None" = field(init=False)
     past: history.History = field(default_factory=history.History)
+    connect: side_threads.Connect | None = field(default=None, kw_only=True)
     _answers: extender_answers.ExtenderAnswers = field(init=False)
     _latest: fenced_client.Latest = field(init=False)
 
@@ -80,10 +84,9 @@ class Scheduler:
             serving = [group.create_task(web.serve(), name="server") for web in webs]
             try:
                 if self.config.leader_elect:
-                    names = self.config.namespace, self.config.lease
-                    candidate = lease.Lease(self.api, *names, self.identity, **LEASE)
-                    self._latest = candidate.latest
-                    await elections.take_part(candidate, self._term)
+                    async with self._candidate() as candidate:
+                        self._latest = candidate.latest
+                        await elections.take_part(candidate, self._term)
                 else:
                     while True:
                         await self._term(1)
@@ -93,6 +96,16 @@ class Scheduler:
                 await asyncio.gather(*serving, return_exceptions=True)
                 if self.tracing is not None:
                     await self.tracing.close()
+
+    @contextlib.asynccontextmanager
+    async def _candidate(self) -> AsyncIterator[elections.Candidate]:
+        names = self.config.namespace, self.config.lease, self.identity
+        if self.connect is None:
+            yield lease.Lease(self.api, *names, **LEASE)
+            return
+        async with side_threads.connected(self.connect) as thread:
+            thread.api.observe = self.api.observe
+            yield elections.ThreadedLease(lease.Lease(thread.api, *names, **LEASE), thread)
 
     def webs(self) -> list[uvicorn.Server]:
         """Return the servers of extender, webhook, probes and metrics."""
@@ -143,6 +156,7 @@ class Scheduler:
             self.live = True
             self.leading = number > 0
             self._answers.reset()
+            heap.settle()  # only now is all that the term before knew garbage
             self.ready.set()
             try:
                 await term.over.wait()  # unless this term is cancelled before, or a part of it fails
@@ -163,8 +177,9 @@ async def main(config: Config) -> None:
     """Run until SIGTERM or SIGINT."""
     identity = config.identity or f"{socket.gethostname()}-{uuid.uuid4().hex[:6]}"
     path = Path(config.kubeconfig) if config.kubeconfig else None
-    async with await client.Client.connect(path) as api, certificates.supplied(config, api) as supplied:
-        running = asyncio.create_task(Scheduler(supplied, api, identity).run(), name="scheduler")
+    connect = functools.partial(client.Client.connect, path)
+    async with await connect() as api, certificates.supplied(config, api) as supplied:
+        running = asyncio.create_task(Scheduler(supplied, api, identity, connect=connect).run(), name="scheduler")
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, running.cancel)

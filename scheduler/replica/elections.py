@@ -3,26 +3,78 @@
 import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine, Iterator
+from dataclasses import dataclass
 from typing import Any
 
 import structlog
 
+from scheduler.apiserver import side_threads
 from scheduler.kube.writer import fenced_client, lease
 
 RunTerm = Callable[[int, Callable[[], bool]], Coroutine[Any, Any, None]]
 """Follows the cluster until cancelled; in a term above 0 it plans, and writes while the second argument says so."""
 
+STUCK_S = 60.0
+"""A leader whose event loop stands still for so long renews no more; the liveness probe has the same patience."""
+
 log = structlog.get_logger()
 
 
-async def take_part(candidate: lease.Lease, run: RunTerm) -> None:
+@dataclass(slots=True, eq=False)
+class ThreadedLease:
+    """A Lease whose requests go through a thread of their own.
+
+    Reading a large cluster keeps the event loop busy for longer than a Lease lasts. A leader that lost its Lease for
+    that would read the cluster again, and never begin to plan.
+    """
+
+    own: lease.Lease
+    thread: side_threads.SideThread
+    stuck_s: float = STUCK_S
+    _awake_at: float = 0.0
+
+    async def acquire(self) -> int:
+        return await self.thread.run(self.own.acquire())
+
+    def held(self) -> bool:
+        return self.own.held()
+
+    async def latest(self, term: int) -> bool:
+        return await self.thread.run(self.own.latest(term))
+
+    async def keep(self) -> None:
+        """Renew for as long as the caller's event loop moves."""
+        self._awake_at = self.own.clock()
+        showing = asyncio.create_task(self._show_life())
+        try:
+            await self.thread.run(self.own.keep(self._check_life))
+        finally:
+            showing.cancel()
+
+    async def release(self) -> None:
+        await self.thread.run(self.own.release())
+
+    async def _show_life(self) -> None:
+        while True:
+            await asyncio.sleep(self.own.retry_s)
+            self._awake_at = self.own.clock()
+
+    def _check_life(self) -> None:
+        if self.own.clock() - self._awake_at > self.stuck_s:
+            raise lease.Lost(f"one step has taken more than {self.stuck_s:g} s; the scheduler may need more CPU")
+
+
+Candidate = lease.Lease | ThreadedLease
+
+
+async def take_part(candidate: Candidate, run: RunTerm) -> None:
     """Run one term after the other until cancelled."""
     while True:
         number = await _stand_by(candidate, run)
         await _lead(candidate, run, number)
 
 
-async def _stand_by(candidate: lease.Lease, run: RunTerm) -> int:
+async def _stand_by(candidate: Candidate, run: RunTerm) -> int:
     """Answer as a replica that does not lead, until this one does; return the number of its term."""
     standing = asyncio.create_task(run(0, fenced_client.always), name="standby")
     acquiring = asyncio.create_task(candidate.acquire(), name="election")
@@ -36,7 +88,7 @@ async def _stand_by(candidate: lease.Lease, run: RunTerm) -> int:
         await _stop(standing)
 
 
-async def _lead(candidate: lease.Lease, run: RunTerm, number: int) -> None:
+async def _lead(candidate: Candidate, run: RunTerm, number: int) -> None:
     """Lead until the Lease is lost, then give it back."""
     leading = asyncio.create_task(run(number, candidate.held), name="leader")
     keeping = asyncio.create_task(candidate.keep(), name="lease")

@@ -10,7 +10,7 @@ from typing import Any
 
 import structlog
 
-from scheduler import heap, policies, quota_documents, quota_files
+from scheduler import policies, quota_documents, quota_files
 from scheduler.apiserver import client, errors
 from scheduler.config import Config
 from scheduler.gang import decision_machine, queue_config
@@ -127,11 +127,10 @@ class Term:
             self.known, gang_views.GangView(self.known), self._settings(), make, executor, leads=self.number > 0
         )
         planner.loop = loop
-        loop.begin(await run_time_records.read(hasty, self.config.namespace) if self.number else ())
+        await loop.begin_in_steps(await run_time_records.read(hasty, self.config.namespace) if self.number else ())
         if self.number:
             planner.listen(check)
         loop.turn()
-        heap.settle()
         self._log_fleet(loop.compiled)
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(recorder.run(), name="recorder")]

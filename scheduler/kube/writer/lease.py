@@ -87,8 +87,13 @@ class Lease:
         spec = (await self.api.get(self._path())).get("spec") or {}
         return (spec.get("holderIdentity"), spec.get("leaseTransitions")) == (self.identity, term)
 
-    async def keep(self) -> None:
+    async def keep(self, check: Callable[[], None] = lambda: None) -> None:
         """Renew for ever: with one request where nobody else has written, and again soon where the server is busy.
+
+        Parameters
+        ----------
+        check : callable
+            Called before each renewal; raises `Lost` if this process should not lead on.
 
         Raises
         ------
@@ -101,6 +106,7 @@ class Lease:
             pause_s = self.retry_s
             if self.clock() - renewed > self.renew_s:
                 raise Lost(f"not renewed for {self.renew_s:g} s")
+            check()
             try:
                 async with asyncio.timeout(max(0.1, self.renew_s - (self.clock() - renewed))):
                     before = self.clock()
