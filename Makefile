@@ -20,7 +20,7 @@ STAMP := $(VENV)/.installed
 LOCKS := requirements/dev.txt $(shell command -v gcc cc clang >/dev/null 2>&1 || echo requirements/compiler.txt)
 UV := $(shell uv --version >/dev/null 2>&1 && command -v uv)
 
-.PHONY: help setup demo test test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-gateway gateway-demo test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock images manifests clean
+.PHONY: help setup demo test test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-gateway gateway-demo test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock images manifests clean
 .PHONY: stage-types stage-computing stage-waiting stage-installation stage-testbed
 
 help: ## list the targets
@@ -135,7 +135,7 @@ types: $(STAMP) ## strict types
 arch: $(STAMP) ## import contracts
 	$(BIN)/lint-imports --no-cache
 
-bench: bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-gateway ## all benchmarks
+bench: bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-gateway ## all benchmarks
 
 bench-openb: $(STAMP) ## the published packing experiment and our policy beside it; writes build/bench/openb.json
 	$(BIN)/python -m tests.bench openb --check
@@ -151,6 +151,9 @@ bench-core: $(STAMP) ## speed and memory of the core; writes build/bench/core.js
 
 bench-live: $(STAMP) ## Muster beside stock kube-scheduler, on real control planes; writes build/bench/live.json
 	$(BIN)/python -m tests.bench live --check
+
+bench-full: $(STAMP) ## start and memory of the scheduler among 150,000 pods; writes build/bench/full.json
+	$(BIN)/python -m tests.bench full --check
 
 bench-stock: $(STAMP) ## stock kube-scheduler's own DRA throughput on simulated nodes; writes build/bench/stock.json
 	$(BIN)/python -m tests.bench stock --check

@@ -13,7 +13,7 @@ from simulator import whole_files
 from simulator.packing_study import studies
 from simulator.report import sheet, tables
 from tests.bench import core, figure, forecasts, gangs, host, openb, room
-from tests.bench.cluster import live, stock
+from tests.bench.cluster import full_clusters, live, stock
 from tests.bench.gateway import hooks
 from tests.bench.node import driver
 from tests.bench.queues import waits
@@ -95,6 +95,15 @@ def run_stock(version: str, nodes: str | None, check: bool) -> None:
     with stock.Bench(version) as made:
         figures = list(progress(figure.take("stock", stock.measurements(made, fleets))))
         finish("stock", figures, check, parts=made.parts(), runs=made.as_json())
+
+
+@bench.command("full")
+@click.option("--nodes", type=click.Choice(["500", "5000"]), default="5000", show_default=True, help="Of the fleet.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_full(nodes: str, check: bool) -> None:
+    """Take start, memory and long steps of the scheduler on a cluster with 30 pods for each node."""
+    [fleet] = (fleet for fleet in stock.FLEETS if nodes == str(len(fleet)))
+    finish("full", list(progress(figure.take("full", full_clusters.measurements(fleet)))), check)
 
 
 @bench.command("live")
