@@ -426,6 +426,8 @@ class MachineState:
                     break
             past = self.past_replicas.of(gang.replica, self.now) if gang.replica else ()
             answer = pool_replicas.preferred(search, gang, answer, self.held, past)
+            if edition > 16 and gang.balances:
+                answer = wished_nodes.parted(search, gang, answer, self.held)
         if isinstance(answer, reasons.Rejection):
             return answer
         return followed_gangs.leaders(entry.gang, answer, self.scoring, self.tiers)

@@ -14,7 +14,7 @@ are expected to end soon, and keeps nodes for the first gang that is due.
 Way = Literal["preempt", "defragment"]
 """How room is made for a gang: others go, or others move."""
 
-EDITION = 16
+EDITION = 17
 """Of the rules that this program follows by default."""
 
 
@@ -107,6 +107,7 @@ class QueueConfig:
           `patience_s`, busy nodes are kept in place of those whose pods end already.
         - up to 14: the same nodes are kept for the followers of several leaders, and are closed to all of these.
         - up to 15: gangs within their tenant's own quota move for a gang of another tenant that has to borrow.
+        - up to 16: a wish to spread or to keep apart does not part the pods of a gang that start together.
     """
 
     mode: Mode = "skip"

@@ -13,8 +13,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.gang import holdings
-from scheduler.gang.node_choice import closed_domains
+from scheduler.gang.node_choice import closed_domains, even_domains, separate_roles
 from scheduler.model import gangs, node_admission, requests
+from scheduler.placement import placements, searches
 from scheduler.snapshot import admissions, snapshots, topologies
 
 MOST_GRADES = 3
@@ -47,6 +48,40 @@ def kept_off(
         for role, its_names in names.items():
             closed = gangs.closed_to(closed, its_names, role)
         yield closed
+
+
+def parted(
+    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
+) -> placements.Placement:
+    """Return a placement of as many pods that comes nearest to the gang's wishes to spread or to keep apart.
+
+    Each wish in turn, the coarsest first, becomes a rule with the least slack at which the pods have room.
+    """
+    fleet = search.snapshot.topology
+    wishes = [rule for rule in gang.balances if rule.soft and rule.level in fleet.tree.levels]
+    if not wishes or len(answer.grants) < 2:
+        return answer
+    others = list(held)
+    for wish in sorted(wishes, key=lambda rule: fleet.tree.levels.index(rule.level)):
+        there = closed_domains.pods_by_domain(gang, wish, others, fleet)
+        slack, low, high = 0, 0, len(answer.grants) + max(there.values(), default=0)
+        while low < high:
+            bound = _bound_by(gang, wish, slack)
+            is_met = even_domains.broken(fleet, bound, answer, others) is None
+            trial = answer if is_met else separate_roles.place(search, bound, others)
+            if isinstance(trial, placements.Placement) and len(trial.grants) == len(answer.grants):
+                answer, high = trial, slack
+            else:
+                low = slack + 1
+            slack = (low + high) // 2
+        gang = _bound_by(gang, wish, high)
+    return answer
+
+
+def _bound_by(gang: gangs.Gang, wish: gangs.Balance, slack: int) -> gangs.Gang:
+    """Return a gang for which a wish is a rule that allows a domain some more pods."""
+    rule = replace(wish, soft=False, most=wish.most and wish.most + slack, skew=wish.skew and wish.skew + slack)
+    return replace(gang, balances=tuple(sorted({*gang.balances, rule} - {wish})))
 
 
 def beside_own(gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], fleet: topologies.Topology) -> gangs.Gang:

@@ -108,3 +108,34 @@ async def test_a_pod_of_a_deleted_node_keeps_no_other_off(tmp_path: Path, levels
         assert "GangWaiting" in " ".join(await home.until(lambda: notes(home, "b")))
         await home.api.delete(paths.of("v1", "nodes", "", node))
         assert (await home.bound("b"))["b"] != node
+
+
+@pytest.mark.parametrize("wish", ["spread", "apart"])
+@pytest.mark.parametrize(
+    ("size", "full", "level", "counts"),
+    [(3, False, "", [1, 1, 1]), (6, False, "", [2, 2, 2]), (6, True, "", [3, 3]), (4, False, "node", [4])],
+)
+@clocks.virtual
+async def test_a_wish_parts_the_pods_of_one_gang(
+    wish: str, size: int, full: bool, level: str, counts: list[int], tmp_path: Path
+) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=3") as home:
+        await home.start()
+        if full:
+            await home.create(live.pod("other"))
+            await home.bound("other")
+        for name in "abcdef"[:size]:
+            pod = replica(name, whenUnsatisfiable="ScheduleAnyway", topologyKey="kubernetes.io/hostname")
+            pod["metadata"]["annotations"] = live.pod("any", "g", size)["metadata"]["annotations"]
+            pod["metadata"]["annotations"] |= {"muster.dev/required-level": level} if level else {}
+            if wish == "apart":
+                [rule] = pod["spec"].pop("topologySpreadConstraints")
+                term = {"weight": 1, "podAffinityTerm": {key: rule[key] for key in ("topologyKey", "labelSelector")}}
+                preferred = {"preferredDuringSchedulingIgnoredDuringExecution": [term]}
+                pod["spec"]["affinity"] = {"podAntiAffinity": preferred}
+            await home.create(pod)
+        places = list((await home.bound(*"abcdef"[:size])).values())
+        assert sorted(map(places.count, set(places))) == counts
+        assert home.scheduler and home.scheduler.loop
+        held = home.scheduler.loop.machine.held["default/gang-g"]
+        assert all(rule.soft for rule in (*held.gang.balances, *held.placement.gang.balances))
