@@ -17,7 +17,7 @@ from scheduler.kube.objects import kueue
 from scheduler.kube.reports import reservation_answer
 from scheduler.kube.writer import fenced_client
 
-FIELD_MANAGER = "muster-admission-check"
+FIELD_MANAGER = kueue.FIELD_MANAGER
 TICK_S = 1.0
 PAUSES = Backoff(0.2, 30.0)
 """Before a write that failed is tried again."""

@@ -116,6 +116,8 @@ class QuotaReleases:
         return self._records.setdefault(uid, _Record())
 
     def _due(self, workload: kueue.Workload, record: _Record) -> float:
+        if _gives_up_requeued(workload):
+            return 0.0
         if workload.eviction.get("reason") != BY_CHECK or {"QuotaReserved", "Finished"} & workload.true:
             return math.inf
         if workload.eviction.get("message") == RELEASED:
@@ -145,11 +147,23 @@ def ended(workload: kueue.Workload, ours: Container[str], now: float) -> tuple[I
         {"name": check.name, "state": "Pending", "lastTransitionTime": timestamp(now), "message": _message(check)}
         for check in own
     )
+    if _gives_up_requeued(workload):
+        return entries, (workload.eviction,) if workload.eviction else ()
     first = any(check.state == "Retry" for check in own)
     evicted = {**workload.eviction, "message": RELEASED if first else ASKS_AGAIN}
     requeued = {"type": "Requeued", "status": "True", "reason": "BackoffFinished", "message": ASKS_AGAIN}
     requeued |= {"lastTransitionTime": timestamp(now)}
     return entries, (evicted, requeued) if workload.eviction.get("message") == RELEASED else (requeued,)
+
+
+def _gives_up_requeued(workload: kueue.Workload) -> bool:
+    """Return whether the next write leaves Requeued out, so that Muster is its field manager no more.
+
+    Kueue 0.19 removes a Requeued that is False when it gives quota to a Workload with claims. While Muster manages the
+    condition's type, that would be left alone, and the API server refuses Kueue's whole write.
+    """
+    waits = workload.true.isdisjoint(("QuotaReserved", "Finished"))
+    return workload.requeue_overruled and waits and workload.eviction.get("message") != RELEASED
 
 
 def _message(check: kueue.Check) -> str:

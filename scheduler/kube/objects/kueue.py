@@ -18,6 +18,9 @@ VERSIONS = ("v1beta2", "v1beta1")
 
 WORKLOADS, CHECKS, FLAVORS, TOPOLOGIES = "workloads", "admissionchecks", "resourceflavors", "topologies"
 
+FIELD_MANAGER = "muster-admission-check"
+"""The name under which Muster applies its part of a status."""
+
 MAX_DOMAINS = 100_000
 """Kueue's own limit of domains in one slice of an assignment; ours for all slices together."""
 
@@ -143,6 +146,8 @@ class Workload:
         Pod sets whose pods have all succeeded.
     unclaimed : bool
         See `is_unclaimed`.
+    requeue_overruled : bool
+        Kueue has turned the condition Requeued False, and Muster is still one of its field managers.
     """
 
     namespace: str
@@ -164,6 +169,7 @@ class Workload:
     eviction: JsonObject = field(default_factory=dict)
     completed: frozenset[str] = frozenset()
     unclaimed: bool = False
+    requeue_overruled: bool = False
 
     @property
     def key(self) -> str:
@@ -259,7 +265,14 @@ def read_workload(item: JsonObject) -> Workload:
         eviction=true.get("Evicted", {}),
         completed=frozenset(each["name"] for each in spec["podSets"] if 0 < each["count"] <= done.get(each["name"], 0)),
         unclaimed=is_unclaimed(metadata),
+        requeue_overruled="Requeued" not in true and _manages_requeued(metadata),
     )
+
+
+def _manages_requeued(metadata: JsonObject) -> bool:
+    own = (entry for entry in metadata.get("managedFields") or () if entry.get("manager") == FIELD_MANAGER)
+    statuses = (entry.get("fieldsV1", {}).get("f:status", {}) for entry in own)
+    return any('k:{"type":"Requeued"}' in status.get("f:conditions", ()) for status in statuses)
 
 
 def is_unclaimed(metadata: JsonObject) -> bool:

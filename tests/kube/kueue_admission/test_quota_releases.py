@@ -176,3 +176,24 @@ def test_a_pending_check_says_what_a_stopped_queue_has_done(
         assert desk.changed(workload(checks=(check,), true=true), 4) + desk.tick(4) == []
         again = workload(checks=(check,))
         assert desk.changed(again, 5) + desk.tick(5) == [admission_check.Reserve(again)]
+
+
+@pytest.mark.parametrize("checks", [[], [{"name": "place", "state": "Pending", "message": "lacks 2"}]])
+@pytest.mark.parametrize("reason", ["Deactivated", "ClusterQueueStopped", "PodsReadyTimeout"])
+def test_requeued_is_left_to_kueue_once_it_has_turned_it_false(desk: Desk, reason: str, checks: list[Any]) -> None:
+    """Kueue removes it with the next quota. The API server refuses that write if Muster's key would be left."""
+
+    def evicted(requeued: str, manager: str) -> kueue.Workload:
+        item = copy.deepcopy(WORKLOAD)
+        fields: Any = {"f:status": {"f:conditions": {'k:{"type":"Requeued"}': {".": {}, "f:type": {}}}}}
+        item["metadata"]["managedFields"] = [{"manager": manager, "fieldsV1": fields}]
+        conditions = [{"type": "Evicted", "status": "True", "reason": reason}, {"type": "Requeued", "status": requeued}]
+        return kueue.read_workload(item | {"status": {"admissionChecks": checks, "conditions": conditions}})
+
+    assert desk.changed(evicted("True", "muster-admission-check"), 0) + desk.tick(0) == []
+    for now in (1, 2):  # the first write meets a conflict
+        desk.changed(overruled := evicted("False", "muster-admission-check"), now)
+        [write] = desk.tick(now)
+        assert isinstance(write, admission_check.Reset) and write.conditions == (overruled.eviction,)
+        assert list(write.entries) == [check | {"lastTransitionTime": timestamp(now)} for check in checks]
+    assert desk.changed(evicted("False", "kueue-admission"), 3) + desk.tick(3) == []
