@@ -72,6 +72,8 @@ class Executor(gang_reports.GangReports):
         Tasks that have written nothing yet, since others may still have the devices, with the plan that stands meanwhile.
     late : set of str
         Gangs whose devices somebody else has for longer than others do.
+    late_since : dict of gang key to float
+        When the control loop first saw each of them late.
     abandoned : set of str
         UIDs of gated pods whose claims are being freed, since their gang has ended without them.
     overdue : callable
@@ -92,6 +94,7 @@ class Executor(gang_reports.GangReports):
     reword: Callable[[str, str], None] = field(default=lambda _uid, _message: None, kw_only=True)
     deadline: Callable[[str], float | None] = field(default=lambda _: None, kw_only=True)
     overdue: Callable[[Sequence[pods.Pod]], str] = field(default=lambda _: "", init=False)
+    late_since: dict[str, float] = field(default_factory=dict, init=False)
     abandoned: set[str] = field(default_factory=set, init=False)
     kept_until: dict[str, float] = field(default_factory=dict, init=False)
     _terms: dict[str, str] = field(default_factory=dict, init=False)
@@ -522,8 +525,11 @@ class Executor(gang_reports.GangReports):
                 if (text := self.overdue(holders).removeprefix("; ")) and text != said:
                     said = text
                     await self.say_occupied(gang, text, grows)
+                    self.retold.add(gang.key)
+                    self.known.wake.set()
 
             self.late.add(gang.key)
+            self.retold.add(gang.key)
             self.known.wake.set()
             try:
                 await devices_free.wait(self.known, new, late=say_overdue)
@@ -531,6 +537,7 @@ class Executor(gang_reports.GangReports):
                 raise plan_writer.StartFailed(str(last), before) from None
             finally:
                 self.late.discard(gang.key)
+                self.late_since.pop(gang.key, None)
 
     async def _start(self, gang: tracked_gangs.TrackedGang, new: plans.Plan, before: plans.Plan | None) -> None:
         if gang.gets_record(grows=before is not None):

@@ -32,10 +32,19 @@ class NodeShortages:
         """Mark the pods that wait for nodes with the reason of now, and take the mark off those that wait for something else."""
         if gang.invalid:
             gang.refused(self.core.view.may_come(gang.workload, self.core.compiled), now)
-        gated, since = list(_gated(gang)), gang.lacks_nodes_since
-        if since is None:
-            self.core.executor.mark_gated([pod for pod in gated if pod.unbound])
-            return
+        executor, gated = self.core.executor, list(_gated(gang))
+        planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
+        unplanned = [pod for pod in gated if pod.uid not in planned]
+        if gang.key in executor.late:  # pods that end still have its devices, and it would take those of a new node
+            since = executor.late_since.setdefault(gang.key, now)
+            self._show(gang, [pod for pod in gated if pod.uid in planned], since, now)
+        if gang.lacks_nodes_since is None:
+            executor.mark_gated([pod for pod in unplanned if pod.unbound])
+        else:
+            self._show(gang, unplanned, gang.lacks_nodes_since, now)
+
+    def _show(self, gang: tracked_gangs.TrackedGang, gated: list[pods.Pod], since: float, now: float) -> None:
+        """Mark pods that have waited for nodes since some time, or look again when that is due."""
         alone = len(self.core.known.gangs.members(gang.key)) == 1 and not gang.workload.missing
         text = messages.no_nodes(gang.said, alone)
         stale = [pod for pod in gated if pod.unbound != text]
@@ -53,8 +62,7 @@ class NodeShortages:
 
 
 def _gated(gang: tracked_gangs.TrackedGang) -> Iterator[pods.Pod]:
-    """Yield the pods that only Muster holds back, without those whose plan is being written."""
-    planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
+    """Yield the pods that only Muster holds back."""
     for pod in (member.pod for member in gang.workload.members):
-        if pod.gates == (names.GATE,) and not (pod.deleting or pod.uid in planned):
+        if pod.gates == (names.GATE,) and not pod.deleting:
             yield pod

@@ -210,3 +210,26 @@ def test_a_victim_counts_as_leaving_before_the_api_shows_it(elastic, tmp_path, m
 
     monkeypatch.setattr(evictors.Evictor, "_mark", slowly)
     _play(tmp_path, monkeypatch, 3, play)
+
+
+@pytest.mark.parametrize(("size", "least"), [(1, 0), (2, 0), (2, 1)])
+def test_a_gang_that_waits_long_for_its_victim_asks_for_nodes(size, least, tmp_path, monkeypatch):
+    def shown(town):
+        conditions = (each for pod in town.pods("high") for each in pod["status"].get("conditions") or ())
+        return [each["message"] for each in conditions if each.get("reason") == "Unschedulable"]
+
+    async def play(town):
+        town.submit(towns.Gang("low", "bare", 1, 8, 0))
+        await asyncio.sleep(10)
+        _hold(town, "low")
+        town.submit(towns.Gang("high", "job", size, 8, 100, least=least))
+        await asyncio.sleep(32)
+        assert not shown(town), "a victim with the usual grace period costs no node"
+        await asyncio.sleep(20)
+        assert len(shown(town)) == size - _bound(town, "high") > 0
+        assert all("low" in text for text in shown(town))
+        _hold(town, "low", False)
+        await asyncio.sleep(10)
+        assert _staying(town, "high") == size
+
+    _play(tmp_path, monkeypatch, size, play)
