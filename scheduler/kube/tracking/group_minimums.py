@@ -10,6 +10,12 @@ from scheduler.model import reasons
 
 FIELDS = {marks.SIGS_POD_GROUP: "spec.minMember", marks.POD_GROUP: pod_groups.MIN_COUNT}
 
+ROLLING_UPDATE = (
+    "in a rolling update a Deployment makes further pods only when these run: "
+    "give it maxSurge: 100% or the strategy Recreate"
+)
+"""Where each revision has a PodGroup of its own, the pods of the older one do not count for the minimum."""
+
 
 def count_new(gang: tracked_gangs.TrackedGang) -> int:
     """Return how many pods of a gang wait, and are in no plan."""
@@ -49,4 +55,6 @@ def remedy(gang: tracked_gangs.TrackedGang) -> str:
         what = f"{FIELDS[identity.kind]} of {identity.where}"
     else:
         return ""
-    return f"; if no more pods will come, lower {what} (an operator that made it may undo that: then change its job)"
+    lower = f"; if no more pods will come, lower {what} (an operator that made it may undo that: then change its job)"
+    of_deployment = any(marks.TEMPLATE_HASH in member.pod.labels for member in gang.workload.members)
+    return f"; {ROLLING_UPDATE}{lower}" if of_deployment and gang.plan is None else lower

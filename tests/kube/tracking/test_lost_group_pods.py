@@ -184,3 +184,22 @@ def test_devices_are_kept_while_an_operator_makes_the_pod_group_anew(
         assert (running(town, "group"), running(town, "next")) == ((2, 0) if remade else (1, 1))
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_the_group_of_a_replica_set_learns_what_holds_a_rolling_update_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        group = Gang("group", "group", 2, 8)
+        town.submit(group)
+        for pod in town.pods("group"):
+            town.delete("pods", pod["metadata"]["name"])
+        town._make(group)
+        await asyncio.sleep(70)
+        assert "maxSurge" not in truths.records(town)["sigs-podgroup-group"][2]
+        [pod] = town.pods("group")
+        town.patch("pods", pod["metadata"]["name"], {"metadata": {"labels": {marks.TEMPLATE_HASH: "new"}}})
+        await asyncio.sleep(70)
+        assert "maxSurge: 100%" in truths.records(town)["sigs-podgroup-group"][2]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
