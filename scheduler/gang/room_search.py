@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from scheduler.gang import effects, holdings, queue_config, quotas, shared_budgets
-from scheduler.gang.node_choice import leaving_gangs, pool_replicas
+from scheduler.gang.node_choice import even_domains, leaving_gangs, pool_replicas, separate_roles
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import defragmentation, least_loss, preemption, spare_pods, victim_search
@@ -423,6 +423,38 @@ def spared(victim: str, leaving: Collection[str], weaker: Sequence[victim_search
     return "priority" if cheaper else ""
 
 
+def is_uneven(
+    search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption | reasons.Rejection, holders: Holders
+) -> bool:
+    """Return whether a plan breaks a rule between the pods of a gang, or between them and those that stay."""
+    if isinstance(plan, reasons.Rejection) or not (gang.balances or gang.roles_apart or gang.label_rules):
+        return False
+    return separate_roles.is_broken(search.snapshot.topology, gang, plan.placement, _staying(plan.victims, holders))
+
+
+def preempt_evenly(
+    search: searches.Search,
+    gang: gangs.Gang,
+    weaker: Sequence[victim_search.Running],
+    holders: Holders,
+    trials: int = victim_search.NO_LIMIT,
+) -> preemption.Preemption | reasons.Rejection:
+    """Return who leaves for a gang that has to be even: those on the nodes that it would have if all had left."""
+    room = search.snapshot
+    answer = separate_roles.place(search.on(victim_search.without(room, weaker)), gang, _staying(weaker, holders))
+    if isinstance(answer, reasons.Rejection):
+        return answer
+    bound = even_domains.bound_to(room.topology, gang, answer)
+    plan = preemption.preempt(room, bound, search.score, weaker, search.tiers, trials)
+    plan = preemption.with_quota(search, bound, weaker, plan, holders.lacking(weaker))
+    return reasons.Rejection(gang.name, reasons.Reason.SPREAD) if is_uneven(search, gang, plan, holders) else plan
+
+
+def _staying(leaving: Sequence[victim_search.Running], holders: Holders) -> list[holdings.Holding]:
+    names = {victim.gang.name for victim in leaving}
+    return [holding for holding in holders.held if holding.gang.name not in names]
+
+
 def open_nodes(
     search: searches.Search, asked: leaving_gangs.Asked, weaker: Sequence[victim_search.Running], holders: Holders
 ) -> preemption.Preemption | None:
@@ -492,11 +524,13 @@ def find_offer(
         if holders.held_back is not None:
             return None
         plan = find_moves(search, gang, holders)
-        if plan is None:
+        if plan is None or separate_roles.is_broken(search.snapshot.topology, gang, plan.placement, holders.held):
             return None
         return _offer(way, [move.running for move in plan.moves], holders, plan)
     for _, weaker in victim_sets(gang, holders, widely=True, shrink=shrink):
         clearing = preempt(search, gang, weaker, holders, OFFER_TRIALS)
+        if is_uneven(search, gang, clearing, holders):
+            clearing = preempt_evenly(search, gang, weaker, holders, OFFER_TRIALS)
         if isinstance(clearing, preemption.Preemption) and clearing.victims:
             clearing = lessened(search, gang, clearing, weaker, holders) if shrink else clearing
             if is_fair(gang, clearing.victims, holders):

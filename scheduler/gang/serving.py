@@ -15,9 +15,9 @@ from collections.abc import Collection, Iterator, Sequence, Set
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from scheduler.gang import backfill, effects, holdings, machine_state, queues, room_search
+from scheduler.gang import backfill, effects, machine_state, queues, room_search
 from scheduler.gang.forecasts import better_places, kept_nodes, kept_quotas
-from scheduler.gang.node_choice import closed_domains, even_domains, followed_gangs, separate_roles
+from scheduler.gang.node_choice import closed_domains, followed_gangs, separate_roles
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import preemption, victim_search
@@ -417,8 +417,8 @@ class Service:
         for _ in range(CONTESTED_SEARCHES if state.config.edition > 6 else 1):
             search = state.search_for(gang) if followed else self._search_soon(gang)
             plan = room_search.preempt(search, gang, weaker, holders)
-            if isinstance(plan, preemption.Preemption) and self._is_uneven(gang, plan):
-                plan = self._preempt_evenly(gang, weaker, holders)
+            if room_search.is_uneven(search, gang, plan, holders):
+                plan = room_search.preempt_evenly(state.search.on(state.open_to(gang)), gang, weaker, holders)
             first = plan
             plan = plan if closed else self._with_nodes_opened(entry, weaker, holders, plan)
             opens = plan is not first
@@ -514,33 +514,6 @@ class Service:
         """Return the priority of the most important victim, and what all of them cost."""
         held = self.state.held
         return max((held[victim.gang.name].importance for victim in plan.victims), default=0), plan.cost
-
-    def _is_uneven(self, gang: gangs.Gang, plan: preemption.Preemption) -> bool:
-        """Return whether a gang would not be even with those that stay."""
-        if not (gang.balances or gang.roles_apart or gang.label_rules):
-            return False
-        staying = self._without(plan.victims)
-        return separate_roles.is_broken(self.state.snapshot.topology, gang, plan.placement, staying)
-
-    def _preempt_evenly(
-        self, gang: gangs.Gang, weaker: Sequence[victim_search.Running], holders: room_search.Holders
-    ) -> preemption.Preemption | reasons.Rejection:
-        """Return who leaves for a gang that has to be even: those on the nodes that it would have if all had left."""
-        state = self.state
-        room = state.open_to(gang)
-        search = state.search.on(victim_search.without(room, weaker))
-        answer = separate_roles.place(search, gang, self._without(weaker))
-        if isinstance(answer, reasons.Rejection):
-            return answer
-        bound = even_domains.bound_to(search.snapshot.topology, gang, answer)
-        plan = preemption.preempt(room, bound, state.scoring, weaker, state.tiers)
-        plan = preemption.with_quota(state.search.on(room), bound, weaker, plan, holders.lacking(weaker))
-        uneven = isinstance(plan, preemption.Preemption) and self._is_uneven(gang, plan)
-        return reasons.Rejection(gang.name, reasons.Reason.SPREAD) if uneven else plan
-
-    def _without(self, leaving: Sequence[victim_search.Running]) -> list[holdings.Holding]:
-        names = {victim.gang.name for victim in leaving}
-        return [holding for holding in self.state.held if holding.gang.name not in names]
 
     def _fits_soon(self, gang: gangs.Gang, held_back: bool = False) -> bool:
         """Return whether a gang fits as soon as pods are gone that end now: no other gang has to leave for it.

@@ -130,10 +130,14 @@ class Trial:
         search = machine.search_for(gang)
         for priority in dict.fromkeys((gang.priority, max(gang.priority, highest + 1))):
             asked = partial(_asked, machine, replace(gang, priority=priority))
-            clearing = room_search.preempt(search, asked(()), self.running, self.holders)
+            weaker = [each for each in self.running if each.gang.priority < priority]
+            whole = asked(())
+            clearing = room_search.preempt(search, whole, self.running, self.holders)
+            if room_search.is_uneven(search, whole, clearing, self.holders):
+                able = [each for each in weaker if each.gang.preemptible]
+                clearing = room_search.preempt_evenly(search, whole, able, self.holders)
             if isinstance(clearing, preemption.Preemption) and clearing.victims:
                 return clearing
-            weaker = [each for each in self.running if each.gang.priority < priority]
             if opening := room_search.open_nodes(search, asked, weaker, self.holders):
                 return opening
         return None

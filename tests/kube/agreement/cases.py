@@ -92,7 +92,7 @@ def drawn(seed: int) -> Case:
     case.pools = "".join(dice.choices("ab", k=NODES))
     for node in dice.sample(range(NODES), dice.randint(1, NODES)):
         case.running.append((node, template(dice.choice(("main", "old")), dice.choice(("", "", "four", "eight")))))
-    for feature in dice.sample(FEATURES, dice.randint(1, 3)):
+    for feature in dice.sample(FEATURES, dice.randint(2, 4)):
         feature(case, dice)
     if kind not in ("Job", "Pod") and dice.random() < 0.3:
         case.roles["driver"] = 1, template("driver", "")

@@ -18,7 +18,7 @@ from tests.kube.agreement import cases
 from tests.kube.agreement.cases import Case, Item
 from tests.kube.cluster.test_pods_beside_others import nodes
 from tests.kube.explainer import questions
-from tests.kube.kueue_admission import test_kueue_whole as kueue
+from tests.kube.kueue_admission import test_kueue_whole
 
 NAME = "ring"
 VERSIONS = {"Job": "batch/v1", "JobSet": "jobset.x-k8s.io/v1alpha2", "PyTorchJob": "kubeflow.org/v1"}
@@ -63,19 +63,19 @@ async def built(case: Case, folder: Path) -> AsyncIterator["Site"]:
 
 
 def _definition(kind: str) -> Item:
-    item = kueue.definition(f"{kind.lower()}s", kind, "Namespaced")
+    item = test_kueue_whole.definition(f"{kind.lower()}s", kind, "Namespaced")
     item["spec"]["group"], item["spec"]["versions"][0]["name"] = VERSIONS[kind].split("/")
     return item | {"metadata": {"name": f"{kind.lower()}s.{item['spec']['group']}"}}
 
 
 async def _install(home: live.Cluster, case: Case) -> None:
     owners = [_definition(kind) for kind in ("JobSet", "PyTorchJob") if kind == case.kind]
-    others = (kueue.definition(f"{kind.lower()}s", kind) for kind in ("AdmissionCheck", "ResourceFlavor"))
-    for each in (*owners, kueue.definition("workloads", "Workload", "Namespaced"), *others):
+    others = (test_kueue_whole.definition(f"{kind.lower()}s", kind) for kind in ("AdmissionCheck", "ResourceFlavor"))
+    for each in (*owners, test_kueue_whole.definition("workloads", "Workload", "Namespaced"), *others):
         await home.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), each)
     ours = {"controllerName": admission_check.CONTROLLER}
-    await kueue.create(home, "admissionchecks", "AdmissionCheck", kueue.CHECK, ours)
-    await kueue.create(home, "resourceflavors", "ResourceFlavor", "plain", {"nodeLabels": case.flavor})
+    await test_kueue_whole.create(home, "admissionchecks", "AdmissionCheck", test_kueue_whole.CHECK, ours)
+    await test_kueue_whole.create(home, "resourceflavors", "ResourceFlavor", "plain", {"nodeLabels": case.flavor})
     if case.priority:
         high = {"metadata": {"name": "high"}, "value": 100, "preemptionPolicy": case.priority}
         await home.api.create(paths.of("scheduling.k8s.io/v1", "priorityclasses"), high)
@@ -131,7 +131,7 @@ class Site:
         made = [await self._create(pod) for pod in self._pods(True, await self._create_owner(True))]
         wanted = {pod["metadata"]["name"] for pod in made if "resourceClaims" in pod["spec"]}
         await asyncio.sleep(SETTLED_S)
-        said = (gang.said for key, gang in kueue.shell(self.home).tracked.items() if NAME in key)
+        said = (gang.said for key, gang in test_kueue_whole.shell(self.home).tracked.items() if NAME in key)
         return Verdict(wanted <= set(await self.home.claims()), "; ".join(said))
 
     async def check(self, made: int | None = None) -> Verdict:
@@ -146,12 +146,12 @@ class Site:
         counts = [{"name": role, "count": count} for role, (count, _) in self.case.roles.items()]
         sets = [each | {"template": templates[each["name"]]} for each in counts]
         spec = {"podSets": sets, "queueName": "q", "priority": 100 * bool(self.case.priority)}
-        path = paths.of(kueue.VERSION, "workloads", "default")
+        path = paths.of(test_kueue_whole.VERSION, "workloads", "default")
         await self.home.api.create(path, {"metadata": {"name": NAME, "ownerReferences": owners}, "spec": spec})
         status = {
             "conditions": [{"type": "QuotaReserved", "status": "True"}],
             "admission": {"podSetAssignments": [each | {"flavors": {"cpu": "plain"}} for each in counts]},
-            "admissionChecks": [{"name": kueue.CHECK, "state": "Pending", "message": ""}],
+            "admissionChecks": [{"name": test_kueue_whole.CHECK, "state": "Pending", "message": ""}],
         }
         await self.home.api.patch(f"{path}/{NAME}/status", {"status": status}, client.MERGE)
 

@@ -15,6 +15,7 @@ from tests.kube.explainer import questions
 from tests.kube.explainer.test_explain import job
 from tests.kube.explainer.test_readable_namespaces import Rights
 from tests.kube.objects.test_foreseen_rules import apart, labelled, running
+from tests.patience import until
 
 Item = dict[str, Any]
 RACK = "muster.dev/rack"
@@ -193,3 +194,22 @@ async def test_the_console_knows_the_rules_that_keep_a_gang_waiting(home: live.C
         return "" if "not known yet" in said else said
 
     assert "more or other nodes" in await home.until(text)
+
+
+@pytest.mark.parametrize(("count", "victims"), [(2, 2), (3, 0)])
+async def test_the_gangs_that_would_have_to_go_suffice_by_its_rules(
+    home: live.Cluster, count: int, victims: int
+) -> None:
+    asker, pod = await started(home), apart(labelled("new"), "pool", "new")
+    await home.create(*map(live.pod, "abcd"))
+    await home.bound(*"abcd")
+    pod["spec"]["priority"] = 100
+    members = as_gang(*[pod] * count)
+    [wish] = (await asker.ask("/explain/whatif", yaml.safe_dump_all(members).encode()))["gangs"]
+    await home.create(*members)
+    assert home.scheduler and home.scheduler.loop
+    loop = home.scheduler.loop
+    await until(lambda: loop.machine.knows("default/gang-train"))
+    offer = loop.machine.offer("default/gang-train", loop.clock())
+    named = wish["needsToGo"]["gangs"] if wish["needsToGo"] else ()
+    assert (len(named), len(offer.gone if offer else ())) == (victims, victims)
