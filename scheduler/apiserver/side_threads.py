@@ -37,11 +37,19 @@ async def connected(connect: Connect) -> AsyncIterator[SideThread]:
         yield SideThread(await _run(loop, opened.enter_async_context(api)), loop)
     finally:
         try:
-            await _run(loop, opened.aclose())
+            await _run(loop, _close(opened))
         finally:
             loop.call_soon_threadsafe(loop.stop)
             thread.join()
             loop.close()
+
+
+async def _close(opened: contextlib.AsyncExitStack) -> None:
+    others = asyncio.all_tasks() - {asyncio.current_task()}
+    for task in others:
+        task.cancel()
+    await asyncio.gather(*others, return_exceptions=True)
+    await opened.aclose()
 
 
 async def _run(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, Answer]) -> Answer:

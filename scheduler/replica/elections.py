@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import structlog
@@ -32,9 +32,11 @@ class ThreadedLease:
     thread: side_threads.SideThread
     stuck_s: float = STUCK_S
     _awake_at: float = 0.0
+    _renewing: "asyncio.Task[None]" = field(init=False)
 
     async def acquire(self) -> int:
-        return await self.thread.run(self.own.acquire())
+        """Wait until this process leads. Renewals begin at once: the caller's event loop may be busy just then."""
+        return await self.thread.run(self._acquire())
 
     def held(self) -> bool:
         return self.own.held()
@@ -47,12 +49,25 @@ class ThreadedLease:
         self._awake_at = self.own.clock()
         showing = asyncio.create_task(self._show_life())
         try:
-            await self.thread.run(self.own.keep(self._check_life))
+            await self.thread.run(self._keep())
         finally:
             showing.cancel()
 
     async def release(self) -> None:
-        await self.thread.run(self.own.release())
+        await self.thread.run(self._release())
+
+    async def _acquire(self) -> int:
+        term = await self.own.acquire()
+        self._awake_at = self.own.clock()
+        self._renewing = asyncio.create_task(self.own.keep(self._check_life))
+        return term
+
+    async def _keep(self) -> None:
+        await self._renewing
+
+    async def _release(self) -> None:
+        await _stop(self._renewing)
+        await self.own.release()
 
     async def _show_life(self) -> None:
         while True:

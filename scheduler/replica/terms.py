@@ -96,7 +96,7 @@ class Term:
         try:
             unfinished = await recovery.recover(writer)
         except (errors.ApiError, *fenced_client.UNANSWERED) as error:
-            if isinstance(error, errors.ApiError) and not error.passing:
+            if isinstance(error, errors.ApiError) and not (error.passing or error.expired):
                 raise
             problem = f"plans of the leader before can't be read or finished: {type(error).__name__}: {error}"
             raise fenced_client.Fenced(problem) from error

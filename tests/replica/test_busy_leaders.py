@@ -17,7 +17,7 @@ class Server(contextlib.AbstractAsyncContextManager):
 
     def __init__(self, busy_s):
         self.now, self.busy_s, self.holders = 0.0, busy_s, []
-        self.asleep, self.blocked, self.over = threading.Event(), threading.Event(), threading.Event()
+        self.blocked, self.over = threading.Event(), threading.Event()
 
     async def __aexit__(self, *_):
         pass
@@ -35,8 +35,7 @@ class Server(contextlib.AbstractAsyncContextManager):
     replace = create
 
     async def sleep(self, seconds):
-        self.asleep.set()
-        assert self.blocked.wait(patient(20))
+        assert await asyncio.to_thread(self.blocked.wait, patient(20))
         if self.now > self.busy_s:
             await asyncio.Event().wait()
         self.now += seconds
@@ -51,7 +50,6 @@ async def busy(server):
         leader = elections.ThreadedLease(own, thread)
         await leader.acquire()
         keeping = asyncio.create_task(leader.keep())
-        assert await asyncio.to_thread(server.asleep.wait, patient(20))
         server.blocked.set()
         assert server.over.wait(patient(20))
         yield leader, keeping

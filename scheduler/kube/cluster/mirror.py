@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import functools
 import logging
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -124,6 +125,7 @@ class Mirror:
     _burst: bursts.Burst = field(default_factory=bursts.Burst)
     _newcomers: bursts.Newcomers = field(default_factory=bursts.Newcomers)
     _advancing: set[str] = field(default_factory=set, init=False)
+    _breaks: Counter[str] = field(default_factory=Counter, init=False)
 
     def __post_init__(self) -> None:
         self._versions = served_versions.ServedVersions(self.api, self.versions_s)
@@ -152,7 +154,7 @@ class Mirror:
                     await self._all.wait()
             waited_s += timeout_s
             late = sorted({kind.name for kind in self.kinds} - self._synced)
-            if stuck := [name for name in late if name in self.trouble or name not in self._advancing]:
+            if stuck := [name for name in late if name not in self._advancing or self._breaks[name] >= watch.TRIES]:
                 why = "; ".join(f"{name}: {self.trouble.get(name, 'no answer yet')}" for name in stuck)
                 raise TimeoutError(f"not listed after {waited_s:g} s: {why}")
             if late:
@@ -248,11 +250,12 @@ class Mirror:
                 self._replace(kind, dict(items))
                 self._note_synced(kind)
             case watch.Changed(item):
-                self._take(kind, item, lambda: self._put(kind, _key(item), _read(kind, event)), event.new)
+                self._take(kind, item, functools.partial(self._put, kind, _key(item), event), event.new)
             case watch.Deleted(item):
                 self._take(kind, item, functools.partial(self._miss, kind, _key(item)))
             case watch.Interrupted(cause, wait_s):
                 self.trouble[kind.name] = cause
+                self._breaks[kind.name] += 1
                 level = logging.WARNING if wait_s else logging.INFO  # begun anew at once is no trouble
                 log.log(level, "watch interrupted", kind=kind.name, cause=cause, again_in_s=round(wait_s, 1))
                 return
@@ -297,9 +300,12 @@ class Mirror:
         for key in [key for key in self[kind.name] if key not in present]:
             self._miss(kind, key)
         for key, after in present.items():
-            self._put(kind, key, after)
+            self._put_read(kind, key, after)
 
-    def _put(self, kind: Kind, key: Key, after: Any) -> None:
+    def _put(self, kind: Kind, key: Key, change: watch.Changed) -> None:
+        self._put_read(kind, key, _read(kind, change))
+
+    def _put_read(self, kind: Kind, key: Key, after: Any) -> None:
         if isinstance(after, _Unreadable):
             log.error("object left out", kind=kind.name, object="/".join(key).lstrip("/"), problem=after.problem)
             self.unreadable[kind.name, key] = after.problem
