@@ -50,7 +50,9 @@ class GangIndex:
     starting : dict of key to dict of UID to Pod
         Pods that run, and of which nothing has changed but `pods.PROGRESS`. Their gangs are what they were.
     sensitive : set of key
-        Gangs whose places depend on other pods, or on volumes.
+        Gangs whose places depend on other pods.
+    mounting : set of key
+        Gangs whose places depend on volumes, and so on the pods that have any.
     by_node : set of key
         Gangs that ask for what each node has another number of: all devices of a node, or those of other drivers.
     objects : callable
@@ -68,6 +70,7 @@ class GangIndex:
     tiers: Counter[tuple[int, str]] = field(default_factory=Counter)
     levels: frozenset[str] = frozenset()
     starting: dict[str, dict[str, pods.Pod]] = field(default_factory=dict)
+    mounting: set[str] = field(default_factory=set, kw_only=True)
     _grouped: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _sharing: dict[mirror.Key, Counter[str]] = field(default_factory=dict)
     _linking: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
@@ -178,9 +181,18 @@ class GangIndex:
         """Have every gang looked at again."""
         self._mark(list(self._heeded))
 
-    def mark_sensitive(self) -> None:
-        """Have the gangs looked at again whose places depend on other pods, or on volumes."""
-        self._mark(sorted(self.sensitive))
+    def mark_sensitive(self, mounting: bool = True) -> None:
+        """Have the gangs looked at again whose places depend on other pods, and with `mounting` on volumes."""
+        self._mark(sorted(self.sensitive | self.mounting if mounting else self.sensitive))
+
+    def is_sensitive(self, gang: str) -> bool:
+        """Return whether the place of a gang depends on other pods or on volumes."""
+        return gang in self.sensitive or gang in self.mounting
+
+    def settle(self, gang: str) -> None:
+        """Take note that it does so no more."""
+        self.sensitive.discard(gang)
+        self.mounting.discard(gang)
 
     def mark_waiting(self, new_kinds: bool) -> None:
         """Have gangs with a pod that has no node looked at again, for which other devices may suit now.
@@ -196,7 +208,9 @@ class GangIndex:
     def for_question(self) -> "GangIndex":
         """Return a copy for reading gangs that do not exist; it can't follow changes."""
         identity, members = dict(self._identity), dict(self._members)
-        return replace(self, dirty={}, sensitive=set(), by_node=set(), _identity=identity, _members=members)
+        return replace(
+            self, dirty={}, sensitive=set(), mounting=set(), by_node=set(), _identity=identity, _members=members
+        )
 
     def suppose(self, gang: observed_gangs.Identity, members: Iterable[pods.Pod]) -> None:
         """Have a copy `for_question` take some pods for all pods of a gang."""
@@ -370,7 +384,7 @@ class GangIndex:
             self._members.pop(gang.key, None)
             self._known.pop(gang.key, None)
             self._heeded.pop(gang.key, None)
-            self.sensitive.discard(gang.key)
+            self.settle(gang.key)
             self.by_node.discard(gang.key)
             self.starting.pop(gang.key, None)
             _discard(self._named, (gang.namespace, gang.owner), gang.key)

@@ -417,7 +417,7 @@ class World:
         counted = [pod and (pod.node or pod.pinned, pod.gone, pod.deleting, pod.labels) for pod in (before, after)]
         if counted[0] != counted[1]:
             self.matching.clear()
-            self.gangs.mark_sensitive()
+            self.gangs.mark_sensitive(mounting=any(pod and (pod.mounts or pod.claims) for pod in (before, after)))
 
     def unsettle(self, namespace: str, named: Iterable[str]) -> None:
         """Take note that some claims have other pods or another receiver."""

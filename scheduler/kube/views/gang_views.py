@@ -319,7 +319,7 @@ class GangView:
         nodes = allocated_claims.narrowed(volume_nodes.admission(pod, self.known), pod, self.known)
         beside = (*pod_affinity.requirements(pod, self.known), *declared_features.requirements(pod, self.known))
         nodes = pod_affinity.as_wished(nodes, pod, self.known)
-        if pod.volumes or beside or pod_affinity.is_concerned(pod, self.known):
+        if beside or pod_affinity.is_concerned(pod, self.known):
             gang = self.known.gangs.gang_of((pod.namespace, pod.name))
             if gang is not None:
                 self.known.gangs.sensitive.add(gang.key)
@@ -540,7 +540,7 @@ class GangView:
         for member, grant in zip(gang.workload.members, gang.placement.grants, strict=False):
             identity = self.known.gangs.gang_of((member.pod.namespace, member.pod.name))
             index = self.known.gangs
-            if identity is None or not (identity.key in index.sensitive or identity.key in index.by_node):
+            if identity is None or not (index.is_sensitive(identity.key) or identity.key in index.by_node):
                 return False
             try:
                 asked = self._asked(member.pod, compiled)

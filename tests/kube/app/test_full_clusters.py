@@ -52,13 +52,19 @@ async def test_a_list_is_never_in_memory_as_a_whole(cluster, monkeypatch):
 
 
 @pytest.mark.usefixtures("virtual_time")
-@pytest.mark.parametrize("page_s", [20, 300])
-async def test_a_long_list_is_waited_for_while_it_advances(cluster, monkeypatch, page_s):
+@pytest.mark.parametrize(
+    ("page_s", "breaks", "synced"), [(20, 0, True), (20, 1, True), (20, 99, False), (300, 0, False)]
+)
+async def test_a_long_list_is_waited_for_while_it_advances(cluster, monkeypatch, page_s, breaks, synced):
+    failures = [TimeoutError] * breaks
+
     class Slow(still.Table):
         async def pages(self, path, **params):
             async for page in super().pages(path):
                 yield page
                 await asyncio.sleep(page_s)
+                if failures:
+                    raise failures.pop()
 
     monkeypatch.setattr(client, "PAGE", 2)
     watched = mirror.Mirror(Slow(cluster.items), (KINDS["pods"],), lambda _: None)
@@ -66,7 +72,7 @@ async def test_a_long_list_is_waited_for_while_it_advances(cluster, monkeypatch,
     [outcome] = await asyncio.gather(watched.wait_synced(120), return_exceptions=True)
     running.cancel()
     await asyncio.gather(running, return_exceptions=True)
-    assert watched.synced if page_s < 120 else "not listed after 240 s: pods" in str(outcome)
+    assert watched.synced if synced else " s: pods: " in str(outcome)
 
 
 async def test_pods_may_end_while_a_new_leader_counts_them(cluster, monkeypatch):
@@ -140,3 +146,17 @@ def test_pods_have_in_another_fleet_what_they_would_get_there_one_by_one(seed):
         for amounts in ("cpu_free", "pods_free", "free_mask"):
             assert (getattr(snapshot, amounts) == getattr(model, amounts)).all()
         assert (snapshot.resource_free("disk") == model.resource_free("disk")).all()
+
+
+@pytest.mark.parametrize("mounts", [False, True])
+async def test_a_gang_that_waits_with_a_volume_is_read_again_only_for_pods_with_volumes(cluster, mounts):
+    volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
+    cluster.items[paths.of("v1", "namespaces")][0]["metadata"]["labels"] = {names.MANAGED: "true"}
+    cluster.pod("train", 8)["spec"] |= {"volumes": volumes, "schedulingGates": [{"name": names.GATE}]}
+    other = cluster.items[still.PODS][0]
+    other["spec"]["volumes"] = volumes * mounts
+    async with still.scheduler(cluster, 0) as scheduler:
+        known = scheduler.loop.known
+        known.gangs.dirty.clear()
+        known.store._note(KINDS["pods"], watch.Deleted(other))
+        assert ("ml/pod-train" in known.gangs.dirty) == mounts

@@ -40,7 +40,7 @@ def admission(pod: pods.Pod, known: world.World) -> node_admission.Admission:
         return pod.nodes
     gang = known.gangs.gang_of((pod.namespace, pod.name))
     if gang is not None:
-        known.gangs.sensitive.add(gang.key)
+        known.gangs.mounting.add(gang.key)
     places = {volume.claim: _nodes(pod, volume, known) for volume in pod.volumes}
     _check_together(pod.namespace, places, known)
     nodes = volumes.joined(pod.nodes, [_named(pod, terms) for terms in places.values()])
@@ -59,7 +59,7 @@ def check_without_scheduler(pod: pods.Pod, known: world.World) -> None:
     """
     gang = known.gangs.gang_of((pod.namespace, pod.name))
     if gang is not None and pod.volumes:
-        known.gangs.sensitive.add(gang.key)
+        known.gangs.mounting.add(gang.key)
     for volume in (volume for volume in pod.volumes if volume.used):
         claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, volume.claim))
         key = f"{pod.namespace}/{volume.claim}"
