@@ -540,6 +540,9 @@ class TrackedGang:
         """Take over what an earlier leader, or kube-scheduler, wrote; `gated` if a pod was not released yet."""
         self._plan(plan, State.WRITING if gated else State.RUNNING)
         self.released_at = now
+        members = [member.pod for member in self.workload.members if not member.pod.gone]
+        came = min((pod.created for pod in members if not pod.node), default="")
+        self.ran_together |= {pod.uid for pod in members if pod.started and (not came or pod.started < came)}
 
     def recognised(self, plan: plans.Plan, placement: placements.Placement | None, gated: bool) -> None:
         """Be shown by a replica that does not lead: it has no times of the gang."""

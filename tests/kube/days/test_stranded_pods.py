@@ -11,6 +11,7 @@ from tests.kube import live
 from tests.kube.days import clocks
 from tests.kube.loop.test_members_and_bindings import allocated, owned
 
+LONG_AGO = "2020-01-01T00:00:00Z"
 CLOSURES: dict[str, dict[str, Any]] = {
     "cordon": {"unschedulable": True},
     "taint": {"taints": [{"key": "repair", "effect": "NoSchedule"}]},
@@ -35,20 +36,25 @@ async def strand(home: live.Cluster, name: str, how: str) -> str:
     return node
 
 
-@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("restarts", ["never", "before", "after the release"])
 @pytest.mark.parametrize("how", CLOSURES)
 @clocks.virtual
-async def test_a_running_gang_loses_only_the_replacement(how: str, restarts: bool, tmp_path: Path) -> None:
+async def test_a_running_gang_loses_only_the_replacement(how: str, restarts: str, tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=3") as home:
         await home.start(bind_s=20.0)
         await home.create(await member(home, "a"), await member(home, "b"))
         await home.bound("a", "b")
+        await home.api.patch(paths.of("v1", "pods", "default", "a", "status"), {"status": {"startTime": LONG_AGO}})
         await asyncio.sleep(15)
-        if restarts:
+        if restarts == "before":
             await home.stop()
             await home.start(bind_s=20.0)
         await home.api.delete(paths.of("v1", "pods", "default", "b"), grace_s=0)
         await home.create(await owned(home, "c", gang="train", size=2))
+        if restarts == "after the release":
+            await asyncio.sleep(2)
+            await home.stop()
+            await home.start(bind_s=20.0)
         node = await strand(home, "c", how)
         assert set(await home.pods()) == {"a"}
         await home.create(await member(home, "d"))
