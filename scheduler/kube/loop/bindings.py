@@ -17,6 +17,9 @@ from scheduler.model import names, reasons
 ATTACH_S = 600.0
 """How long kube-scheduler waits for a driver to attach devices, unless its `bindingTimeout` says otherwise."""
 
+PROVISION_S = 600.0
+"""So long kube-scheduler waits for a volume by default."""
+
 RIVALS_S = 60.0
 """How often it is asked whether other gangs wait for the node of a pod that stays refused."""
 
@@ -149,7 +152,9 @@ class Bindings:
             return True
         # A nomination alone says nothing: kube-scheduler also writes one for each slow binding.
         awaits_victims = pod.nominated == node and node in machine.foreign.short
-        if awaits_victims or not messages.is_refused(pod) or now < gang.released_at + self.patience.bind_s:
+        # An old refusal stays on the pod while kube-scheduler waits for its volume.
+        bind_s = self.patience.bind_s + (PROVISION_S if self._unprovisioned([pod]) else 0.0)
+        if awaits_victims or not messages.is_refused(pod) or now < gang.released_at + bind_s:
             return False
         return wanted_room.is_selected(machine, gang.key, node)
 
@@ -295,7 +300,8 @@ class Bindings:
             follows = messages.staying(waiting, bind_s if due and self._closed(gang, waiting) else None)
             if any(messages.is_refused(pod) and not pod.loose for pod in waiting):
                 follows += (
-                    f"; one that is refused for {bind_s:.0f} s more while another gang waits for its node is deleted"
+                    f"; one that is refused for {bind_s:.0f} s more while another gang waits for its node is deleted,"
+                    " unless that gang is less important"
                 )
                 self.core.registry.look_at(gang, now + RIVALS_S)
             self.core.executor.say_unbound(gang, problem, follows)

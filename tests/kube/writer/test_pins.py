@@ -257,6 +257,26 @@ async def test_the_volume_is_named_that_keeps_a_pod_without_a_pin_on_its_node(tm
         assert "PersistentVolumeClaim default/data" in late
 
 
+@pytest.mark.parametrize("why", ["more important", "slow volume"])
+@clocks.virtual
+async def test_a_pinned_bare_pod_that_was_refused_may_have_a_right_to_stay(tmp_path: Path, why: str) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        storage = {"metadata": {"name": "s"}, "provisioner": "disks", "volumeBindingMode": "WaitForFirstConsumer"}
+        await home.api.create("/apis/storage.k8s.io/v1/storageclasses", storage)
+        volumes = paths.of("v1", "persistentvolumeclaims", "default")
+        await home.api.create(volumes, {"metadata": {"name": "data"}, "spec": {"storageClassName": "s"}})
+        pod, mounted = live.pod("p"), [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
+        pod["spec"] |= {"volumes": mounted} if why == "slow volume" else {"priority": 10}
+        selected = {"volume.kubernetes.io/selected-node": pods.read(await released(home, pod)).pinned}
+        await home.api.patch(f"{volumes}/data", {"metadata": {"annotations": selected}})
+        await fail_binding(home)
+        await home.create(live.pod("next"))
+        await asyncio.sleep(900)
+        assert "p" in await home.pods()
+        await asyncio.sleep(500)
+        assert ("p" in await home.pods()) == (why == "more important")
+
+
 async def replace_claim(home: live.Cluster) -> None:
     """Delete the claim by force; its controller makes another one."""
     [claim], _ = await home.api.list(CLAIMS)

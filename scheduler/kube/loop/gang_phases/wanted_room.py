@@ -1,6 +1,7 @@
 """Whether a gang that waits has a use for the room of pods that do no work."""
 
 import itertools
+import math
 from collections.abc import Iterator, Sequence
 
 from scheduler.gang import decision_machine, replacements
@@ -14,8 +15,10 @@ TRIED = 32
 
 
 def is_selected(machine: decision_machine.Machine, holder: str, node: str) -> bool:
-    """Return whether another gang than the `holder` lacks room, and may use a node."""
-    return any(true_reasons.selects_any(machine, gang, frozenset({node})) for gang, _ in _lacking(machine, holder))
+    """Return whether a gang that is as important as the `holder` lacks room, and may use a node."""
+    least = machine.held[holder].gang.as_victim if holder in machine.held else math.inf
+    rivals = (gang for gang, _ in _lacking(machine, holder) if gang.priority >= least)
+    return any(true_reasons.selects_any(machine, gang, frozenset({node})) for gang in rivals)
 
 
 def is_needed(
