@@ -195,6 +195,7 @@ class GangUpdates:
         for pod, terms in batch_pod_groups.outdated(members, self.core.view.object):
             self.core.executor.update_terms(pod, terms)
         self._say_unranked(identity, seen, now)
+        self.core.executor.say_missing_volumes(identity.key)
         if not seen and identity.kind != "Pod":
             self._say_without_level(identity)
         gated_members.release(self.core, identity, now)

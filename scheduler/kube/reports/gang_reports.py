@@ -2,14 +2,16 @@
 
 import asyncio
 import contextlib
+import functools
 import re
+import time
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from typing import Any
 
 import structlog
 
-from scheduler.apiserver import errors
+from scheduler.apiserver import errors, timestamps
 from scheduler.apiserver.json_objects import JsonDict
 from scheduler.gang import room_search
 from scheduler.gang.forecasts import start_times
@@ -17,7 +19,7 @@ from scheduler.kube.cluster import world
 from scheduler.kube.reports import annotation_advice, gang_statuses, inference_pools, level_advice
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.writer import event_recorder, fenced_client, gang_placement, kubernetes_events, plan_writer
-from scheduler.model import reasons
+from scheduler.model import names, reasons
 
 PODS_WITH_EVENTS = 8
 """Pods of a gang that get its Events; for the others there are those of the owner."""
@@ -53,6 +55,8 @@ class GangReports:
         Gangs of which something else is said than before: the conditions of their pods may have to follow.
     _quiet : dict of (key, word) to (TrackedGang, Reason, str) or None
         Gangs that had such an Event within `QUIET_S`, with what only their status has said since.
+    _missed : dict of key to dict of UID to list of str
+        The volume claims that pods were last told to lack.
     """
 
     known: world.World
@@ -63,6 +67,27 @@ class GangReports:
         default_factory=dict, kw_only=True
     )
     _tasks: set[asyncio.Task[None]] = field(default_factory=set, kw_only=True)
+    _missed: dict[str, dict[str, list[str]]] = field(default_factory=dict, kw_only=True)
+
+    def say_missing_volumes(self, key: str) -> None:
+        """Write on the gated pods of StatefulSets which of their volume claims have gone.
+
+        Their controller watches no claims, and makes one anew only when a pod changes. Without a gate, kube-scheduler's
+        refusal is that change.
+        """
+        before, claims = self._missed.pop(key, {}), self.known.store["volumeclaims"]
+        for pod in self.known.gangs.members(key):
+            if pod.owner.kind != "StatefulSet" or names.GATE not in pod.gates or pod.deleting:
+                continue
+            named = (volume.claim for volume in pod.volumes if volume.coming is None)
+            if missing := [claim for claim in named if (pod.namespace, claim) not in claims]:
+                self._missed.setdefault(key, {})[pod.uid] = missing
+                if missing != before.get(pod.uid):
+                    text = (
+                        f"at {timestamps.timestamp(time.time())} it lacked PersistentVolumeClaim {', '.join(missing)}"
+                    )
+                    write = functools.partial(self.writer.pods.set_gated, pod, text)
+                    self._until_written(f"show {pod.key}", write, lambda: key in self._missed)
 
     def say_incomplete(self, gang: tracked_gangs.TrackedGang) -> None:
         """The gang has not all its pods or claims yet; that is said at once only in place of its end, which is off."""

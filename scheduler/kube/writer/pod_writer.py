@@ -89,6 +89,16 @@ class PodWriter:
             if not error.missing:
                 raise
 
+    async def set_gated(self, pod: pods.Pod, text: str) -> None:
+        """Say in a gated pod's status what else it lacks, unless the pod has changed: it may be released by now."""
+        condition = {"type": "PodScheduled", "status": "False", "reason": "SchedulingGated", "message": text}
+        change = {"metadata": {"resourceVersion": pod.version}, "status": {"conditions": [condition]}}
+        try:
+            await self.api.patch(paths.of("v1", "pods", pod.namespace, pod.name, "status"), change, client.STRATEGIC)
+        except errors.ApiError as error:
+            if not (error.missing or error.conflict):
+                raise
+
     async def any_released(self, whole: plans.Plan) -> bool:
         """Return whether a pod of the plan is without our gate; one that can't be read counts as such."""
         for planned in whole.pods:

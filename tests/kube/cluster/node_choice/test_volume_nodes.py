@@ -1,15 +1,19 @@
 """On which nodes the volumes of a pod can be used, and what is said of that."""
 
+import asyncio
+from pathlib import Path
 from typing import Any, cast
 
 import pytest
 
-from scheduler.apiserver import client, watch
+from scheduler.apiserver import client, paths, watch
 from scheduler.kube.cluster import world
 from scheduler.kube.cluster.node_choice import attached_volumes, volume_nodes
 from scheduler.kube.gangs import outlines
 from scheduler.kube.objects import pods, volumes
 from tests.kube import live
+from tests.kube.days import clocks
+from tests.kube.loop import test_members_and_bindings
 
 ZONE = "topology.kubernetes.io/zone"
 
@@ -207,3 +211,27 @@ def test_free_volumes_serve_outside_the_zones_in_which_their_class_makes_some(
     rule = volume_nodes.admission(pod, there)
     terms = [(*rule.selector, *term) for term in rule.terms or ((),)]
     assert "".join(zone for zone in "abc" if any(all(each.holds(zone) for each in term) for term in terms)) == able
+
+
+@pytest.mark.parametrize("gang", ["", "g"])
+@clocks.virtual
+async def test_a_gated_pod_changes_once_when_its_stateful_set_has_a_claim_to_make(gang: str, tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        claims = paths.of("v1", "persistentvolumeclaims", "default")
+        claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}, "spec": {}}
+        pod = await test_members_and_bindings.owned(home, "s-0", gang=gang, size=1)
+        pod["metadata"]["ownerReferences"][0] |= {"apiVersion": "apps/v1", "kind": "StatefulSet"}
+        pod["spec"] |= {"nodeSelector": {"pool": "none"}}
+        pod["spec"]["volumes"] = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
+        await home.create(pod)
+        await home.start()
+
+        async def version() -> Any:
+            await asyncio.sleep(3)
+            return (await home.pods())["s-0"]["metadata"]["resourceVersion"]
+
+        for _ in range(2):
+            await home.api.create(claims, claim)
+            before = await version()
+            await home.api.delete(f"{claims}/data")
+            assert before != await version() == await version()
