@@ -184,9 +184,8 @@ class Explain:
         return (gang for gang in self.seen() if gang.workload.identity.namespace in self.readable)
 
     def namespaces(self) -> set[str]:
-        """Return the namespaces of all gangs that run, wait, or have ended lately."""
-        here = {identity.namespace for identity in self._known.gangs.heeded()}
-        return here | {key.partition("/")[0] for key in self.past.gangs()}
+        """Return the namespaces of all pods, which a manifest may select, and of gangs that have ended lately."""
+        return self._known.indexed.namespaces() | {key.partition("/")[0] for key in self.past.gangs()}
 
     def tenants(self) -> set[str] | None:
         """Return the tenants that the caller may see, None for all: those of his namespaces and of the gangs there."""

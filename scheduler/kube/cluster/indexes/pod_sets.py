@@ -60,6 +60,10 @@ class PodSets:
         every = self.store["pods"]
         return [every[key] for key in sorted(keys)]
 
+    def namespaces(self) -> set[str]:
+        """Return the namespaces that have pods."""
+        return set(self._by_namespace)
+
     def in_namespace(self, namespace: str) -> list[pods.Pod]:
         """Return the pods of a namespace, by name."""
         return self.of(self._by_namespace.get(namespace, NONE))
