@@ -34,11 +34,14 @@ class Verdict:
 
 
 async def of(case: Case, folder: Path) -> dict[str, Verdict]:
-    """Return what each path says. The check gets a cluster of its own, since it keeps room and may evict."""
+    """Return what each path says. Where the check may have evicted, the planner gets a new cluster."""
     async with built(case, folder) as site:
-        said = {"whatif": await site.whatif(), "planner": await site.planner()}
+        said = {"whatif": await site.whatif(), "check": await site.check()}
+        if not (case.priority or case.quota):
+            await site.delete_job()
+            return said | {"planner": await site.planner()}
     async with built(case, folder) as site:
-        return said | {"check": await site.check()}
+        return said | {"planner": await site.planner()}
 
 
 @contextlib.asynccontextmanager
@@ -163,6 +166,22 @@ class Site:
 
         verdict: Verdict = await self.home.until(answered)
         return verdict
+
+    async def delete_job(self) -> None:
+        kind = self.case.kind
+        owners = [(VERSIONS[kind], f"{kind.lower()}s")] if kind in VERSIONS else []
+        for each in (
+            (test_kueue_whole.VERSION, "workloads"),
+            *owners,
+            ("v1", "pods"),
+            ("v1", "persistentvolumeclaims"),
+        ):
+            path = paths.of(*each, "default")
+            for item in (await self.home.api.list(path))[0]:
+                if (name := item["metadata"]["name"]).startswith(NAME):
+                    await self.home.api.delete(f"{path}/{name}", grace_s=0)
+        await asyncio.sleep(SETTLED_S)
+        assert not any(NAME in each.gang.name for each in test_kueue_whole.shell(self.home).machine.held)
 
     def _roles(self, admitted: bool) -> Iterator[tuple[str, int, Item]]:
         for role, (count, template) in self.case.roles.items():
