@@ -14,6 +14,7 @@ from scheduler.apiserver import client
 from tests.bench.cluster import burst, cost, product, stock, turns
 from tests.testbed import clusters
 
+COLLECT_S = 180.0
 PODS = 1500
 WARM_PODS = 300
 """Programs that have just started fill their caches and grow their heaps."""
@@ -96,13 +97,16 @@ async def _round(name: str, both: Sequence[product.Product], pods: int) -> Round
         runs = (_run(each.api, side, name, pods) for each, side in zip(both, sides, strict=True))
         done = Round(*await asyncio.gather(*runs))
     await asyncio.gather(*(burst.clear(each.api, name) for each in both))
-    stock.say(f"{name}: {done.ours.bound.rate:.1f} pods/s, {done.times_rate:.3f} times stock")
+    share = done.ours.spent.seconds.get(product.NAME, 0.0) / sum(done.ours.spent.seconds.values())
+    rate = f"{done.ours.bound.rate:.1f} pods/s, {done.times_rate:.3f} times stock"
+    stock.say(f"{name}: {rate}, {share:.1%} of the processor time in Muster")
     return done
 
 
 async def _collect_garbage(api: client.Client) -> None:
     """Have an API server collect now: at 5,000 nodes that takes seconds, and would fall into some bursts by chance."""
-    await api.request("GET", "/debug/pprof/heap", params={"gc": "1"})
+    async with await api.open("GET", "/debug/pprof/heap", params={"gc": "1"}, timeout_s=COLLECT_S) as response:
+        await response.read()
 
 
 async def _run(api: client.Client, side: turns.Side, name: str, pods: int) -> Run:
