@@ -245,6 +245,7 @@ SECTIONS = {
     "Gangs": "gangs",
     "Speed of the core": "core",
     "Live cluster": "live",
+    "Full clusters": "full",
     "Driver": "driver",
     "Gateway": "gateway",
 }

@@ -1,6 +1,6 @@
 """The scheduler on a `still` cluster with 30 pods for each node: at 5,000 nodes the most that Kubernetes supports.
 
-Times are the processor's, so other work on the machine hardly counts. A step is what runs between two answers to probes.
+Times are the processor's. A step is what runs between two answers to probes.
 """
 
 import asyncio
