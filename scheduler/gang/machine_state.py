@@ -424,10 +424,10 @@ class MachineState:
                 if isinstance(better, placements.Placement) and len(better.grants) == len(answer.grants):
                     answer, gang = better, wished
                     break
+            if edition > 16 and gang.balances:
+                gang, answer = wished_nodes.parted(search, gang, answer, self.held)
             past = self.past_replicas.of(gang.replica, self.now) if gang.replica else ()
             answer = pool_replicas.preferred(search, gang, answer, self.held, past)
-            if edition > 16 and gang.balances:
-                answer = wished_nodes.parted(search, gang, answer, self.held)
         if isinstance(answer, reasons.Rejection):
             return answer
         return followed_gangs.leaders(entry.gang, answer, self.scoring, self.tiers)

@@ -52,30 +52,61 @@ def kept_off(
 
 def parted(
     search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
-) -> placements.Placement:
+) -> tuple[gangs.Gang, placements.Placement]:
     """Return a placement of as many pods that comes nearest to the gang's wishes to spread or to keep apart.
 
-    Each wish in turn, the coarsest first, becomes a rule with the least slack at which the pods have room.
+    Each wish in turn, the coarsest first, becomes a rule with the least slack at which the pods have room. The gang is
+    returned with these rules.
     """
-    fleet = search.snapshot.topology
-    wishes = [rule for rule in gang.balances if rule.soft and rule.level in fleet.tree.levels]
+    fleet, tree = search.snapshot.topology, search.tree
+    whole = (gang, *gang.roles) if len(gang.roles) == 1 else (gang,)
+    required = max(tree.level_index(each.constraint.required) or 0 for each in whole)
+    wishes = [rule for rule in gang.balances if rule.soft and rule.level in tree.levels[required + 1 :]]
     if not wishes or len(answer.grants) < 2:
-        return answer
+        return gang, answer
     others = list(held)
-    for wish in sorted(wishes, key=lambda rule: fleet.tree.levels.index(rule.level)):
+    for wish in sorted(wishes, key=lambda rule: tree.levels.index(rule.level)):
         there = closed_domains.pods_by_domain(gang, wish, others, fleet)
-        slack, low, high = 0, 0, len(answer.grants) + max(there.values(), default=0)
+        slack, low, high, best = 0, 0, len(answer.grants) + max(there.values(), default=0), gang
         while low < high:
-            bound = _bound_by(gang, wish, slack)
-            is_met = even_domains.broken(fleet, bound, answer, others) is None
-            trial = answer if is_met else separate_roles.place(search, bound, others)
-            if isinstance(trial, placements.Placement) and len(trial.grants) == len(answer.grants):
-                answer, high = trial, slack
+            # Even shares are counted out in one domain of the required level: a large fleet has hundreds.
+            inside = search.inside(int(tree.ancestor[required][answer.grants[0].node]))
+            if kept := _kept(inside, gang, wish, slack, answer, others):
+                (best, answer), high = kept, slack
             else:
                 low = slack + 1
             slack = (low + high) // 2
-        gang = _bound_by(gang, wish, high)
-    return answer
+        gang = best
+    return gang, answer
+
+
+def _kept(
+    search: searches.Search,
+    gang: gangs.Gang,
+    wish: gangs.Balance,
+    slack: int,
+    answer: placements.Placement,
+    held: list[holdings.Holding],
+) -> tuple[gangs.Gang, placements.Placement] | None:
+    """Return a gang that is bound by a wish with its place, None without room. With a cap the engine keeps its pods near."""
+    bound = _bound_by(gang, wish, slack)
+    if even_domains.broken(search.snapshot.topology, bound, answer, held) is None:
+        return bound, answer
+    for asked in (_capped(bound, wish.level, (wish.most or wish.skew) + slack), bound):
+        trial = separate_roles.place(search, asked, held)
+        if isinstance(trial, placements.Placement) and len(trial.grants) == len(answer.grants):
+            return asked, trial
+    return None
+
+
+def _capped(gang: gangs.Gang, level: str, most: int) -> gangs.Gang:
+    """Return a gang with a limit for the pods of each role in a domain, unless the role has its own."""
+
+    def capped(role: gangs.Role) -> gangs.Role:
+        caps = {level: most} | dict(role.request.caps)
+        return replace(role, request=replace(role.request, caps=tuple(sorted(caps.items()))))
+
+    return replace(gang, roles=tuple(map(capped, gang.roles)))
 
 
 def _bound_by(gang: gangs.Gang, wish: gangs.Balance, slack: int) -> gangs.Gang:
