@@ -1,5 +1,6 @@
 """What a leader does: turns, decisions, the writing of plans, and gangs from their last pod to their binding."""
 
+import functools
 from collections.abc import Sequence
 
 import prometheus_client
@@ -87,6 +88,7 @@ class EventCounters(observers.Listener):
                 ("decision_logs_ended", "Decision logs that could not be written any more; decisions go on."),
             )
         )
+        self._decisions_of = functools.cache(self._decisions.labels)  # finding a label costs more than counting
         self._start()
 
     def _start(self) -> None:
@@ -111,7 +113,7 @@ class EventCounters(observers.Listener):
     def decided(self, event: events.Event, decided: Sequence[effects.Effect], seconds: float) -> None:
         kinds = {type(effect) for effect in decided}
         outcome = next((word for kind, word in OUTCOMES.items() if kind in kinds), NOTHING)
-        self._decisions.labels(outcome).observe(seconds)
+        self._decisions_of(outcome).observe(seconds)
         for effect in decided:
             match effect:
                 case effects.Start(_, placed) | effects.Refill(_, placed):

@@ -290,8 +290,13 @@ def _kind(holder: str) -> str:
 
 
 def _use(pod: pods.Pod) -> snapshots.Grant:
-    counted = tuple(sorted((name, count) for name, count in (*pod.resources, *pod.extended) if count))
-    return snapshots.Grant(0, cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib, resources=counted)
+    return _grant(pod.cpu_milli, pod.memory_mib, pod.resources + pod.extended)
+
+
+@functools.lru_cache(maxsize=1024)  # the replicas of a workload share one
+def _grant(cpu_milli: int, memory_mib: int, others: tuple[tuple[str, int], ...]) -> snapshots.Grant:
+    counted = tuple(sorted((name, count) for name, count in others if count))
+    return snapshots.Grant(0, cpu_milli=cpu_milli, memory_mib=memory_mib, resources=counted)
 
 
 def holders(running: Iterable[pods.Pod], own: Iterable[claims.Claim]) -> tuple[str, ...]:

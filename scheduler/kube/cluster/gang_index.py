@@ -286,7 +286,8 @@ class GangIndex:
                 self._mark(sorted(self._linking.get((key[0], group), ())))
         if old is not None and old != new:
             self._members[old.key].pop(key, None)
-            self.dirty[old.key] = old
+            if old.key in self._heeded:
+                self.dirty[old.key] = old
             self._forget_empty(old)
         self._count_single(before if old is not None and old.kind == "Pod" else None, False)
         self._count_single(after if new is not None and new.kind == "Pod" else None, True)
