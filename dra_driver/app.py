@@ -103,7 +103,7 @@ async def serve(
 
     hooks = replace(node.hooks, prepared_claim=prepared_claim, event=event, call_ended=call_ended)
     running = instances.DriverInstance(
-        parts(config, node, claims_api.ApiClaims(api, node.machine.current().name)),
+        parts(config, node, claims_api.ApiClaims(api, config.node_name)),
         config.sockets,
         checkpoints.boot_id(config.root),
         node.health if config.health else None,
