@@ -37,7 +37,7 @@ def explainer(
     core: decision_machine.Machine, leads: bool = True, past: history.History | None = None
 ) -> explain_gangs.Explain:
     """Return who answers for a machine without a cluster."""
-    known = types.SimpleNamespace(gangs=types.SimpleNamespace(identities=lambda: ()))
+    known = types.SimpleNamespace(gangs=types.SimpleNamespace(heeded=lambda: ()))
     compiled = types.SimpleNamespace(topology=core.scoring.topology, failed=(), tainted=(), closed={}, rejected={})
     loop: Any = types.SimpleNamespace(
         machine=core,

@@ -84,6 +84,11 @@ class Trial:
             for name in list(alone.queue.waiting):
                 alone.queue.remove(name)
 
+    @property
+    def allowed(self) -> list[gangs.Gang]:
+        """Return the wanted gangs with as many pods as their quotas allow."""
+        return [self.explainer.loop.machine.ledger.startable(gang_of(asked)) for asked in self.wanted]
+
     def search(self) -> None:
         """Start the gangs one after the other, beside any of the same names; look for room for those that do not fit."""
         machine, end = self.machine, time.monotonic() + SEARCH_S

@@ -58,7 +58,8 @@ def test_bookkeeping_and_keys_of_nobody_get_no_event(key: str) -> None:
 def test_no_key_that_the_source_reads_is_called_unread() -> None:
     key = re.compile(rf'"((?:[a-z.]+\.)?(?:{"|".join(annotation_advice.SCHEDULERS)})/(?!v\d)[\w.-]+)"')
     read = {each for path in Path(scheduler.__file__).parent.rglob("*.py") for each in key.findall(path.read_text())}
-    assert len(read) > 20 and not read - annotation_advice.KNOWN
+    partly_read = {"gang.scheduling.koordinator.sh/network-topology-spec"}  # its Event depends on the value
+    assert len(read) > 20 and read - annotation_advice.KNOWN == partly_read
 
 
 def test_the_event_names_a_wish_on_a_pod_group_but_not_the_source_of_its_minimum(
