@@ -2,12 +2,13 @@
 
 import operator
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, fields, replace
 from functools import cache
 from typing import Any, TypeVar
 
 from scheduler.kube.cluster import mirror
+from scheduler.kube.cluster.indexes import pod_terms
 from scheduler.kube.gangs import identities, marks, observed_gangs, outlines
 from scheduler.kube.gangs.owners import group_marks, group_rules, linked_groups
 from scheduler.kube.objects import claims, kueue, pods
@@ -83,6 +84,8 @@ class GangIndex:
     _users: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _granted: dict[mirror.Key, set[tuple[str, int]]] = field(default_factory=lambda: defaultdict(set))
     _heeded: dict[str, observed_gangs.Identity] = field(default_factory=dict)  # `_known` without bystanders
+    _terms: dict[str, set[pod_terms.Term]] = field(default_factory=dict)  # on which `sensitive` gangs depend
+    _depending: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)  # the same by term, as ("", gang)
 
     def change(self, change: mirror.Change) -> None:
         """Take note of a change of any kind."""
@@ -94,10 +97,10 @@ class GangIndex:
             case "templates":
                 self._mark(self._of_template(*change.key))
             case "namespaces" if change.before != change.after:
-                self._mark(key for key, identity in self._heeded.items() if identity.namespace == change.key[1])
+                self._mark(self._heeded_in(change.key[1]))
                 self.mark_sensitive()  # terms of pods elsewhere may select it by its labels
             case "inferencepools" if _policy(change.before) != _policy(change.after):
-                self._mark(key for key, identity in self._heeded.items() if identity.namespace == change.key[0])
+                self._mark(self._heeded_in(change.key[0]))
             case kueue.WORKLOADS:
                 self._workload(change)
             case "podgroups":
@@ -127,7 +130,7 @@ class GangIndex:
         """Take note of a Workload of Kueue. An elastic job has one for each size, and its pods may name an old one."""
         (namespace, name), before, after = change.key, change.before, change.after
         if before and _concerns_pods(before, after):
-            self._mark(key for key, identity in self._heeded.items() if identity.namespace == namespace)
+            self._mark(self._heeded_in(namespace))
         had, has = _elastic_pods(before), _elastic_pods(after)
         if had:
             _discard(self._granted, (namespace, before.owner.uid), (name, had))
@@ -185,6 +188,24 @@ class GangIndex:
         """Have the gangs looked at again whose places depend on other pods, and with `mounting` on volumes."""
         self._mark(sorted(self.sensitive | self.mounting if mounting else self.sensitive))
 
+    def mark_mounting(self) -> None:
+        """Have the gangs looked at again whose places depend on volumes."""
+        self._mark(sorted(self.mounting))
+
+    def depend(self, gang: str, terms: Iterable[pod_terms.Term]) -> None:
+        """Take note that the place of a gang depends on the pods that some terms select, and on those that have them."""
+        self.sensitive.add(gang)
+        had = self._terms.setdefault(gang, set())
+        new = set(terms) - had
+        self._depending.change(("", gang), set(), new)
+        had |= new
+
+    def mark_depending(self, pod: pods.Pod, namespace_labels: Mapping[str, str]) -> None:
+        """Have the gangs looked at again whose places depend on a pod."""
+        if self._depending:
+            terms = self._depending.about(pod, namespace_labels) | pod_terms.of(pod)
+            self._mark(sorted({gang for term in terms for _, gang in self._depending.get(term, ())}))
+
     def is_sensitive(self, gang: str) -> bool:
         """Return whether the place of a gang depends on other pods or on volumes."""
         return gang in self.sensitive or gang in self.mounting
@@ -193,6 +214,8 @@ class GangIndex:
         """Take note that it does so no more."""
         self.sensitive.discard(gang)
         self.mounting.discard(gang)
+        if terms := self._terms.pop(gang, None):
+            self._depending.change(("", gang), terms, set())
 
     def mark_waiting(self, new_kinds: bool) -> None:
         """Have gangs with a pod that has no node looked at again, for which other devices may suit now.
@@ -209,7 +232,15 @@ class GangIndex:
         """Return a copy for reading gangs that do not exist; it can't follow changes."""
         identity, members = dict(self._identity), dict(self._members)
         return replace(
-            self, dirty={}, sensitive=set(), mounting=set(), by_node=set(), _identity=identity, _members=members
+            self,
+            dirty={},
+            sensitive=set(),
+            mounting=set(),
+            by_node=set(),
+            _identity=identity,
+            _members=members,
+            _terms={},
+            _depending=pod_terms.PodTerms(),
         )
 
     def suppose(self, gang: observed_gangs.Identity, members: Iterable[pods.Pod]) -> None:
@@ -258,9 +289,12 @@ class GangIndex:
             self._regroup(self._naming(*change.key))
         self._mark(sorted({*self._named.get(change.key, ()), *self._linking.get(change.key, ())}))
 
+    def _heeded_in(self, namespace: str) -> list[str]:
+        return [key for key, identity in self._heeded.items() if identity.namespace == namespace]
+
     def _ending_in(self, namespace: str) -> list[str]:
         """Return the gangs of a namespace of which a pod is being deleted."""
-        there = (key for key, identity in self._heeded.items() if identity.namespace == namespace)
+        there = self._heeded_in(namespace)
         return [key for key in there if any(pod.deleting for pod in self._members.get(key, {}).values())]
 
     def _mark(self, gangs: Iterator[str] | list[str] | tuple[str, ...] | set[str]) -> None:
@@ -362,10 +396,9 @@ class GangIndex:
 
     def _of_template(self, namespace: str, template: str) -> set[str]:
         """Return the gangs with a pod whose claim is made from a template."""
-        there = (key for key, identity in self._heeded.items() if identity.namespace == namespace)
         return {
             key
-            for key in there
+            for key in self._heeded_in(namespace)
             for pod in self._members[key].values()
             for ref in pod.claims
             if ref.template == template

@@ -412,12 +412,29 @@ class World:
         self.look_for_labels((*new, *spread, *(after.affinity if after is not None and not after.finished else ())))
         for term in new:  # the gangs that it selects are not sensitive yet
             for pod in self.indexed.selected(term.pods, self.indexed.waiting):
-                if pod.claims and (gang := self.gangs.gang_of((pod.namespace, pod.name))) is not None:
-                    self.gangs.sensitive.add(gang.key)
-        counted = [pod and (pod.node or pod.pinned, pod.gone, pod.deleting, pod.labels) for pod in (before, after)]
+                gang = self.gangs.gang_of((pod.namespace, pod.name))
+                if gang is not None and (pod.claims or gang.key in self.gangs.sensitive):
+                    self.gangs.depend(gang.key, (term,))
+        counted = [
+            pod and (pod.node or pod.pinned, pod.gone, pod.finished, pod.deleting, pod.labels)
+            for pod in (before, after)
+        ]
         if counted[0] != counted[1]:
             self.matching.clear()
-            self.gangs.mark_sensitive(mounting=any(pod and (pod.mounts or pod.claims) for pod in (before, after)))
+            for pod in filter(None, (before, after)):
+                self.gangs.mark_depending(pod, self._namespace_labels(pod))
+            if any(pod and (pod.mounts or pod.claims) for pod in (before, after)):
+                self.gangs.mark_mounting()
+
+    def follow_terms(self, pod: pods.Pod) -> None:
+        """Have the gang of a pod looked at again when a pod comes or goes that it selects, or that selects it."""
+        if (gang := self.gangs.gang_of((pod.namespace, pod.name))) is not None:
+            labels = self._namespace_labels(pod)
+            of_others = self.repelling.about(pod, labels) | self.wishing.about(pod, labels)
+            self.gangs.depend(gang.key, pod_terms.of(pod) | of_others)
+
+    def _namespace_labels(self, pod: pods.Pod) -> Mapping[str, str]:
+        return self.store["namespaces"].get(("", pod.namespace)) or {}
 
     def unsettle(self, namespace: str, named: Iterable[str]) -> None:
         """Take note that some claims have other pods or another receiver."""
@@ -487,8 +504,10 @@ class World:
 
     def replanned(self, uid: str) -> None:
         """Take note that `planned` has another node for a pod, or none any more."""
-        if uid in self.by_uid:
-            self._place_volumes(self.by_uid[uid], self.pod_of(uid))
+        if (pod := self.pod_of(uid)) is not None:
+            self._place_volumes(self.by_uid[uid], pod)
+            if not self.node_of(pod):  # the plan was never written, so no change of the pod tells of its end
+                self.gangs.mark_depending(pod, self._namespace_labels(pod))
 
     def _place_volumes(self, key: mirror.Key, pod: pods.Pod | None) -> None:
         """Keep on which node the volumes of a pod are; others may keep a gated pod from the one node that it names."""

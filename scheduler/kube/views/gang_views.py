@@ -320,9 +320,7 @@ class GangView:
         beside = (*pod_affinity.requirements(pod, self.known), *declared_features.requirements(pod, self.known))
         nodes = pod_affinity.as_wished(nodes, pod, self.known)
         if beside or pod_affinity.is_concerned(pod, self.known):
-            gang = self.known.gangs.gang_of((pod.namespace, pod.name))
-            if gang is not None:
-                self.known.gangs.sensitive.add(gang.key)
+            self.known.follow_terms(pod)
         return replace(pod, nodes=replace(nodes, selector=tuple(sorted({*nodes.selector, *beside}))))
 
     def offered(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest | None:

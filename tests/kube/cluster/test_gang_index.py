@@ -6,7 +6,7 @@ from typing import cast
 from scheduler.apiserver import client
 from scheduler.kube.cluster import gang_index, mirror, world
 from scheduler.kube.gangs import marks
-from scheduler.kube.objects import claims, pods
+from scheduler.kube.objects import claims, pod_spreading, pods
 from scheduler.model.claims import Allocation
 
 POD = pods.Pod("ml", "w", "uid-w", "1", {}, {}, gates=("g",), claims=(pods.ClaimRef("gpus", "t", "c"),))
@@ -105,7 +105,7 @@ def test_pods_that_run_concern_gangs_that_depend_on_them_also_when_their_labels_
     known = world.World(cast(client.Client, None))
     known.changed(mirror.Change("pods", ("ml", "w"), None, POD))
     [gang] = known.gangs.identities()
-    known.gangs.sensitive.add(gang.key)
+    known.gangs.depend(gang.key, [pod_spreading.AffinityTerm("zone", pod_spreading.PodSelector((), ("ml",)))])
     before, key = replace(POD, name="db", uid="uid-db", node="n", claims=()), ("ml", "db")
     for after in (
         replace(before, labels={"app": "db"}),

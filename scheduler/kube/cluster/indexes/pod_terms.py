@@ -57,6 +57,12 @@ class PodTerms(Mapping[Term, set[mirror.Key]]):
         return frozenset(term for term in terms if term.pods.selects(pod.namespace, pod.labels, namespace_labels))
 
 
+def of(pod: pods.Pod) -> set[Term]:
+    """Return all terms of a pod: of affinity and spread, required and preferred."""
+    paired = (*pod.wishes, *pod.wishes_apart, *pod.spreads_of_others)
+    return {*pod.affinity, *pod.spread, *pod.wished_spreads, *(term for _, term in paired)}
+
+
 def _marks(term: Term) -> set[Mark]:
     for wanted in term.pods.labels:
         if wanted.operator == "In":

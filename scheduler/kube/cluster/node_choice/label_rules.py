@@ -86,8 +86,8 @@ def _even(by_role: ByRole, labels: set[str], known: world.World, compiled: fleet
         terms = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}
         written = (rule for rule in pod.shared_rules if (rule.level, rule.group) in terms)
         for rule in (rule for rule in written if rule.skew and not rule.soft and rule.level in labels):
-            if waits and (identity := known.gangs.gang_of((pod.namespace, pod.name))) is not None:
-                known.gangs.sensitive.add(identity.key)
+            if waits:
+                known.follow_terms(pod)
             term = terms[rule.level, rule.group]
             roles = tuple(role for role, own in by_role.items() if pod_affinity.selected(term, own[0], known))
             there = tuple(sorted(spread_counts.by_value(rule, term, pod, known, compiled, uids).items()))

@@ -71,9 +71,7 @@ def counted(
     waiting = next((member.pod for member in seen.members if not (member.pod.node or member.pod.released)), None)
     if gang is None or waiting is None or not (waiting.spread or waiting.affinity):
         return seen
-    identity = known.gangs.gang_of((waiting.namespace, waiting.name))
-    if identity is not None:
-        known.gangs.sensitive.add(identity.key)
+    known.follow_terms(waiting)
     terms = {pod_spreading.group(term.pods): term for term in waiting.spread}
     rules = (_filled(rule, terms.get(rule.group), waiting, known, compiled) for rule in gang.balances)
     rules = (_without_deleted_nodes(rule, gang.name, known, compiled) for rule in rules)
@@ -115,8 +113,7 @@ def narrowed(pod: pods.Pod, known: world.World, compiled: fleet.Compiled, plain:
             rules.append((rule, terms[rule.level, rule.group], 1))
     plain = plain or known.pod_of(pod.uid) or pod  # where its volumes are does not change which domains are compared
     for rule, term, itself in rules:
-        if gang is not None:
-            known.gangs.sensitive.add(gang.key)
+        known.follow_terms(pod)
         counts = by_value(rule, term, plain, known, compiled, {pod.uid})
         least = min(counts.values(), default=0) if len(counts) >= rule.wanted else 0
         if full := tuple(sorted(value for value, count in counts.items() if count + itself - least > rule.skew)):

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from scheduler.gang import decision_machine, events
+from scheduler.kube.views import gang_views
 from scheduler.model import levels
 from tests.kube import live
 from tests.kube.cluster.node_choice import test_joint_reasons
@@ -171,3 +172,21 @@ def test_a_wish_to_spread_does_not_count_pods_that_end(tmp_path: Path, monkeypat
         assert await _read(town, pod) == _names(town)[1]
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_a_waiting_gang_is_read_again_only_for_pods_that_its_terms_select(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        [node], beside = _names(town), {test_joint_reasons.REQUIRED: [_term("store")]}
+        assert await _read(town, live.pod("w", claim="gpus-2"), podAffinity=beside) is None
+        read, see = [], gang_views.GangView.see
+        monkeypatch.setattr(gang_views.GangView, "see", lambda *given: read.append(given[1]) or see(*given))
+        _run(town, "other", node, **_wish("podAntiAffinity", "cache"))
+        await asyncio.sleep(1)
+        assert not read
+        town.patch("pods", "other", {"metadata": {"labels": {"gang": "store"}}})
+        await asyncio.sleep(5)
+        assert town.pods("reader")[0]["spec"].get("nodeName") == node
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
