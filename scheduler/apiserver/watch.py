@@ -257,7 +257,7 @@ def _read(line: bytes) -> tuple[str, Event | None]:
 
 async def _lines(response: aiohttp.ClientResponse, stall_s: float, gather_s: float) -> AsyncIterator[bytes]:
     """Yield whole lines; a line cut by the end of the stream is dropped, since the next watch sends it again."""
-    held, came = bytearray(), deque[float](maxlen=BUSY)
+    held, came = b"", deque[float](maxlen=BUSY)
     while True:
         try:
             async with asyncio.timeout(stall_s):
@@ -269,13 +269,13 @@ async def _lines(response: aiohttp.ClientResponse, stall_s: float, gather_s: flo
         held += chunk
         if len(held) > LINE_LIMIT:
             raise aiohttp.ClientPayloadError(f"a watch event of more than {LINE_LIMIT} bytes")
-        *whole, rest = held.split(b"\n")
-        held = bytearray(rest)
-        for line in whole:
-            if line:
-                yield bytes(line)
-        now = time.monotonic()
-        came.extend(now for _ in whole)
+        start, now = 0, time.monotonic()
+        while (end := held.find(b"\n", start)) >= 0:  # `split` compares byte by byte
+            if end > start:
+                came.append(now)
+                yield held[start:end]
+            start = end + 1
+        held = held[start:]
         if gather_s and len(came) == BUSY and now - came[0] < 1.0 and len(chunk) < BACKLOG:
             await gather(response, gather_s)
 

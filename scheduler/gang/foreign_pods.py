@@ -37,6 +37,10 @@ class ForeignPod:
     waits: int | None = None
     yields: int | None = None
 
+    def having(self, taken: snapshots.Grant | None, yields: int | None) -> "ForeignPod":
+        """Return a changed copy; `replace` is too slow for every pod of the cluster."""
+        return ForeignPod(self.node, self.wanted, taken, self.taints, self.waits, yields)
+
 
 @dataclass(slots=True, eq=False)
 class ForeignPods:
@@ -97,7 +101,7 @@ class ForeignPods:
         if before is not None and replace(before, taken=None, yields=None) == pod:
             return False
         ending = holder in self.ending
-        room = self.drop(snapshot, holder)
+        room = before is not None and self.drop(snapshot, holder)
         self._by_node.setdefault(node, {})[holder] = None
         self._by_holder[holder] = pod
         if taints:
@@ -119,7 +123,7 @@ class ForeignPods:
         if pod.yields != yields:
             self._count(pod.yields, -1)
             self._count(yields, +1)
-            self._by_holder[holder] = replace(pod, yields=yields)
+            self._by_holder[holder] = pod.having(pod.taken, yields)
 
     def narrow(self, holder: str, profile: str) -> None:
         """Note that a holder keeps its slices from partitions of one MIG profile only; "" for one that keeps them from all."""
@@ -319,8 +323,8 @@ class ForeignPods:
             return
         wanted = replace(pod.wanted, node=row)
         taken = _take(snapshot, wanted)
-        self._by_holder[holder] = replace(pod, taken=taken)
-        if taken != wanted:
+        self._by_holder[holder] = pod.having(taken, pod.yields)
+        if taken is not wanted and taken != wanted:
             self.short.add(pod.node)
 
 
@@ -359,6 +363,12 @@ def _take(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshots.Gr
 def _possible(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshots.Grant:
     """Return the part of a grant that is free on its node."""
     row = wanted.node
+    if _is_plain(wanted) and (
+        0 <= wanted.cpu_milli <= snapshot.cpu_free.item(row)
+        and 0 <= wanted.memory_mib <= snapshot.memory_free.item(row)
+        and 0 <= wanted.pods <= snapshot.pods_free.item(row)
+    ):
+        return wanted
     milli = _share(snapshot, wanted)
     gpus = tuple(gpu for gpu in wanted.gpus if _free(snapshot, row, gpu, milli)) if milli else ()
     partitions = _partitions(snapshot, wanted)
@@ -385,6 +395,12 @@ def _possible(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshot
             if (most := min(amount, int(snapshot.resource_free(name)[row]))) > 0
         ),
     )
+
+
+def _is_plain(grant: snapshots.Grant) -> bool:
+    """Return whether a grant is only CPU, memory and a pod slot, as those of most pods are."""
+    of_gpus = grant.mask or grant.milli or grant.order or grant.partitions
+    return not (of_gpus or grant.nic_mask or grant.accelerators or grant.resources)
 
 
 def _share(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> int:

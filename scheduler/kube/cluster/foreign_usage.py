@@ -345,6 +345,8 @@ def is_plugged(pod: pods.Pod, live: fleet.Fleet) -> bool:
 
     Such a node still names the resource, with 0. Where it names none, the kubelet starts the pod without GPUs.
     """
+    if not pod.extended:
+        return False
     node = live.node(pod.node)
     known = dict(node.extended) if node is not None else {}
     given = (name for name, count in pod.extended if count and name in known and name not in pod.claimed)

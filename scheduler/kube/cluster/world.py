@@ -325,21 +325,12 @@ class World:
     def changed(self, change: mirror.Change) -> None:
         """Take note of a change and wake the control loop."""
         self.wake.set()
-        last = change.after if change.after is not None else change.before
         if change.kind == "nodes":
             self._zoned(change)
         if change.kind in FLEET:
             self._fleet(change)
         elif change.kind == "pods":
-            self.moved_pods |= _by_uid(change)
-            self.indexed.change(change)
-            self._named(change)
-            self.unsettle(change.key[0], (ref.claim for pod in _by_uid(change).values() for ref in pod.claims))
-            self._mount(change)
-            self._repel(change)
-            self._stall(change)
-            if last.claims:
-                self.look_for(last.nodes)
+            self._pod(change)
         elif change.kind == "claims":
             self.moved_claims |= _by_uid(change)
             self._allocated(change)
@@ -403,8 +394,25 @@ class World:
         for term in terms:
             self.look_for(node_admission.Admission((node_admission.Requirement(term.topology, "Exists"),)))
 
+    def _pod(self, change: mirror.Change) -> None:
+        """Keep the indexes of pods. Most pods have no claim, volume or term, and skip these."""
+        first, last, moved = change.before or change.after, change.after or change.before, _by_uid(change)
+        self.moved_pods |= moved
+        self.indexed.change(change)
+        self._named(change)
+        if first.mounts or last.mounts:
+            self._mount(change)
+        if _has_terms(first) or _has_terms(last):
+            self._repel(change)
+        self._mark_depending(change)
+        if first.claims or last.claims:
+            self.unsettle(change.key[0], (ref.claim for pod in moved.values() for ref in pod.claims))
+            self._stall(change)
+        if last.claims:
+            self.look_for(last.nodes)
+
     def _repel(self, change: mirror.Change) -> None:
-        """Keep which pods keep others off, and have gangs looked at again that may have waited for a pod to come or go."""
+        """Keep which pods keep others off."""
         before, after = change.before, change.after
         (repelled, wished), (repels, wishes) = _terms(before), _terms(after)
         new = (*self.repelling.change(change.key, repelled, repels), *self.wishing.change(change.key, wished, wishes))
@@ -415,6 +423,10 @@ class World:
                 gang = self.gangs.gang_of((pod.namespace, pod.name))
                 if gang is not None and (pod.claims or gang.key in self.gangs.sensitive):
                     self.gangs.depend(gang.key, (term,))
+
+    def _mark_depending(self, change: mirror.Change) -> None:
+        """Have gangs looked at again that may have waited for a pod to come or go."""
+        before, after = change.before, change.after
         counted = [
             pod and (pod.node or pod.pinned, pod.gone, pod.finished, pod.deleting, pod.labels)
             for pod in (before, after)
@@ -639,6 +651,10 @@ class World:
     def tenant(self, namespace: str, named: str = "") -> str:
         """Return the tenant of a pod that names one, or none, in a namespace."""
         return tenants.of(namespace, self.store["namespaces"].get(("", namespace)) or {}, named)
+
+
+def _has_terms(pod: pods.Pod) -> bool:
+    return bool(pod.affinity or pod.wishes or pod.wishes_apart or pod.wished_spreads)
 
 
 def _terms(pod: pods.Pod | None) -> tuple[set[pod_spreading.AffinityTerm], set[pod_spreading.AffinityTerm]]:

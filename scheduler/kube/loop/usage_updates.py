@@ -40,6 +40,7 @@ class UsageUpdates:
     _closed: dict[str, tuple[node_admission.Taint, ...]] = field(default_factory=dict)
     _returned: dict[str, float] = field(default_factory=dict)
     _nodes: coming_daemons.Nodes = field(default_factory=dict)
+    _settled: dict[str, pods.Pod] = field(default_factory=dict, init=False)  # reported, and the same in any fleet
 
     def begin(self, now: float) -> None:
         """Report what is closed before any gang is looked at: nodes, and tainted devices that no pod holds.
@@ -138,12 +139,15 @@ class UsageUpdates:
             pod = self.known.moved_pods[uid]
             if pod.node and not (pod.claims or pod.finished or self._is_ours(uid, pod)):
                 self._report(pod, False, now)
+                if not (pod.extended or pod.mounts):
+                    self._settled[uid] = pod
 
     def _is_ours(self, uid: str, pod: pods.Pod) -> bool:
         """Return whether a pod is gone, or is counted with a gang."""
         planned = self.core.executor.members
-        ours = uid in planned or uid not in self.known.by_uid or self.core.view.fixed(pod)
-        return ours or shared_claims.is_counted(pod, planned, self.known)
+        if uid in planned or uid not in self.known.by_uid:
+            return True
+        return bool(pod.claims) and (self.core.view.fixed(pod) or shared_claims.is_counted(pod, planned, self.known))
 
     def _report(self, pod: pods.Pod, ours: bool, now: float) -> None:
         for event in self.foreign.pod(attached_volumes.counted(pod, self.known), ours, self.known.live):
@@ -182,11 +186,12 @@ class UsageUpdates:
     def _report_moved(self, moved: dict[str, pods.Pod], now: float) -> None:
         """Report pods. Those without claims that have ended are one event: each would have the queue served."""
         ended = []
+        settled, self._settled = self._settled, {}
         for uid, pod in moved.items():
             if not pod.claims and (pod.finished or uid not in self.known.by_uid):
                 ended.append(uid)
-            else:
-                self._report(pod, self._is_ours(uid, pod), now)
+            elif (ours := self._is_ours(uid, pod)) or settled.get(uid) is not pod:
+                self._report(pod, ours, now)
         for event in self.foreign.ended(ended):
             self.core.decide(event, now)
 

@@ -390,7 +390,8 @@ def can_wait(item: JsonObject) -> bool:
     spec = item.get("spec") or {}
     if spec.get("resourceClaims") or spec.get("schedulingGates"):
         return False
-    return not any(key.startswith(names.PREFIX) for key in item["metadata"].get("annotations") or ())
+    notes = item["metadata"].get("annotations")
+    return not (notes and any(key.startswith(names.PREFIX) for key in notes))
 
 
 def is_idle(item: JsonObject) -> bool:
@@ -433,11 +434,8 @@ def _read_rules(trimmed: bytes, planned: bool) -> Mapping[str, Any]:
 def _features(spec: JsonObject) -> Iterator[str]:
     """Yield what kube-scheduler asks of kubelets for a pod: k8s.io/component-helpers, ``nodedeclaredfeatures``."""
     containers = (*(spec.get("containers") or ()), *(spec.get("initContainers") or ()))
-    if any(
-        rule.get("action") == "RestartAllContainers"
-        for each in containers
-        for rule in each.get("restartPolicyRules") or ()
-    ):
+    rules = [rule.get("action") for each in containers for rule in each.get("restartPolicyRules") or ()]
+    if "RestartAllContainers" in rules:
         yield "RestartAllContainersOnContainerExits"
     if spec.get("hostNetwork") and spec.get("hostUsers") is False:
         yield "UserNamespacesHostNetworkSupport"

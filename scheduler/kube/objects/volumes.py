@@ -358,8 +358,8 @@ def read_attachment(item: JsonObject) -> VolumeAttachment:
 
 def inline_disks(spec: JsonObject) -> tuple[tuple[str, str], ...]:
     """Return the disks that a pod names without a claim and that count for the limit of its node, with their drivers."""
-    drivers = dict(MIGRATED.values())
-    own = ((field, volume[field]) for volume in spec.get("volumes") or () for field in INLINE if field in volume)
+    own = [(field, volume[field]) for volume in spec.get("volumes") or () for field in volume if field in INLINE]
+    drivers = dict(MIGRATED.values()) if own else {}
     return tuple(sorted({(f"{field}/{source.get(INLINE[field])}", drivers[field]) for field, source in own}))
 
 

@@ -18,6 +18,9 @@ from scheduler.model import names
 
 Entries = Mapping[str, str]
 
+KEYS = frozenset((*names.COUNTED_GROUPS, names.TASK_GROUP, names.TASK_GROUPS, *marks.UNREAD_GROUPS))
+"""Each `Mark` needs one of these. Every pod of the cluster is asked, and most have none."""
+
 DEFAULT_QUEUES = ("default", "default-queue", "root.default", "koordinator-default-quota")
 """The queues that operators write where users name none."""
 
@@ -50,6 +53,8 @@ class Mark:
 
 def of(labels: Entries, notes: Entries) -> Mark | None:
     """Return the mark of a pod or template; None for none, and for a group that needs only one pod."""
+    if KEYS.isdisjoint(labels) and KEYS.isdisjoint(notes):
+        return None
     for key in names.COUNTED_GROUPS:
         if name := labels.get(key) or notes.get(key):
             written = _minimum(labels, notes)
