@@ -175,12 +175,14 @@ class Explainer:
             await readable.learn({*explainer.namespaces(), *filter(None, (namespace,))})
             if namespace and not question.reads:
                 _require(readable, (namespace,))
-            places = explainer.places()
+            places, with_pods = explainer.places(), explainer.loop.known.indexed.namespaces()
             try:
                 answer = await question.ask(asked)
             except (explain_routes.NotFound, messages.BadRequest, bad_input.BadInput) as error:
                 kind = explain_routes.NotFound if isinstance(error, explain_routes.NotFound) else messages.BadRequest
+                await readable.learn_named(str(error), with_pods)
                 raise kind(readable.shown(str(error), places)) from error
+            await readable.learn_named(msgspec.json.encode(answer).decode(), with_pods)
             return msgspec.convert(readable.shown(msgspec.to_builtins(answer), places), question.answer)
 
         return ask
@@ -277,11 +279,13 @@ class Explainer:
 
     async def _manifest(self, asked: explain_routes.ExplainRequest) -> manifest.Manifest:
         """Read what was sent, if the caller may read the gangs of all its namespaces: they show what others hold there."""
-        self._explainer(asked)
+        known = self._explainer(asked).loop.known
         read = await asyncio.to_thread(manifest.parse, asked.body, asked.words["namespace"])
         namespaces = read.namespaces()
         await asked.readable.learn(namespaces)
         _require(asked.readable, namespaces)
+        if read.looks_elsewhere:
+            await asked.readable.learn(known.indexed.namespaces())
         return read
 
     async def _trial(self, read: manifest.Manifest, asked: explain_routes.ExplainRequest) -> explain_whatif.Trial:

@@ -14,6 +14,8 @@ PATHS = re.compile(r"(?<![\w./-])\w(?:[\w.-]*\w)?(?:/\w(?:[\w.-]*\w)?)+")
 LABEL = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")
 """A name that a namespace can have."""
 
+WORDS = re.compile(r"[a-z0-9-]+")
+
 Ask = Callable[[Iterable[str]], Awaitable[frozenset[str]]]
 
 
@@ -43,6 +45,10 @@ class ReadableNamespaces:
         """Ask about namespaces."""
         if self.ask is not None:
             self._allowed |= await self.ask(namespaces)
+
+    async def learn_named(self, text: str, among: Collection[str]) -> None:
+        """Ask about those of some namespaces that a text may name: each costs a request to the API server."""
+        await self.learn(word for word in set(WORDS.findall(text)) if word in among)
 
     def shows(self, key: str) -> bool:
         """Return whether a gang may be shown, by its key ``namespace/name``."""

@@ -184,8 +184,11 @@ class Explain:
         return (gang for gang in self.seen() if gang.workload.identity.namespace in self.readable)
 
     def namespaces(self) -> set[str]:
-        """Return the namespaces of all pods, which a manifest may select, and of gangs that have ended lately."""
-        return self._known.indexed.namespaces() | {key.partition("/")[0] for key in self.past.gangs()}
+        """Return the namespaces of gangs that run, wait or have ended lately, and those of tenants with quotas."""
+        known, limited = self._known, self.loop.machine.ledger.quotas
+        here = {identity.namespace for identity in known.gangs.heeded()}
+        here |= {space for space in known.indexed.namespaces() if known.tenant(space) in limited}
+        return here | {key.partition("/")[0] for key in self.past.gangs()}
 
     def tenants(self) -> set[str] | None:
         """Return the tenants that the caller may see, None for all: those of his namespaces and of the gangs there."""

@@ -72,11 +72,13 @@ class Trial:
     machine: decision_machine.Machine | None = None
     compiled: fleet.Compiled = field(init=False)
     holders: room_search.Holders = field(init=False)
+    _allowed: list[gangs.Gang] = field(init=False)
 
     def __post_init__(self) -> None:
         core, self.compiled = self.explainer.loop.machine, self.explainer.loop.compiled
         self.holders = replace(core.holders(self.explainer.loop.clock()), held=core.held.copy())
         self.running = [self.holders.running(each.gang) for each in self.running]
+        self._allowed = [core.ledger.startable(gang_of(asked)) for asked in self.wanted]
         if self.machine is None:
             alone = self.machine = core.copy(self.explainer.loop.clock())
             alone.snapshot, alone.scoring = self.room, self.score
@@ -86,8 +88,8 @@ class Trial:
 
     @property
     def allowed(self) -> list[gangs.Gang]:
-        """Return the wanted gangs with as many pods as their quotas allow."""
-        return [self.explainer.loop.machine.ledger.startable(gang_of(asked)) for asked in self.wanted]
+        """Return the wanted gangs with as many pods as their quotas allowed when the trial was made."""
+        return self._allowed
 
     def search(self) -> None:
         """Start the gangs one after the other, beside any of the same names; look for room for those that do not fit."""

@@ -12,12 +12,12 @@ import yaml
 from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.apiserver.timestamps import timestamp
-from scheduler.kube.cluster import fleet, mirror, served_pools, world
+from scheduler.kube.cluster import fleet, gang_index, mirror, served_pools, world
 from scheduler.kube.cluster.node_choice import loose_pods, pod_affinity, spread_counts
 from scheduler.kube.device_requests import pod_requests
 from scheduler.kube.explainer import manifest_fields
 from scheduler.kube.gangs import identities, marks, observed_gangs, outlines, recognition, roles
-from scheduler.kube.gangs.owners import group_rules
+from scheduler.kube.gangs.owners import batch_pod_groups, group_rules
 from scheduler.kube.objects import claims, pod_defaults, pods
 from scheduler.kube.views import gang_views
 from scheduler.model import node_admission, requests
@@ -77,6 +77,8 @@ class Manifest:
         PersistentVolumeClaims with their StorageClass, "" for the default.
     labelled : tuple of Pod
         Namespace and labels of all pods and templates, also of ignored objects.
+    looks_elsewhere : bool
+        An affinity may select pods of other namespaces than its own.
     """
 
     objects: Mapping[tuple[str, str, str], JsonObject] = field(default_factory=dict)
@@ -87,6 +89,7 @@ class Manifest:
     written: Mapping[mirror.Key, JsonObject] = field(default_factory=dict)
     volumes: Mapping[mirror.Key, str] = field(default_factory=dict)
     labelled: tuple[pods.Pod, ...] = ()
+    looks_elsewhere: bool = False
 
     def namespaces(self) -> set[str]:
         """Return the namespaces of the objects that say something about devices."""
@@ -240,9 +243,11 @@ class _Reader:
         return own or self.view.object(kind, namespace, name)
 
     def asked(self, pod: pods.Pod) -> requests.PodRequest:
-        """Return what a pod asks for; no node suits one that has to wait for a volume."""
+        """Return what a pod asks for; no node suits one that has to wait for a volume or a Queue."""
         uid = "" if self._may_get_company(pod) else pod.uid or "what-if"  # without one it may be the first of its kind
         try:
+            if queue := batch_pod_groups.awaited_queue([pod], self.object, self.known.store[gang_index.QUEUES]):
+                raise outlines.NotYet(queue)
             pod = self.view.counted(replace(self._with_volumes(pod), uid=uid))
             pod = spread_counts.narrowed(pod, self.known, self.compiled)
         except outlines.NotYet as missing:
@@ -450,7 +455,16 @@ def _sorted(items: Sequence[JsonObject], namespace: str) -> Manifest:
             raise _malformed(where, problem) from None
     volumes = dict(_volume(item, namespace) for item in items if item["kind"] == "PersistentVolumeClaim")
     labelled = tuple(pod for item in items for pod in _labelled(item, namespace))
-    return Manifest(objects, tuple(members), own, templates, tuple(ignored), written, volumes, labelled)
+    elsewhere = any(map(_looks_elsewhere, items))
+    return Manifest(objects, tuple(members), own, templates, tuple(ignored), written, volumes, labelled, elsewhere)
+
+
+def _looks_elsewhere(value: object) -> bool:
+    """Return whether a value has a term of affinity that names or selects namespaces."""
+    if isinstance(value, dict):
+        own = "topologyKey" in value and ("namespaces" in value or "namespaceSelector" in value)
+        return own or any(map(_looks_elsewhere, value.values()))
+    return isinstance(value, list) and any(map(_looks_elsewhere, value))
 
 
 def _volume(claim: JsonObject, namespace: str) -> tuple[mirror.Key, str]:

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from scheduler import bad_input
 from scheduler.apiserver.json_objects import JsonObject
-from scheduler.kube.cluster import fleet, served_pools, webhook_lookup, world
+from scheduler.kube.cluster import fleet, gang_index, served_pools, webhook_lookup, world
 from scheduler.kube.cluster.node_choice import allocated_claims
 from scheduler.kube.gangs import (
     identities,
@@ -19,7 +19,7 @@ from scheduler.kube.gangs import (
     roles,
     topology_requests,
 )
-from scheduler.kube.gangs.owners import group_rules, jobs, jobsets, leader_worker_sets
+from scheduler.kube.gangs.owners import batch_pod_groups, group_rules, jobs, jobsets, leader_worker_sets
 from scheduler.kube.kueue_admission import admission_check, coming_pods, plain_pods
 from scheduler.kube.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.kube.views import gang_views, workload_priorities
@@ -138,6 +138,7 @@ def _gang(
     podsets = tuple(podset for podset in asked.podsets if _has_devices(podset, asked, view, compiled))
     if not podsets:
         raise NoGang(f"the pods of Workload {asked.key} ask for no devices that Muster plans")
+    _check_queue(asked, view)
     asked = replace(asked, podsets=_of_gang(identity, podsets, asked) if identity else ())
     if (
         not (identity and asked.podsets)
@@ -208,6 +209,17 @@ def is_promised(asked: kueue.Workload, known: world.World) -> bool:
     checks = known.store[kueue.CHECKS]
     ours = {name for (_, name), check in checks.items() if check.controller == admission_check.CONTROLLER}
     return any(check.state == "Ready" and check.name in ours for check in asked.checks)
+
+
+def _check_queue(asked: kueue.Workload, view: gang_views.GangView) -> None:
+    """Raise Outdated where the pods would wait for a Queue of Volcano, with their quota."""
+    states = view.known.store[gang_index.QUEUES]
+    if not states or asked.admitted or runs(asked, view):
+        return
+    coming = [replace(podset.template, namespace=asked.namespace) for podset in asked.podsets]
+    coming += (pod for pod in view.known.gangs.members(key(asked, view)) if not (pod.gone or pod.deleting))
+    if queue := batch_pod_groups.awaited_queue(coming, view.object, states):
+        raise Outdated(f"waiting for {queue}")
 
 
 def _check_shared_claims(identity: observed_gangs.Identity, asked: kueue.Workload, view: gang_views.GangView) -> None:

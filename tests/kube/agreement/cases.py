@@ -19,6 +19,7 @@ HOST, RACK, POOL = "kubernetes.io/hostname", "muster.dev/rack", "example.com/poo
 
 JOB_NAME, OPERATORS_JOB = "batch.kubernetes.io/job-name", "training.kubeflow.org/job-name"
 OWN_LABEL = {"Job": JOB_NAME, "JobSet": marks.JOBSET_NAME, "PyTorchJob": OPERATORS_JOB, "group": "run", "Pod": "run"}
+OWN_LABEL[marks.LWS] = marks.LWS_GROUP_KEY
 """The kinds of job, each with a label that all of its pods have, and no template."""
 
 TAINT = {"key": "special", "effect": "NoSchedule"}
@@ -39,6 +40,10 @@ class Case:
         Node and GiB of each free local disk.
     flavor : dict
         Node labels that Kueue adds to the selectors of the pods.
+    late : bool
+        The workers of a LeaderWorkerSet are made when their leader runs.
+    queue : str
+        State of the Queue of Volcano that the pods' PodGroup names, "" for no such group.
     """
 
     kind: str
@@ -50,6 +55,8 @@ class Case:
     flavor: dict[str, str] = field(default_factory=dict)
     quota: int = 0
     priority: str = ""
+    late: bool = False
+    queue: str = ""
 
 
 def template(app: str, claim: str = "one", **spec: Any) -> Item:
@@ -89,14 +96,26 @@ def drawn(seed: int) -> Case:
     most = 1 if kind == "Pod" else 5 if len(roles) == 1 else 3
     claims, app = ("one", "one", "four", "eight"), dice.choice(("", "main"))
     case = Case(kind, {role: (dice.randint(1, most), template(app or role, dice.choice(claims))) for role in roles})
+    if kind == marks.LWS:
+        (count, first), *others = case.roles.values()
+        case.roles = {"leader": (1, first), "worker": others[0] if others else (count, first)}
+        case.late = dice.random() < 0.3
     case.pools = "".join(dice.choices("ab", k=NODES))
     for node in dice.sample(range(NODES), dice.randint(1, NODES)):
         case.running.append((node, template(dice.choice(("main", "old")), dice.choice(("", "", "four", "eight")))))
     for feature in dice.sample(FEATURES, dice.randint(2, 4)):
         feature(case, dice)
-    if kind not in ("Job", "Pod") and dice.random() < 0.3:
+    if kind != "Pod" and dice.random() < 0.4:
+        _elastic(case, dice)
+    if kind not in ("Job", "Pod", marks.LWS) and dice.random() < 0.3:
         case.roles["driver"] = 1, template("driver", "")
     return case
+
+
+def _elastic(case: Case, dice: random.Random) -> None:
+    least = dice.randint(1, min(count for count, _ in case.roles.values()))
+    for _, pod in case.roles.values():
+        pod["metadata"]["annotations"][names.MIN_MEMBER] = str(least)
 
 
 def _some(case: Case, dice: random.Random) -> list[Item]:

@@ -14,7 +14,7 @@ from tests.kube.agreement.cases import HOST, POOL, RACK, Case, own_disk, templat
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 
-SEEDS = range(*map(int, os.environ.get("MUSTER_AGREEMENT_SEEDS", "0:15").split(":")))
+SEEDS = range(*map(int, os.environ.get("MUSTER_AGREEMENT_SEEDS", "0:18").split(":")))
 
 
 def apart(*rules: cases.Item) -> cases.Item:
@@ -95,3 +95,13 @@ async def test_the_volume_of_a_groups_first_pod_counts_for_that_pod(disk: int, f
     pod = template("main", "eight", volumes=[cases.SHARED_DISK])
     async with verdicts.built(Case("group", {"main": (2, pod)}, tainted=[0], disks=[(disk, 1)]), tmp_path) as site:
         assert (await site.check(made=1)).starts == fits
+
+
+@pytest.mark.parametrize("kind", ["Job", "PyTorchJob", "group"])
+@pytest.mark.parametrize("state", ["Open", "Closed"])
+async def test_a_closed_queue_of_volcano_holds_a_job_back(kind: str, state: str, tmp_path: Path) -> None:
+    pod = template("main")
+    pod["metadata"]["annotations"]["scheduling.k8s.io/group-name"] = verdicts.NAME
+    for path, said in (await verdicts.of(Case(kind, {"main": (2, pod)}, queue=state), tmp_path)).items():
+        assert said.starts == (state == "Open"), path
+        assert said.starts or path == "planner" or "Queue q, which is Closed" in said.why, path

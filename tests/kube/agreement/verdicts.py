@@ -19,9 +19,12 @@ from tests.kube.agreement.cases import Case, Item
 from tests.kube.cluster.test_pods_beside_others import nodes
 from tests.kube.explainer import questions
 from tests.kube.kueue_admission import test_kueue_whole
+from tests.kube.loop import test_kinds_live
 
 NAME = "ring"
 VERSIONS = {"Job": "batch/v1", "JobSet": "jobset.x-k8s.io/v1alpha2", "PyTorchJob": "kubeflow.org/v1"}
+VERSIONS[marks.LWS] = "leaderworkerset.x-k8s.io/v1"
+VOLCANO = "scheduling.volcano.sh/v1beta1"
 CLAIMS = paths.of("v1", "persistentvolumeclaims", "default")
 SETTLED_S = 4.0
 """Of virtual time."""
@@ -72,13 +75,19 @@ def _definition(kind: str) -> Item:
 
 
 async def _install(home: live.Cluster, case: Case) -> None:
-    owners = [_definition(kind) for kind in ("JobSet", "PyTorchJob") if kind == case.kind]
+    owners = [_definition(kind) for kind in ("JobSet", "PyTorchJob", marks.LWS) if kind == case.kind]
     others = (test_kueue_whole.definition(f"{kind.lower()}s", kind) for kind in ("AdmissionCheck", "ResourceFlavor"))
     for each in (*owners, test_kueue_whole.definition("workloads", "Workload", "Namespaced"), *others):
         await home.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), each)
     ours = {"controllerName": admission_check.CONTROLLER}
     await test_kueue_whole.create(home, "admissionchecks", "AdmissionCheck", test_kueue_whole.CHECK, ours)
     await test_kueue_whole.create(home, "resourceflavors", "ResourceFlavor", "plain", {"nodeLabels": case.flavor})
+    if case.queue:
+        await test_kinds_live.install(home, VOLCANO, "Queue", "Cluster")
+        await test_kinds_live.install(home, VOLCANO, "PodGroup")
+        await home.api.create(paths.of(VOLCANO, "queues"), {"metadata": {"name": "q"}, "status": {"state": case.queue}})
+        group = {"metadata": {"name": NAME}, "spec": {"queue": "q"}}
+        await home.api.create(paths.of(VOLCANO, "podgroups", "default"), group)
     if case.priority:
         high = {"metadata": {"name": "high"}, "value": 100, "preemptionPolicy": case.priority}
         await home.api.create(paths.of("scheduling.k8s.io/v1", "priorityclasses"), high)
@@ -122,26 +131,28 @@ class Site:
     asker: questions.Asker
 
     async def whatif(self) -> Verdict:
-        items = [self._owner(True)] if self.case.kind in ("Job", "JobSet") else list(self._pods(True, None))
+        items = [self._owner(True)] if self.case.kind in workload_gang.OWNERS else list(self._pods(True, None))
         status, _, body = await self.asker.raw("/explain/whatif", orjson.dumps({"kind": "List", "items": items}))
         answer = orjson.loads(body)
         if status == 400:
             return Verdict(False, answer["detail"])
-        [gang] = answer["gangs"]
+        gang = answer["gangs"][0]  # of a LeaderWorkerSet with late workers, the leader
         return Verdict(gang["fits"] or bool((gang["needsToGo"] or {}).get("allowed")), gang["text"])
 
     async def planner(self) -> Verdict:
-        made = [await self._create(pod) for pod in self._pods(True, await self._create_owner(True))]
+        made = [await self._create(pod) for pod in self._first_pods(True, await self._create_owner(True))]
         wanted = {pod["metadata"]["name"] for pod in made if "resourceClaims" in pod["spec"]}
         await asyncio.sleep(SETTLED_S)
         said = (gang.said for key, gang in test_kueue_whole.shell(self.home).tracked.items() if NAME in key)
-        return Verdict(wanted <= set(await self.home.claims()), "; ".join(said))
+        enough = any if names.MIN_MEMBER in made[0]["metadata"]["annotations"] else all
+        placed = await self.home.claims()
+        return Verdict(enough(name in placed for name in wanted), "; ".join(said))
 
     async def check(self, made: int | None = None) -> Verdict:
         """Ask the check; of plain pods only the first are `made`, if that is given."""
         owner = await self._create_owner(False)
         owners, templates = [owner] if owner else [], {role: pod for role, (_, pod) in self.case.roles.items()}
-        for pod in list(self._pods(False, None))[:made] if owner is None else ():
+        for pod in self._first_pods(False, owner)[:made] if owner is None or self.case.kind == marks.LWS else ():
             pod["spec"]["schedulingGates"].append({"name": marks.KUEUE_ADMISSION_GATE})
             owners.append(_reference(await self._create(pod), self.case.kind == "Pod"))
             templates[pod["metadata"]["annotations"][workload_gang.POD_SET]] = {"spec": pod["spec"]}
@@ -150,7 +161,8 @@ class Site:
         sets = [each | {"template": templates[each["name"]]} for each in counts]
         spec = {"podSets": sets, "queueName": "q", "priority": 100 * bool(self.case.priority)}
         path = paths.of(test_kueue_whole.VERSION, "workloads", "default")
-        await self.home.api.create(path, {"metadata": {"name": NAME, "ownerReferences": owners}, "spec": spec})
+        metadata = {"name": NAME, "ownerReferences": owners, "annotations": {marks.KUEUE_COMPONENT: "0"}}
+        await self.home.api.create(path, {"metadata": metadata, "spec": spec})
         status = {
             "conditions": [{"type": "QuotaReserved", "status": "True"}],
             "admission": {"podSetAssignments": [each | {"flavors": {"cpu": "plain"}} for each in counts]},
@@ -196,6 +208,14 @@ class Site:
         }
         listed = [{"name": role, "replicas": 1, "template": {"spec": job}} for role, job in jobs.items()]
         spec = (jobs["main"] if kind == "Job" else {"replicatedJobs": listed}) | {"suspend": not admitted}
+        if kind == marks.LWS:
+            group = {"size": 1 + jobs["worker"]["parallelism"], "workerTemplate": jobs["worker"]["template"]}
+            if jobs["leader"]["template"] != group["workerTemplate"]:
+                group["leaderTemplate"] = jobs["leader"]["template"]
+            spec = {
+                "leaderWorkerTemplate": group,
+                "startupPolicy": "LeaderReady" if self.case.late else "LeaderCreated",
+            }
         return {"apiVersion": VERSIONS[kind], "kind": kind, "metadata": {"name": NAME}, "spec": spec}
 
     async def _create_owner(self, admitted: bool) -> Item | None:
@@ -204,6 +224,10 @@ class Site:
             return None
         path = paths.of(VERSIONS[kind], f"{kind.lower()}s", "default")
         return _reference(await self.home.api.create(path, self._owner(admitted)))
+
+    def _first_pods(self, admitted: bool, owner: Item | None) -> list[Item]:
+        """Return the pods that are made before any runs."""
+        return list(self._pods(admitted, owner))[: 1 if self.case.late else None]
 
     def _pods(self, admitted: bool, owner: Item | None) -> Iterator[Item]:
         for role, count, template in self._roles(admitted):
@@ -222,6 +246,8 @@ class Site:
         if owner and kind == "JobSet":
             labels |= {marks.JOBSET_UID: owner["uid"], marks.JOBSET_ROLE: role, marks.JOBSET_JOB: "0"}
             labels |= {marks.JOBSET_ATTEMPT: "0", cases.JOB_NAME: f"{NAME}-{role}-0"}
+        if kind == marks.LWS:
+            labels |= {marks.LWS_NAME: NAME, marks.LWS_GROUP: "0", marks.LWS_WORKER: str(index + (role == "worker"))}
         if kind == "group":
             labels[marks.KUEUE_GROUP], notes[marks.KUEUE_TOTAL] = NAME, str(size)
         if kind == "PyTorchJob" and role != "driver":

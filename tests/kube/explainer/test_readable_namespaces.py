@@ -25,12 +25,14 @@ class Rights:
 
     def __init__(self, home: live.Cluster) -> None:
         self.create = home.api.create
+        self.reviewed: set[str] = set()
 
     async def answer(self, path: str, item: Mapping[str, Any], **params: str) -> Any:
         if path == readers.REVIEWS:
             return {"status": {"authenticated": True, "user": {"username": item["spec"]["token"]}}}
         if path == readers.ACCESS:
             wanted = item["spec"].get("resourceAttributes") or {}
+            self.reviewed.add(wanted.get("namespace", ""))
             return {"status": {"allowed": wanted.get("namespace") in item["spec"]["user"].split("+")}}
         return await self.create(path, item, **params)
 
@@ -104,6 +106,20 @@ async def test_no_answer_names_what_the_caller_may_not_read(
             else:
                 assert status == 403 and names(text) == names(path), (path, text)
         assert names(*(text for path, _, text in answers if not names(path))) == own
+
+
+async def test_namespaces_without_gangs_cost_no_review(home: live.Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    rights, asker = Rights(home), questions.Asker(questions.free_port())
+    monkeypatch.setattr(home.api, "create", rights.answer)
+    for space in (f"web-{number}" for number in range(12)):
+        await home.api.create(paths.of("v1", "namespaces"), {"metadata": {"name": space}})
+        await home.create(live.pod("web") | {"spec": {"containers": [{"name": "main", "image": "test"}]}}, space=space)
+    await home.create(live.pod("own"))
+    await home.start(port=asker.port, protect="explain")
+    async with aiohttp.ClientSession(asker.server, headers={"Authorization": "Bearer default"}) as session:
+        assert (await session.get("/explain/gangs")).ok
+        assert (await session.post("/explain/whatif", data=yaml.safe_dump(live.pod("new")))).ok
+    assert len(rights.reviewed - {""}) <= readers.MOST_ASKED
 
 
 PLACES = {"node-1", "zone-a/rack-1"}

@@ -1,13 +1,17 @@
 """A manifest is tried by the rules that its pods then get."""
 
 from typing import Any
+from unittest import mock
 
 import aiohttp
 import pytest
 import yaml
 
 from scheduler.apiserver import paths
+from scheduler.kube.explainer import explain_gangs, explain_whatif, manifest
 from scheduler.kube.gangs import marks
+from scheduler.kube.tracking import history
+from scheduler.model import names
 from tests.kube import live
 from tests.kube.cluster.test_pods_beside_others import nodes, notes, storage
 from tests.kube.cluster.test_refusals_foreseen import HOSTNAME, disks, label, spread, with_disk
@@ -214,3 +218,17 @@ async def test_the_gangs_that_would_have_to_go_suffice_by_its_rules(
     offer = loop.machine.offer("default/gang-train", loop.clock())
     named = wish["needsToGo"]["gangs"] if wish["needsToGo"] else ()
     assert (len(named), len(offer.gone if offer else ())) == (victims, victims)
+
+
+async def test_a_trial_keeps_the_quotas_of_its_moment(home: live.Cluster) -> None:
+    quotas, tenants = home.folder / "quotas.yaml", "[{name: default, nominal: 3, borrow: 0}]"
+    quotas.write_text(f"apiVersion: {names.API_VERSION}\nkind: Quotas\nspec: {{tenants: {tenants}}}\n")
+    await started(home, quotas=str(quotas))
+    assert home.scheduler and home.scheduler.loop
+    body = yaml.safe_dump_all(live.pod(f"w-{i}", "train", 4, "one", min_member="1") for i in range(4))
+    explainer = explain_gangs.Explain(home.scheduler.loop, "test", history.History(), mock.Mock())
+    trial = explain_whatif.trial(explainer, manifest.parse(body.encode(), "default"), 0)
+    await home.create(live.pod("later", claim="one"))
+    await home.bound("later")
+    trial.search()
+    assert [gang.size for gang in trial.allowed] == [3]

@@ -446,6 +446,16 @@ def of(pod: pods.Pod, objects: outlines.Objects) -> Group | None:
     return Group(kind, pod.namespace, mark.name, item, objects) if item is not None or awaited else None
 
 
+def awaited_queue(members: Iterable[pods.Pod], objects: outlines.Objects, states: Mapping[tuple[str, str], str]) -> str:
+    """Say for which closed Queue of Volcano some pods wait, by the `states` of all Queues; "" for none."""
+    for group in (of(pod, objects) for pod in members) if states else ():
+        if group and group.item and group.kind == marks.VOLCANO_POD_GROUP:
+            queue = str(group.spec.get("queue") or "default")
+            if (state := states.get(("", queue), OPEN)) != OPEN:
+                return f"Volcano's Queue {queue}, which is {state}, to be opened"
+    return ""
+
+
 def terms(members: Sequence[pods.Pod], objects: outlines.Objects) -> dict[str, str]:
     """Return by UID what pods have to keep of their PodGroups; the copy of a pod loses what its original has kept."""
     pairs = zip(members, _last_known(members, objects), strict=True)
