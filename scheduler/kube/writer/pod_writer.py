@@ -62,41 +62,29 @@ class PodWriter:
 
     async def unplan(self, pod: pods.Pod) -> None:
         """Take its former place off a pod without a pin, unless the pod has changed."""
-        try:
-            await self.api.patch(
-                paths.of("v1", "pods", pod.namespace, pod.name), pod_patch.unplanned(pod), client.MERGE
-            )
-        except errors.ApiError as error:
-            if not (error.missing or error.conflict):
-                raise
+        await self._try_patch(pod, pod_patch.unplanned(pod))
 
     async def set_terms(self, pod: pods.Pod, terms: str) -> None:
         """Write what a pod keeps of its PodGroup."""
-        change = {"metadata": {"uid": pod.uid, "annotations": {names.PLANNED_GROUP: terms}}}
-        try:
-            await self.api.patch(paths.of("v1", "pods", pod.namespace, pod.name), change, client.MERGE)
-        except errors.ApiError as error:
-            if not (error.missing or error.conflict):
-                raise
+        await self._try_patch(pod, {"metadata": {"uid": pod.uid, "annotations": {names.PLANNED_GROUP: terms}}})
 
-    async def set_scheduled(self, pod: pods.Pod, reason: str, text: str) -> None:
+    async def set_scheduled(self, pod: pods.Pod, reason: str, text: str, if_unchanged: bool = False) -> None:
         """Say in the pod's status why it has no node."""
         condition = {"type": "PodScheduled", "status": "False", "reason": reason, "message": text}
-        change = {"metadata": {"uid": pod.uid}, "status": {"conditions": [condition]}}
-        try:
-            await self.api.patch(f"{paths.of('v1', 'pods', pod.namespace, pod.name)}/status", change, client.STRATEGIC)
-        except errors.ApiError as error:
-            if not error.missing:
-                raise
+        same = {"resourceVersion": pod.version} if if_unchanged else {"uid": pod.uid}
+        await self._try_patch(pod, {"metadata": same, "status": {"conditions": [condition]}})
 
     async def set_gated(self, pod: pods.Pod, text: str) -> None:
         """Say in a gated pod's status what else it lacks, unless the pod has changed: it may be released by now."""
-        condition = {"type": "PodScheduled", "status": "False", "reason": "SchedulingGated", "message": text}
-        change = {"metadata": {"resourceVersion": pod.version}, "status": {"conditions": [condition]}}
+        await self.set_scheduled(pod, "SchedulingGated", text, if_unchanged=True)
+
+    async def _try_patch(self, pod: pods.Pod, change: JsonDict) -> None:
+        """Patch a pod or its status, unless it is gone or has another version than the change names."""
+        part, kind = ("status", client.STRATEGIC) if "status" in change else ("", client.MERGE)
         try:
-            await self.api.patch(paths.of("v1", "pods", pod.namespace, pod.name, "status"), change, client.STRATEGIC)
+            await self.api.patch(paths.of("v1", "pods", pod.namespace, pod.name, part), change, kind)
         except errors.ApiError as error:
-            if not (error.missing or error.conflict):
+            if not (error.missing or (error.conflict and "resourceVersion" in change["metadata"])):
                 raise
 
     async def any_released(self, whole: plans.Plan) -> bool:
