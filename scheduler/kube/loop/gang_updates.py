@@ -53,6 +53,8 @@ class GangUpdates:
 
     Attributes
     ----------
+    _late : dict of gang key to bool
+        Gangs for which other devices were looked for, and whether those had to be as near together as planned.
     _unranked : dict of gang key to dict of UID to float
         When it is to be said that a pod has no rank; infinite once it is said.
     _without_level : set of gang key
@@ -67,7 +69,7 @@ class GangUpdates:
     signs: scheduler_signs.SchedulerSigns
     priorities: workload_priorities.WorkloadPriorities
     patience: patience.Patience
-    _late: set[str] = field(default_factory=set)
+    _late: dict[str, bool] = field(default_factory=dict)
     _unranked: dict[str, dict[str, float]] = field(default_factory=dict)
     _without_level: set[str] = field(default_factory=set)
     _missing: missing_pods.MissingPods = field(init=False)
@@ -226,21 +228,28 @@ class GangUpdates:
     def choose_again(self, now: float) -> None:
         """Have gangs placed anew whose devices other pods still have, where others are free.
 
-        Each is looked at when it is late, and again whenever room appears.
+        Each is looked at when it is late, when it would take a wider place, and whenever room appears.
         """
         late, gangs = self.core.executor.late, self.core.registry.gangs
-        for key in sorted(key for key in late if key in gangs and (self.core.room_appeared or key not in self._late)):
+        before, self._late = self._late, {}
+        for key in sorted(late & gangs.keys()):
             if key not in late:
                 continue  # it yielded to another one
             gang = gangs[key]
+            near_until = self.core.executor.late_since.setdefault(key, now) + other_devices.NEAR_S
+            near = self._late[key] = now < near_until
+            if near:
+                self.core.registry.look_at(gang, near_until)
+            if before.get(key) == near and not self.core.room_appeared:
+                continue
             stands = self.core.executor.unbegun.get(gang.task)
             holders = devices_free.holders(self.core.known, gang.plan) if gang.plan else ()
             occupied = {holder.node for holder in holders}
             unbegun = self.core.executor.unbegun
-            yielding = other_devices.find(self.core.machine, gang, stands, occupied, gangs.values(), unbegun)
+            yielding = other_devices.find(self.core.machine, gang, stands, occupied, gangs.values(), unbegun, near=near)
             if yielding is not None:
                 self.core.place_again(gang, now, yielding)
-        self._late = set(late)
+                del self._late[key]
 
     def track(self, workload: observed_gangs.ObservedGang) -> tracked_gangs.TrackedGang:
         """Return a gang as it is tracked, from now on if it was not."""
@@ -336,7 +345,7 @@ class GangUpdates:
         if workload.gang is not None and not workload.gang.preempts and (delay_s := self.refused.delay_s(workload)):
             self.core.registry.look_at(gang, now + delay_s + patience.BEHIND_S)
         self.core.places.meet(workload, now)
-        if gang.plan is None and workload.gang is not None:
+        if workload.gang is not None:
             self.core.registry.look_at(gang, self.refused.opens_at(workload))
         workload = closed_queues.awaited(self.core, gang, workload)
         workload = self._fellows.awaited(gang, unplaced_members.awaited(self.core, gang, workload, now), now)

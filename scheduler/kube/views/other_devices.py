@@ -11,14 +11,19 @@ from scheduler.snapshot import bulk, snapshots
 
 Names = tuple[str, ...]
 
+NEAR_S = 120.0
+"""A gang that is late waits so long for its place rather than lie farther apart. New nodes seldom come sooner."""
 
-def find(
+
+def find(  # noqa: PLR0913
     machine: decision_machine.Machine,
     gang: tracked_gangs.TrackedGang,
     stands: plans.Plan | None,
     occupied: Collection[str],
     others: Collection[tracked_gangs.TrackedGang],
     unbegun: Mapping[asyncio.Task[None] | None, plans.Plan | None] | None = None,
+    *,
+    near: bool = True,
 ) -> Names | None:
     """Return which gangs have to yield so that the pods that are not written yet fit on other devices; None if they don't.
 
@@ -32,10 +37,8 @@ def find(
         Those that have devices and no pods for them yet may yield, if they are less important.
     unbegun : Mapping, optional
         As in `Executor`: gangs of which nothing is written yet may yield too.
-
-    Notes
-    -----
-    The pods will be as near to each other as planned.
+    near : bool
+        Whether the pods have to be as near to each other as planned.
     """
     if gang.plan is None or gang.key not in machine.held:
         return None
@@ -47,10 +50,11 @@ def find(
         pairs = zip(gang.plan.pods, planned.grants, strict=True)
         bulk.release_all(room, [grant for pod, grant in pairs if pod.node not in occupied])
     levels = machine.scoring.topology.tree.levels
+    widest = levels.index(planned.level) if near else 0
 
     def fits(room: snapshots.Snapshot) -> bool:
         answer = replacements.fill(room, machine.asked(holding.gang), kept, machine.scoring, machine.tiers)
-        return isinstance(answer, placements.Placement) and levels.index(answer.level) >= levels.index(planned.level)
+        return isinstance(answer, placements.Placement) and levels.index(answer.level) >= widest
 
     if fits(room):
         return ()

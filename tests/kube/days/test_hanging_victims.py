@@ -233,3 +233,38 @@ def test_a_gang_that_waits_long_for_its_victim_asks_for_nodes(size, least, tmp_p
         assert _staying(town, "high") == size
 
     _play(tmp_path, monkeypatch, size, play)
+
+
+def test_a_successor_goes_farther_away_if_its_predecessor_takes_long(tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(towns.Gang("job", "job", 2, 4))
+        await asyncio.sleep(5)
+        town.delete("pods", "job-0", 3600)
+        await asyncio.sleep(100)
+        assert _staying(town, "job") == 1
+        await asyncio.sleep(40)
+        assert (_staying(town, "job"), town.made["job"]) == (2, 3)
+
+    monkeypatch.setattr(towns, "END_S", 3600.0)
+    _play(tmp_path, monkeypatch, 2, play)
+
+
+def test_a_gang_takes_a_wider_place_if_its_victim_takes_long(tmp_path, monkeypatch):
+    async def play(town):
+        first, *others = [node["metadata"]["name"] for node in town.of("nodes")]
+        town.submit(towns.Gang("low", "bare", 1, 8, node=first))
+        for node in others:
+            town.submit(towns.Gang(f"on-{node}", "bare", 1, 4, 200, node=node))
+        await asyncio.sleep(5)
+        _hold(town, "low")
+        for node in others:
+            town.taint(node, towns.CORDONED, True)
+        await asyncio.sleep(5)
+        town.submit(towns.Gang("high", "job", 2, 4, 100))
+        await asyncio.sleep(60)
+        for node in others:
+            town.taint(node, towns.CORDONED, False)
+        await asyncio.sleep(80)
+        assert _staying(town, "high") == 2
+
+    _play(tmp_path, monkeypatch, 3, play)
