@@ -13,6 +13,7 @@ from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.views import refused_nodes, scheduler_signs, unattached_devices
 from scheduler.kube.writer import pins
 from scheduler.model import names, reasons
+from scheduler.snapshot import snapshots
 
 ATTACH_S = 600.0
 """How long kube-scheduler waits for a driver to attach devices, unless its `bindingTimeout` says otherwise."""
@@ -51,7 +52,7 @@ class Bindings:
         released = {pod.uid: pod.node for pod in gang.plan.pods}
         waiting = [member.pod for member in gang.workload.members if member.pod.uid in released and not member.pod.node]
         stranded = {pod.uid for pod in waiting if self._is_lost(pod, released[pod.uid])}
-        gang.strands([pod.uid for pod in waiting if self._holds_in_vain(gang, pod, released[pod.uid], now)], now)
+        gang.strands(self._holding_in_vain(gang, waiting, now), now)
         if not waiting:
             gang.runs()
             self._say_bound(gang, now)
@@ -142,21 +143,50 @@ class Bindings:
         full = node in self.core.machine.foreign.short and messages.is_refused(pod) and pod.nominated != node
         return full or self.core.compiled.closes(node, pod.nodes)
 
-    def _holds_in_vain(self, gang: tracked_gangs.TrackedGang, pod: pods.Pod, node: str, now: float) -> bool:
-        """Return whether the node of a pinned pod is closed, or refuses it beyond `bind_s` while another gang waits for it."""
-        assert gang.released_at is not None
-        machine = self.core.machine
-        if pod.loose or pod.deleting:
-            return False
-        if self.core.compiled.closes(node, pod.nodes):
-            return True
-        # A nomination alone says nothing: kube-scheduler also writes one for each slow binding.
-        awaits_victims = pod.nominated == node and node in machine.foreign.short
-        # An old refusal stays on the pod while kube-scheduler waits for its volume.
-        bind_s = self.patience.bind_s + (PROVISION_S if self._unprovisioned([pod]) else 0.0)
-        if awaits_victims or not messages.is_refused(pod) or now < gang.released_at + bind_s:
-            return False
-        return wanted_room.is_selected(machine, gang.key, node)
+    def _holding_in_vain(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], now: float) -> list[str]:
+        """Return the pinned pods, by UID, whose nodes are closed, or that stay refused where another gang would fit."""
+        pinned = {pod.uid: pod.nodes for pod in waiting if not (pod.loose or pod.deleting)}
+        planned = (pod for pod in _planned(gang, waiting) if pod.uid in pinned)
+        shut = [pod.uid for pod in planned if self.core.compiled.closes(pod.node, pinned[pod.uid])]
+        machine, others = self.core.machine, self.core.registry.gangs.values()
+        own = self._long_refused(gang, now)
+        if not any(wanted_room.is_selected(machine, gang.key, pod.place) for pod in waiting if pod.uid in own):
+            return shut
+        idle = [
+            (machine.held[each.key].gang, grant) for each in others for grant in self._long_refused(each, now).values()
+        ]
+        needed = wanted_room.needed_nodes(machine, machine.held[gang.key].gang, list(own.values()), idle)
+        return shut + [uid for uid, grant in own.items() if grant.node in needed]
+
+    def _long_refused(self, gang: tracked_gangs.TrackedGang, now: float) -> dict[str, snapshots.Grant]:
+        """Return the grants of the pinned pods, by UID, that kube-scheduler refuses beyond `bind_s`."""
+        late_s = -math.inf if gang.released_at is None else now - gang.released_at - self.patience.bind_s
+        if late_s < 0 or (holding := self.core.holding(gang)) is None:
+            return {}
+        refused = {
+            pod.uid
+            for pod in (member.pod for member in gang.workload.members)
+            if messages.is_refused(pod) and not (pod.loose or pod.deleting)
+            # A nomination alone says nothing of victims: kube-scheduler also writes one for each slow binding.
+            if pod.nominated not in self.core.machine.foreign.short
+            # An old refusal stays on the pod while kube-scheduler waits for its volume.
+            if late_s >= PROVISION_S or not self._unprovisioned([pod])
+        }
+        return {uid: grant for uid, grant in zip(gang.ranked, holding.placement.grants, strict=False) if uid in refused}
+
+    def _ask_again(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod]) -> set[str]:
+        """Have the refusals of stranded pods repeated; return by UID those that are not yet: their scheduler may be away."""
+        unanswered = set()
+        for pod in waiting:
+            since = gang.stranded_since.get(pod.uid)
+            if since is None or self.core.compiled.closes(pod.place, pod.nodes):
+                continue
+            if scheduler_signs.ASKED_AGAIN in pod.unbound:
+                unanswered.add(pod.uid)
+            elif self.signs.working_since(pod.scheduler, since) == math.inf:
+                unanswered.add(pod.uid)
+                self.core.executor.ask_again(pod)
+        return unanswered
 
     def _due(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod]) -> float:
         """Return when released pods should have been bound; infinite while nothing tells that their scheduler works."""
@@ -267,7 +297,8 @@ class Bindings:
         gang.bound()
         if cause or not lacks:  # no node is to blame for what a group lacks
             explained = {pod.uid for pod in gated} | (set() if cause else self._shut_out(gang, waiting))
-            self.refused.learn(gang, late - explained, now, faulty=bool(cause))
+            faulty = bool(cause) or self.core.machine.never(refused_nodes.apart(asked, gang.key)) is not None
+            self.refused.learn(gang, late - explained, now, faulty=faulty)
         if gated:
             self.refused.hold_back(gang, now)
         if len(members) - len(waiting) >= asked.minimum:
@@ -291,7 +322,8 @@ class Bindings:
         These have never run, so no work is lost. A pod that is made in their place is planned anew.
         """
         assert gang.released_at is not None
-        due = {uid: since + self.patience.bind_s for uid, since in gang.stranded_since.items()}
+        unanswered = self._ask_again(gang, waiting)
+        due = {uid: at + self.patience.bind_s for uid, at in gang.stranded_since.items() if uid not in unanswered}
         if over := [pod for pod in waiting if due.get(pod.uid, math.inf) <= now]:
             problem = messages.unbound(over, now - gang.released_at, cause=self._closed(gang, over))
             self.core.executor.give_up(gang, over, self._with_volumes(problem, over), alone=True)
@@ -301,7 +333,7 @@ class Bindings:
             if any(messages.is_refused(pod) and not pod.loose for pod in waiting):
                 follows += (
                     f"; one that is refused for {bind_s:.0f} s more while another gang waits for its node is deleted,"
-                    " unless that gang is less important"
+                    " unless that gang is less important or would still not fit"
                 )
                 self.core.registry.look_at(gang, now + RIVALS_S)
             self.core.executor.say_unbound(gang, problem, follows)

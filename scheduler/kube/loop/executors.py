@@ -19,7 +19,7 @@ from scheduler.kube.loop import patience
 from scheduler.kube.objects import claims, pods
 from scheduler.kube.reports import gang_reports, job_advice, reservation_answer, share_advice
 from scheduler.kube.tracking import messages, observers, tracked_gangs
-from scheduler.kube.views import used_quotas
+from scheduler.kube.views import scheduler_signs, used_quotas
 from scheduler.kube.writer import devices_free, evictors, fenced_client, kubernetes_events, plan_writer
 from scheduler.model import names, reasons
 
@@ -365,6 +365,13 @@ class Executor(gang_reports.GangReports):
         """Have pods look as the API server made them."""
         for pod in waiting:
             self._show(pod, "SchedulingGated", "Scheduling is blocked due to non-empty scheduling gates")
+
+    def ask_again(self, pod: pods.Pod) -> None:
+        """Mark the refusal of a released pod as old, so that it shows when kube-scheduler repeats it."""
+        text = pod.unbound + scheduler_signs.ASKED_AGAIN
+        self._later(
+            f"ask about {pod.key}", self.writer.pods.set_scheduled(pod, "Unschedulable", text, if_unchanged=True)
+        )
 
     def _show(self, pod: pods.Pod, reason: str, text: str) -> None:
         """Say in a gated pod's status why it has no node, as long as it says something else."""

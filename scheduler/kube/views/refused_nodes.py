@@ -2,7 +2,8 @@
 
 Volumes, pod affinity and other rules are judged by kube-scheduler alone. A node is closed to the gang until a pod leaves it,
 which may be what was in the way, and for `FORGET_S` at most. If the node was to host several pods of the gang, they may be
-in each other's way: then they get nodes of their own first.
+in each other's way: then they get nodes of their own first, where the fleet allows that. What a kubelet refuses is always
+blamed on its node.
 """
 
 import math
@@ -79,7 +80,7 @@ class RefusedNodes:
         uids = {pod.uid for pod in map(self.known.pod, keys) if pod is not None and pod.rejected} - self._rejected
         if uids:
             self._rejected = uids | {uid for uid in self._rejected if uid in self.known.by_uid}
-            self.learn(gang, uids, now, REJECTED_S)
+            self.learn(gang, uids, now, REJECTED_S, faulty=True)
 
     def learn(
         self,
@@ -96,21 +97,24 @@ class RefusedNodes:
         for_s : float
             `REJECTED_S` where they were bound, and their kubelets did not admit them.
         faulty : bool
-            No pod was in another's way.
+            No pod was in another's way, or the pods can't have nodes of their own.
         """
         key, late, rejected = _key(gang.workload), set(unbound), for_s == REJECTED_S
         planned = gang.plan.pods if gang.plan else ()
-        for pod in planned:
-            if pod.uid not in late or not pod.node:
-                continue
-            if not faulty and key not in self._apart and sum(other.node == pod.node for other in planned) > 1:
+        for name in dict.fromkeys(pod.node for pod in planned if pod.uid in late and pod.node):
+            there = {pod.uid for pod in planned if pod.node == name}
+            if not faulty and key not in self._apart and len(there) > 1:
                 self._apart[key] = now + for_s
-            else:
-                count = self._rejected_again(key, pod.node, now) if rejected else 0
+                if len(there & late) == 1:
+                    continue
+            node = self._closed_nodes.get(key, {}).get(name)
+            if node is None or now >= node.until or node.beside.isdisjoint(late):  # else these are of the same try
+                count = self._rejected_again(key, name, now) if rejected else 0
                 closed_s = REJECTED.pause_s(count) if rejected else for_s
                 reopens = timestamps.timestamp(time.time() + closed_s)
-                node = ClosedNode(now + closed_s, self._pods_on(pod.node) - late, rejected, count > 1, reopens)
-                self._closed_nodes.setdefault(key, {})[pod.node] = node
+                node = ClosedNode(now + closed_s, frozenset(), rejected, count > 1, reopens)
+            beside = self._pods_on(name) - late
+            self._closed_nodes.setdefault(key, {})[name] = replace(node, beside=beside)
 
     def learn_displaced(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Remember the node of a lone pod whose claim kube-scheduler has freed, from the second time on.
@@ -163,7 +167,7 @@ class RefusedNodes:
         closed = self._closed(key, now)
         gang = gangs.closed_to(workload.gang, closed)
         if self._apart.get(key, now) > now:
-            gang = replace(gang, roles=tuple(_alone(role, key) for role in gang.roles))
+            gang = apart(gang, key)
         else:
             self._apart.pop(key, None)
         return replace(workload, gang=gang)
@@ -189,8 +193,9 @@ class RefusedNodes:
         return said, min((node.until for node in nodes.values() if node.rejected and not node.again), default=0.0)
 
     def opens_at(self, workload: observed_gangs.ObservedGang) -> float:
-        """Return when the next node is open to a gang again; infinite for never."""
-        return min((node.until for node in self._closed_nodes.get(_key(workload), {}).values()), default=math.inf)
+        """Return when the next node is open to a gang again, or its pods may share one; infinite for never."""
+        key = _key(workload)
+        return min([self._apart.get(key, math.inf), *(node.until for node in self._closed_nodes.get(key, {}).values())])
 
     def _closed(self, key: str, now: float) -> tuple[Node, ...]:
         nodes = self._closed_nodes.get(key, {})
@@ -211,6 +216,11 @@ class RefusedNodes:
 def _key(workload: observed_gangs.ObservedGang) -> str:
     owner = workload.members[0].pod.owner.uid if workload.identity.kind == "Pod" and workload.members else ""
     return owner or workload.identity.key
+
+
+def apart(gang: gangs.Gang, key: str) -> gangs.Gang:
+    """Return a gang whose pods have nodes of their own."""
+    return replace(gang, roles=tuple(_alone(role, key) for role in gang.roles))
 
 
 def _alone(role: gangs.Role, key: str) -> gangs.Role:

@@ -7,6 +7,9 @@ from dataclasses import dataclass, field
 from scheduler.kube.cluster import mirror
 from scheduler.kube.tracking import messages
 
+ASKED_AGAIN = " (Muster waits for kube-scheduler to try again)"
+"""Added to an old refusal. kube-scheduler tries a refused pod every five minutes, but writes only words that differ."""
+
 
 @dataclass(slots=True, eq=False)
 class SchedulerSigns:
@@ -27,7 +30,7 @@ class SchedulerSigns:
         before, after = change.before, change.after
         if change.kind != "pods" or before is None or after is None or before.uid != after.uid:
             return
-        refused = after.unbound != before.unbound and messages.is_refused(after)
+        refused = after.unbound != before.unbound and messages.is_refused(after) and ASKED_AGAIN not in after.unbound
         if refused or (after.node and not before.node):
             now = self.clock()
             began, last = self._periods.get(after.scheduler, (now, now))

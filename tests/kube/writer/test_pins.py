@@ -215,9 +215,40 @@ async def test_a_pinned_bare_pod_that_stays_refused_leaves_once_another_waits(tm
         assert "p" in await home.pods() and "while another gang waits for its node" in await told(home, "p")
         await home.create(live.pod("next"))
         await asyncio.sleep(200)
+        await fail_binding(home)
+        await asyncio.sleep(10)
         assert "p" in await home.pods()
         await asyncio.sleep(200)
         assert set(await home.claims()) == {"next"} and "no volume; the pod is deleted" in await told(home, "p")
+
+
+@clocks.virtual
+async def test_a_refused_bare_pod_stays_until_its_scheduler_repeats_that(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await released(home, live.pod("p"))
+        await home.refuse("p")
+        await home.create(live.pod("next"))
+        await asyncio.sleep(800)
+        assert set(await home.claims()) == {"p"}
+        await home.refuse("p")
+        await asyncio.sleep(10)
+        assert set(await home.claims()) == {"next"}
+
+
+@pytest.mark.parametrize(("refused", "left"), [("p", {"p", "q"}), ("pq", {"next"})])
+@clocks.virtual
+async def test_refused_bare_pods_leave_only_for_a_gang_that_then_fits(
+    tmp_path: Path, refused: str, left: set[str]
+) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await home.create(live.pod("q", claim="four"))
+        await released(home, live.pod("p", claim="four"))
+        await home.create(live.pod("next"))
+        for _ in range(4):
+            for name in set(refused) & set(await home.pods()):
+                await home.refuse(name)
+            await asyncio.sleep(200)
+        assert set(await home.claims()) == left
 
 
 @pytest.mark.parametrize("nominated", [False, True], ids=["scheduler is away", "victims end"])
@@ -274,6 +305,8 @@ async def test_a_pinned_bare_pod_that_was_refused_may_have_a_right_to_stay(tmp_p
         await asyncio.sleep(900)
         assert "p" in await home.pods()
         await asyncio.sleep(500)
+        await fail_binding(home)
+        await asyncio.sleep(10)
         assert ("p" in await home.pods()) == (why == "more important")
 
 

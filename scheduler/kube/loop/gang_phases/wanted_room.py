@@ -28,6 +28,16 @@ def is_needed(
     idle: Sequence[tuple[gangs.Gang, snapshots.Grant]],
 ) -> bool:
     """Return whether a gang that may evict the `holder` fits only once the `idle` grants are free, on a node of its `own`."""
+    return bool(needed_nodes(machine, holder, own, idle))
+
+
+def needed_nodes(
+    machine: decision_machine.Machine,
+    holder: gangs.Gang,
+    own: Sequence[snapshots.Grant],
+    idle: Sequence[tuple[gangs.Gang, snapshots.Grant]],
+) -> set[int]:
+    """Return the nodes of the `own` grants that the smallest such gang would use; see `is_needed`."""
 
     def nodes(gang: gangs.Gang, kept: replacements.Kept, freed: Sequence[snapshots.Grant]) -> set[int]:
         entry = machine.queue.waiting.get(gang.name)
@@ -45,9 +55,9 @@ def is_needed(
     )
     for gang, kept in itertools.islice(rivals, TRIED):
         freed = [grant for other, grant in idle if _may_evict(gang, other)]
-        if nodes(gang, kept, freed) & there and not nodes(gang, kept, ()):
-            return True
-    return False
+        if (used := nodes(gang, kept, freed) & there) and not nodes(gang, kept, ()):
+            return used
+    return set()
 
 
 def _may_evict(gang: gangs.Gang, holder: gangs.Gang) -> bool:

@@ -1,0 +1,1 @@
+"""Nodes, kubelets and budgets that get in the way of a gang."""
