@@ -164,7 +164,7 @@ class MachineState:
     @property
     def search(self) -> searches.Search:
         """Return what the engine needs to look for places now."""
-        return searches.Search(self.snapshot, self.scoring, self.tiers)
+        return searches.Search(self.snapshot, self.scoring, self.tiers, thorough=self.config.edition > 17)
 
     def asked(
         self,
@@ -418,14 +418,7 @@ class MachineState:
         search, gang = self.search_for(entry.gang), self.asked_whole(entry, gone)
         answer = separate_roles.place(search, gang, self.held)
         if isinstance(answer, placements.Placement):
-            fleet, edition = self.scoring.topology, self.config.edition
-            for wished in wished_nodes.kept_off(gang, entry.gang, self.held, fleet, edition):
-                better = separate_roles.place(search, wished, self.held)
-                if isinstance(better, placements.Placement) and len(better.grants) == len(answer.grants):
-                    answer, gang = better, wished
-                    break
-            if edition > 16 and gang.balances:
-                gang, answer = wished_nodes.parted(search, gang, answer, self.held)
+            gang, answer = wished_nodes.granted(search, gang, entry.gang, answer, self.held, self.config.edition)
             past = self.past_replicas.of(gang.replica, self.now) if gang.replica else ()
             answer = pool_replicas.preferred(search, gang, answer, self.held, past)
         if isinstance(answer, reasons.Rejection):

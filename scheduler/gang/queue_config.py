@@ -14,7 +14,7 @@ are expected to end soon, and keeps nodes for the first gang that is due.
 Way = Literal["preempt", "defragment"]
 """How room is made for a gang: others go, or others move."""
 
-EDITION = 17
+EDITION = 18
 """Of the rules that this program follows by default."""
 
 
@@ -108,6 +108,8 @@ class QueueConfig:
         - up to 14: the same nodes are kept for the followers of several leaders, and are closed to all of these.
         - up to 15: gangs within their tenant's own quota move for a gang of another tenant that has to borrow.
         - up to 16: a wish to spread or to keep apart does not part the pods of a gang that start together.
+        - up to 17: no wish counts among nodes that ask pods to go elsewhere, nor for nodes that are too few for a gang.
+          A gang crowds in the last domains without its like. Roles do not change places to keep a rule over a label.
     """
 
     mode: Mode = "skip"

@@ -107,6 +107,8 @@ class Balance:
         Nodes whose domains count, as one value; () for those that the first role's pods may have.
     wanted : int
         Domains that have to be there. While there are fewer, the emptiest one counts as one without pods.
+    for_roles : tuple of str
+        The roles of its own gang whose pods it counts; () for all.
     """
 
     level: str
@@ -118,6 +120,11 @@ class Balance:
     there: tuple[tuple[str, int], ...] = ()
     counted: tuple[node_admission.Admission, ...] = ()
     wanted: int = 0
+    for_roles: tuple[str, ...] = ()
+
+    def is_for(self, role: str) -> bool:
+        """Return whether it counts the pods of a role."""
+        return not self.for_roles or role in self.for_roles
 
 
 @dataclass(frozen=True, slots=True, order=True)

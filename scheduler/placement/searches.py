@@ -21,12 +21,15 @@ class Search:
         Oversubscription of the network, for predicted bandwidth.
     within : int
         Vertex of the domain to which the search is confined.
+    thorough : bool
+        Whether roles change places to keep a rule over a label.
     """
 
     snapshot: snapshots.Snapshot
     score: scorings.Scoring
     tiers: bandwidths.Tiers = bandwidths.DEFAULT
     within: int = ROOT
+    thorough: bool = False
 
     @property
     def tree(self) -> trees.CompiledTree:

@@ -45,7 +45,7 @@ ADDED: dict[type, tuple[str, ...]] = {
         "waits_in_place",
         "protected_pods",
     ),
-    gangs.Balance: ("counted", "wanted"),
+    gangs.Balance: ("counted", "wanted", "for_roles"),
     gangs.TopologyConstraint: ("together",),
     gangs.Role: ("followers",),
     gangs.Followers: ("asks",),

@@ -77,7 +77,7 @@ def excess(
     gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology, soft: bool
 ) -> Iterator[tuple[int, int]]:
     """Yield, balance by balance, each overfull domain and by how many pods one more would break the balance there."""
-    for rule in (rule for rule in gang.balances if rule.soft is soft):
+    for rule in (rule for rule in gang.balances if rule.soft is soft and not rule.for_roles):
         if fleet.tree.level_index(rule.level) is None:
             continue
         counts = pods_by_domain(gang, rule, held, fleet)
@@ -93,7 +93,8 @@ def pods_by_domain(
 ) -> dict[int, int]:
     """Count the pods of others that a rule counts, in each domain that the gang's pods may use."""
     above = fleet.tree.ancestor[fleet.tree.levels.index(rule.level)]
-    [wanted] = rule.counted or (replace(gang.roles[0].request.nodes, closed=()),)
+    first = next((role for role in gang.roles if rule.is_for(role.name)), gang.roles[0])
+    [wanted] = rule.counted or (replace(first.request.nodes, closed=()),)
     able = counted_nodes(fleet, rule, wanted)
     counts = {int(vertex): 0 for vertex in np.unique(above[able]) if vertex >= 0}
     for name, pods in rule.there:
@@ -101,9 +102,9 @@ def pods_by_domain(
         if vertex in counts:
             counts[vertex] += pods
     for holding in held:
-        if holding.gang.name != gang.name and _shares(holding.gang, rule):
+        if holding.gang.name != gang.name and (its := _shared(holding.gang, rule)):
             # Topology spread does not see the pods on other nodes of a domain; anti-affinity does.
-            nodes = (grant.node for grant in holding.placement.grants if able[grant.node] or not rule.skew)
+            nodes = (node for node in nodes_under(its, holding.gang, holding.placement) if able[node] or not rule.skew)
             for vertex in (int(above[node]) for node in nodes):
                 if vertex in counts:
                     counts[vertex] += 1
@@ -115,8 +116,16 @@ def most_in_one(rule: gangs.Balance, domains: int) -> int:
     return rule.skew if domains < rule.wanted else rule.most
 
 
-def _shares(gang: gangs.Gang, rule: gangs.Balance) -> bool:
-    return any((other.level, other.group) == (rule.level, rule.group) for other in gang.balances)
+def _shared(gang: gangs.Gang, rule: gangs.Balance) -> gangs.Balance | None:
+    return next((other for other in gang.balances if (other.level, other.group) == (rule.level, rule.group)), None)
+
+
+def nodes_under(rule: gangs.Balance, gang: gangs.Gang, answer: placements.Placement) -> list[int]:
+    """Return the node of each pod that a rule of its gang counts."""
+    if not rule.for_roles:
+        return [grant.node for grant in answer.grants]
+    placed = zip(gang.ranks(), answer.grants, strict=False)
+    return [grant.node for (_, role, _), grant in placed if rule.is_for(role.name)]
 
 
 def counted_nodes(fleet: topologies.Topology, rule: gangs.Balance, wanted: node_admission.Admission) -> admissions.Mask:

@@ -18,6 +18,9 @@ from scheduler.placement.feasibility import domain_capacity, refusals
 from scheduler.placement.packing import role_choice
 from scheduler.snapshot import bulk, topologies, trees
 
+Counted = Sequence[tuple[gangs.Balance, even_shares.Rule]]
+"""Balances, each with the pods that it counts in the domains."""
+
 
 def place(
     search: searches.Search, gang: gangs.Gang, held: Iterable[holdings.Holding]
@@ -85,7 +88,9 @@ def _is_even(
         return True
     counts = closed_domains.pods_by_domain(gang, rule, held, fleet)
     most = closed_domains.most_in_one(rule, len(counts))
-    new = [int(fleet.tree.ancestor[level][grant.node]) for grant in answer.grants]
+    new = [int(fleet.tree.ancestor[level][node]) for node in closed_domains.nodes_under(rule, gang, answer)]
+    if not new:
+        return True
     for vertex in new:
         counts[vertex] = counts.get(vertex, 0) + 1
     fullest = max(counts[vertex] for vertex in new)
@@ -110,7 +115,7 @@ def _ways(search: searches.Search, gang: gangs.Gang, held: Sequence[holdings.Hol
         yield best
 
 
-def _counted(search: searches.Search, gang: gangs.Gang, held: Sequence[holdings.Holding]) -> list[even_shares.Rule]:
+def _counted(search: searches.Search, gang: gangs.Gang, held: Sequence[holdings.Holding]) -> Counted:
     """Return the rules of a gang with the pods that each domain has."""
     rules = []
     for rule in _rules(gang):
@@ -119,13 +124,11 @@ def _counted(search: searches.Search, gang: gangs.Gang, held: Sequence[holdings.
             counts = sorted(closed_domains.pods_by_domain(gang, rule, held, search.snapshot.topology).items())
             domains, pods = np.array(counts, dtype=np.int64).reshape(-1, 2).T
             most = closed_domains.most_in_one(rule, len(counts))
-            rules.append(even_shares.Rule(level, domains, pods, rule.skew, most))
+            rules.append((rule, even_shares.Rule(level, domains, pods, rule.skew, most)))
     return rules
 
 
-def _bound_in_each(
-    search: searches.Search, gang: gangs.Gang, rules: Sequence[even_shares.Rule], size: int
-) -> Iterator[gangs.Gang]:
+def _bound_in_each(search: searches.Search, gang: gangs.Gang, rules: Counted, size: int) -> Iterator[gangs.Gang]:
     """Yield the first pods of a gang bound to domains, for each domain of its required level that can have them all."""
     for domain in _domains(search, gang.constraint.required):
         inside = search.inside(domain)
@@ -149,7 +152,7 @@ def _domains(search: searches.Search, required: str) -> list[int]:
 def _bound(
     search: searches.Search,
     gang: gangs.Gang,
-    rules: Sequence[even_shares.Rule],
+    rules: Counted,
     size: int,
     shared: Mapping[str, int],
 ) -> gangs.Gang | None:
@@ -158,22 +161,25 @@ def _bound(
     Roles are bound one after the other, each on what the ones before it leave, and inside the domain that `shared` has for
     it. Those with alternatives are not.
     """
-    capped = {search.tree.levels[rule.level] for rule in rules}
     roles, left, work = [], size, search.on(search.snapshot.copy()) if len(gang.roles) > 1 else search
     for role in gang.roles:
         count = min(role.count, left)
         left -= count
         if not count:
             continue
+        own = [rule for balance, rule in rules if balance.is_for(role.name)]
+        if not own:
+            roles.append(replace(role, count=count, places=role.places_of(range(count))))
+            continue
         if role.places or role.request.alternatives:
             return None
-        part = _uncapped(replace(role, count=count), capped)
+        part = _uncapped(replace(role, count=count), {search.tree.levels[rule.level] for rule in own})
         around = work.inside(shared.get(role.name, work.within))
-        each = (_shares(work.inside(domain), part, rules) for domain in _domains(around, role.constraint.required))
+        each = (_shares(work.inside(domain), part, own) for domain in _domains(around, role.constraint.required))
         shares = next(filter(None, each), None)
         if shares is None:
             return None
-        rules = [_with(search.tree, rule, shares) for rule in rules]
+        rules = [(its, _with(search.tree, rule, shares) if its.is_for(role.name) else rule) for its, rule in rules]
         places = tuple(gangs.Place(search.tree.names[vertex], pods) for vertex, pods in shares)
         roles.append(replace(part, places=places))
         if left and not _take(work, gang, roles[-1]):

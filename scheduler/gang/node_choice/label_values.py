@@ -46,6 +46,23 @@ def place(search: searches.Search, gang: gangs.Gang, ask: Ask = _ask_engine, run
     broken = rules.broken(first)
     if broken is None:
         return first
+    best = _search(search, rules, ask, first, broken)
+    if (
+        best is None
+        and search.thorough
+        and any(rule.kind == "even" and len(rule.roles) > 1 for rule in gang.label_rules)
+    ):
+        best = _search(search, replace(rules, by_role=True), ask, first, broken)
+    return best or reasons.Rejection(
+        gang.name, reasons.Reason.SPREAD, gang.constraint.required, missing=gang.minimum, detail=str(broken)
+    )
+
+
+def _search(
+    search: searches.Search, rules: "_Rules", ask: Ask, first: placements.Placement, broken: gangs.LabelRule
+) -> placements.Placement | None:
+    """Return the placement with the most pods that keeps the rules, after a first one that has broken one."""
+    gang = rules.gang
     best, open_ways = None, [rules.narrower(_Way(gang), first, broken, search.snapshot)]
     for _ in range(TRIES + gang.size):
         way = _next(open_ways)
@@ -60,9 +77,7 @@ def place(search: searches.Search, gang: gangs.Gang, ask: Ask = _ask_engine, run
         best = replace(answer, gang=gang)
         if len(best.grants) == len(first.grants):
             break
-    return best or reasons.Rejection(
-        gang.name, reasons.Reason.SPREAD, gang.constraint.required, missing=gang.minimum, detail=str(broken)
-    )
+    return best
 
 
 def is_broken(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> bool:
@@ -123,11 +138,15 @@ def _needing(request: requests.PodRequest, resource: str) -> requests.PodRequest
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Rules:
-    """Judges placements of a gang, and says what to ask for instead."""
+    """Judges placements of a gang, and says what to ask for instead.
+
+    With `by_role`, each role in turn gives way on a value that has too many pods; else the last pods do.
+    """
 
     fleet: topologies.Topology
     gang: gangs.Gang
     running: Pods = ()
+    by_role: bool = False
 
     def broken(self, answer: placements.Placement) -> gangs.LabelRule | None:
         """Return the first rule by which kube-scheduler could not bind all pods; None for none."""
@@ -146,6 +165,8 @@ class _Rules:
                 yield self._closed(way, ~self._having(rule, {value}), rule.roles)
         elif rule.kind == "apart" and len(rule.roles) > 1:
             yield from self._parted(way, new, rule)
+        elif self.by_role:
+            yield from self._limited_by_role(way, new, rule)
         else:
             yield self._limited(way, new, rule)
 
@@ -218,6 +239,18 @@ class _Rules:
             room |= kept
             way = self._closed(way, having, rule.roles)
         return replace(way, room={**way.room, rule.roles: room})
+
+    def _limited_by_role(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> Iterator[_Way]:
+        """Yield ways in which one role has fewer pods on a value that has too many; the others may move within it."""
+        value, most = next(iter(self._most(rule, new).items()))
+        having, above = self._having(rule, {value}), self._counts(rule, new)[value] - most
+        for role in rule.roles:
+            own = [node for name, node in new if name == role and having[node]]
+            for fewer in dict.fromkeys((min(above, len(own)), 1)) if own else ():
+                kept, others = Counter(own[: len(own) - fewer]), having.copy()
+                others[list(kept)] = False
+                room = {**way.room, (role,): {**way.room.get((role,), {}), **kept}}
+                yield replace(self._closed(way, others, (role,)), room=room)
 
     def _most(self, rule: gangs.LabelRule, new: Pods) -> dict[str, int]:
         """Return how many new pods to try next on values that have too many."""

@@ -4,6 +4,7 @@ kube-scheduler would score nodes by these wishes. It has no choice any more when
 """
 
 import itertools
+import math
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -16,6 +17,7 @@ from scheduler.gang import holdings
 from scheduler.gang.node_choice import closed_domains, even_domains, separate_roles
 from scheduler.model import gangs, node_admission, requests
 from scheduler.placement import placements, searches
+from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import admissions, snapshots, topologies
 
 MOST_GRADES = 3
@@ -25,6 +27,115 @@ MOST_EXCESSES = 8
 """Sums of weights, or numbers of pods too many, that tell nodes apart; each costs a search where better nodes are full."""
 
 Names = frozenset[str]
+
+Placed = tuple[gangs.Gang, placements.Placement]
+"""A gang, bound by those of its wishes that it has got, and its place."""
+
+
+def granted(
+    search: searches.Search,
+    gang: gangs.Gang,
+    wishing: gangs.Gang,
+    answer: placements.Placement,
+    held: Iterable[holdings.Holding],
+    edition: int,
+) -> Placed:
+    """Return a placement of as many pods that comes nearest to a gang's wishes; `wishing` as in `kept_off`."""
+    fleet, best, missed = search.snapshot.topology, (gang, answer), []
+    for wished in kept_off(gang, wishing, held, fleet, edition):
+        if better := _as_many(search, wished, answer, held):
+            best = better
+            break
+        missed.append(wished)
+    if edition < 17 or len(answer.grants) < 2:
+        return best
+    if not any(rule.soft for rule in gang.balances):
+        for wished in dict.fromkeys(missed[-1:] + missed[:1]) if edition > 17 else ():
+            best = _partly(search, wished, best, held)
+        return best
+    narrowed, best = best[0] != gang, parted(search, *best, held)
+    if edition < 18 or not narrowed or not any(crowding := _crowding(fleet, gang, best[1], held)):
+        return best
+    # The emptiest domains may be too few: then the pods are further apart with those that have some of their like.
+    plain = replace(wishing, balances=())
+    ways = (_as_many(search, wished, answer, held) for wished in kept_off(gang, plain, held, fleet, edition))
+    wider = parted(search, *next(filter(None, ways), (gang, answer)), held)
+    return wider if _crowding(fleet, gang, wider[1], held) < crowding else best
+
+
+def _as_many(
+    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
+) -> Placed | None:
+    """Place a gang with as many pods as an answer has; None without room."""
+    trial = separate_roles.place(search, gang, held)
+    return (
+        (gang, trial) if isinstance(trial, placements.Placement) and len(trial.grants) == len(answer.grants) else None
+    )
+
+
+def _partly(search: searches.Search, wished: gangs.Gang, placed: Placed, held: Iterable[holdings.Holding]) -> Placed:
+    """Return a place with few of the nodes that a wish closes, where the others are too few; no slower, no wider."""
+    (gang, answer), fleet = placed, search.snapshot.topology
+    closed = {role.name: frozenset(role.request.nodes.closed) for role in wished.roles}
+
+    def closed_in(place: placements.Placement) -> list[str]:
+        pods = zip(gang.ranks(), (fleet.nodes[grant.node].name for grant in place.grants), strict=False)
+        return list(dict.fromkeys(node for (_, role, _), node in pods if node in closed[role.name]))
+
+    worse = closed_in(answer)
+    low, high = 1, len(worse)
+    if low >= high or (around := _roomiest(search, gang, wished, answer)) is None:
+        return placed
+    if not around[answer.grants[0].node]:
+        moved = _as_many(search, gangs.closed_to(gang, _names(fleet, ~around)), answer, held)
+        worse = closed_in(moved[1]) if moved else worse
+    count = high - 1  # if not even one can be spared, a single trial shows it
+    while low < high:
+        narrow = gang
+        for name, nodes in closed.items():
+            narrow = gangs.closed_to(narrow, nodes.difference(worse[:count]), name)
+        trial = _as_many(search, narrow, answer, held)
+        if (
+            trial
+            and trial[1].bandwidth_mb_s >= answer.bandwidth_mb_s
+            and _level(search, trial[1]) >= _level(search, answer)
+        ):
+            placed, high = trial, count
+        else:
+            low = count + 1
+        count = (low + high) // 2
+    return placed
+
+
+def _level(search: searches.Search, answer: placements.Placement) -> int:
+    """Return the finest level at which all pods are in one domain."""
+    above = search.tree.ancestor[:, [grant.node for grant in answer.grants]]
+    return int(np.flatnonzero(((above == above[:, :1]) & (above >= 0)).all(axis=1))[-1])
+
+
+def _roomiest(
+    search: searches.Search, gang: gangs.Gang, wished: gangs.Gang, answer: placements.Placement
+) -> admissions.Mask | None:
+    """Return the domain, as small as that of an answer, whose wished nodes have the most room; None where all are full."""
+    above = search.tree.ancestor[_level(search, answer)]
+    room = np.zeros(len(above), dtype=np.int64)
+    for role in (role for role in wished.roles if role not in gang.roles):
+        room += node_capacity.pods_at_most(search.snapshot, role.request, search.score.demand)
+    sums = np.bincount(above[above >= 0], room[above >= 0])
+    return np.asarray(above == sums.argmax(), dtype=np.bool_) if sums.any() else None
+
+
+def _crowding(
+    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
+) -> list[float]:
+    """Return for each wish, the coarsest first, how many of their like the pods find in their domains one by one."""
+    tree, crowding = fleet.tree, []
+    for level, wish in sorted((tree.level_index(rule.level) or 0, rule) for rule in gang.balances if rule.soft):
+        there = closed_domains.pods_by_domain(gang, wish, held, fleet) if level else {}
+        new = Counter(int(tree.ancestor[level][node]) for node in closed_domains.nodes_under(wish, gang, answer))
+        pairs = sum(pods * there.get(vertex, 0) + math.comb(pods, 2) for vertex, pods in new.items())
+        crowding.append(math.inf if wish.skew and -1 in new else pairs)
+    return crowding
 
 
 def kept_off(
@@ -52,7 +163,7 @@ def kept_off(
 
 def parted(
     search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
-) -> tuple[gangs.Gang, placements.Placement]:
+) -> Placed:
     """Return a placement of as many pods that comes nearest to the gang's wishes to spread or to keep apart.
 
     Each wish in turn, the coarsest first, becomes a rule with the least slack at which the pods have room. The gang is
@@ -87,26 +198,23 @@ def _kept(
     slack: int,
     answer: placements.Placement,
     held: list[holdings.Holding],
-) -> tuple[gangs.Gang, placements.Placement] | None:
+) -> Placed | None:
     """Return a gang that is bound by a wish with its place, None without room. With a cap the engine keeps its pods near."""
     bound = _bound_by(gang, wish, slack)
     if even_domains.broken(search.snapshot.topology, bound, answer, held) is None:
         return bound, answer
-    for asked in (_capped(bound, wish.level, (wish.most or wish.skew) + slack), bound):
-        trial = separate_roles.place(search, asked, held)
-        if isinstance(trial, placements.Placement) and len(trial.grants) == len(answer.grants):
-            return asked, trial
-    return None
+    capped = _capped(bound, wish, (wish.most or wish.skew) + slack)
+    return _as_many(search, capped, answer, held) or _as_many(search, bound, answer, held)
 
 
-def _capped(gang: gangs.Gang, level: str, most: int) -> gangs.Gang:
-    """Return a gang with a limit for the pods of each role in a domain, unless the role has its own."""
+def _capped(gang: gangs.Gang, wish: gangs.Balance, most: int) -> gangs.Gang:
+    """Return a gang with a limit for the pods of each wishing role in a domain, unless the role has its own."""
 
     def capped(role: gangs.Role) -> gangs.Role:
-        caps = {level: most} | dict(role.request.caps)
+        caps = {wish.level: most} | dict(role.request.caps)
         return replace(role, request=replace(role.request, caps=tuple(sorted(caps.items()))))
 
-    return replace(gang, roles=tuple(map(capped, gang.roles)))
+    return replace(gang, roles=tuple(capped(role) if wish.is_for(role.name) else role for role in gang.roles))
 
 
 def _bound_by(gang: gangs.Gang, wish: gangs.Balance, slack: int) -> gangs.Gang:
@@ -123,12 +231,15 @@ def beside_own(gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], fleet: top
 
     def counting(rule: gangs.Balance) -> gangs.Balance:
         level = fleet.tree.level_index(rule.level)
-        above = [int(fleet.tree.ancestor[level][grant.node]) for grant in kept.values()] if level is not None else []
+        apart = {rank for rank, role, _ in gang.ranks() if not rule.is_for(role.name)}
+        staying = (grant.node for rank, grant in kept.items() if rank not in apart)
+        above = [int(fleet.tree.ancestor[level][node]) for node in staying] if level is not None else []
         own = Counter(fleet.tree.names[vertex] for vertex in above if vertex >= 0)
-        return replace(rule, there=tuple(sorted((own + Counter(dict(rule.there))).items())))
+        return replace(rule, there=tuple(sorted((own + Counter(dict(rule.there))).items())), for_roles=())
 
     roles = (gangs.Role(role.name, lacking[role.name], role.request) for role in gang.roles if role.name in lacking)
-    return gangs.Gang(gang.name, tuple(roles), balances=tuple(counting(rule) for rule in gang.balances if rule.soft))
+    wishes = (rule for rule in gang.balances if rule.soft and all(map(rule.is_for, lacking)))
+    return gangs.Gang(gang.name, tuple(roles), balances=tuple(map(counting, wishes)))
 
 
 def disliked(gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology) -> Iterator[Names]:
@@ -145,7 +256,28 @@ def _by_role(
     edition: int = 1,
 ) -> Iterator[Mapping[str, Names]]:
     """Yield for each of some roles the domains that its pods had better keep off, the most demanding first."""
-    avoided = {role.name: _avoided(fleet, role.request.nodes.tolerations) for role in roles}
+    tiers = {
+        role.name: _avoided(fleet, role.request.nodes.tolerations, _spread_levels(gang, role, edition))
+        for role in roles
+    }
+    for tier in range(max(map(len, tiers.values())) if edition > 17 else 1):
+        yield from _beside(gang, roles, {name: _step(own, tier) for name, own in tiers.items()}, held, fleet, edition)
+
+
+def _spread_levels(gang: gangs.Gang, role: gangs.Role, edition: int) -> tuple[str, ...]:
+    wishes = gang.balances if edition > 17 else ()
+    return tuple(rule.level for rule in wishes if rule.soft and rule.skew and rule.is_for(role.name))
+
+
+def _beside(
+    gang: gangs.Gang,
+    roles: Sequence[gangs.Role],
+    avoided: dict[str, Names],
+    held: Iterable[holdings.Holding],
+    fleet: topologies.Topology,
+    edition: int,
+) -> Iterator[Mapping[str, Names]]:
+    """Yield the same while each role keeps off some nodes in any case."""
     wishes = {role.name: list(_worse(fleet, role.request, edition)) for role in roles}
     if not (gang.balances or any(avoided.values()) or any(wishes.values())):
         return
@@ -187,7 +319,7 @@ def _some(steps: NDArray[np.int64]) -> NDArray[np.int64]:
     return steps[np.geomspace(1, len(steps), MOST_EXCESSES).round().astype(np.int64) - 1]
 
 
-def _step(worse: list[Names], step: int) -> Names:
+def _step(worse: Sequence[Names], step: int) -> Names:
     return worse[min(step, len(worse) - 1)] if worse else frozenset()
 
 
@@ -206,11 +338,20 @@ def _worse(fleet: topologies.Topology, pod: requests.PodRequest, edition: int) -
 
 
 @lru_cache(maxsize=16)
-def _avoided(fleet: topologies.Topology, tolerations: tuple[node_admission.Toleration, ...]) -> Names:
-    """Return the nodes with a taint that asks pods with some tolerations to go elsewhere."""
+def _avoided(
+    fleet: topologies.Topology, tolerations: tuple[node_admission.Toleration, ...], spread: tuple[str, ...]
+) -> tuple[Names, ...]:
+    """Return the nodes with a reason for pods to go elsewhere, then those with more reasons, and at last none.
+
+    A reason is a taint that asks for it and is not tolerated, or that the node is in no domain of a level in `spread`.
+    """
     column = admissions.labelled(fleet, node_admission.AVOIDED)
-    asks = [value is not None and node_admission.avoided_by(value, tolerations) for value in column.values]
-    return _names(fleet, np.array(asks, dtype=np.bool_)[column.code])
+    taints = (() if value is None else value.split(",") for value in column.values)
+    asks = [sum(node_admission.avoided_by(taint, tolerations) for taint in own) for own in taints]
+    counts = np.array(asks, dtype=np.int64)[column.code]
+    for level in filter(None, map(fleet.tree.level_index, spread)):
+        counts += fleet.tree.ancestor[level] < 0
+    return tuple(_names(fleet, counts > most) for most in _some(np.union1d(counts, [0])))
 
 
 def _names(fleet: topologies.Topology, nodes: admissions.Mask) -> Names:

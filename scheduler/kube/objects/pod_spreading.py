@@ -164,7 +164,7 @@ def wishes_apart(metadata: JsonObject, spec: JsonObject) -> tuple[tuple[int, Aff
 
 def wished_spreads(metadata: JsonObject, spec: JsonObject) -> tuple[AffinityTerm, ...]:
     """Return which pods each topology spread of a pod counts that does not bind."""
-    spreads = _spreads(metadata, spec, "ScheduleAnyway")
+    spreads = (each for itself in (True, False) for each in _spreads(metadata, spec, "ScheduleAnyway", itself))
     return tuple(AffinityTerm(rule["topologyKey"], selector, apart=True) for rule, selector in spreads)
 
 

@@ -130,6 +130,7 @@ class GangView:
         seen = allocated_claims.confined(seen, self.known, compiled)
         seen = spread_counts.evened(seen, self.known, compiled)
         seen = label_rules.added(seen, self.known, compiled, templates)
+        seen = spread_counts.wished(seen, self.known, compiled)
         seen = assigned_domains.confined(seen, compiled.topology, compiled.spellings)
         seen = spread_counts.counted(seen, self.known, compiled)
         seen = member_affinity.separated(seen, self.known, compiled)

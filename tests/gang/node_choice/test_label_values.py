@@ -65,7 +65,7 @@ def asked_gangs(draw: strategies.DrawFn) -> gangs.Gang:
     names = tuple(role.name for role in roles)
     there = tuple((value, draw(strategies.integers(0, 2))) for value in "abc")
     rules = [gangs.LabelRule("pool", "apart", names), gangs.LabelRule("pool", "together", names)]
-    rules += [gangs.LabelRule("pool", "even", names, skew, there) for skew in (1, 2) if len(roles) == 1]
+    rules += [gangs.LabelRule("pool", "even", names, skew, there) for skew in (1, 2)]
     return gangs.Gang(
         "g",
         roles,
@@ -119,3 +119,17 @@ def test_only_nodes_are_kept_on_which_the_rule_can_hold(mode: str, pods: int) ->
     machine.handle(events.GangSubmitted(gang("later", 1, 1)), 10)
     kept = machine.drain.nodes if machine.drain else ()
     assert sorted(POOL[node] for node in kept) == (["a", "b", "c"] if pods == 3 else [])
+
+
+def test_the_room_of_a_value_goes_to_the_role_that_has_no_other_place() -> None:
+    roles = (
+        gangs.Role("small", 2, requests.PodRequest(gpus=1)),
+        gangs.Role("large", 1, requests.PodRequest(gpus=GPUS)),
+    )
+    rule = gangs.LabelRule("pool", "even", ("small", "large"), 1, (("a", 0), ("b", 0), ("c", 0)))
+    for edition, wanted in ((17, False), (18, True)):
+        machine = core(edition=edition)
+        for name, free in zip(NAMES, (2, GPUS, 1, 0, 1, 0), strict=True):
+            machine.handle(events.Occupied(name, name, gpus((1 << GPUS - free) - 1)), 0)
+        machine.handle(events.GangSubmitted(gangs.Gang("g", roles, label_rules=(rule,))), 0)
+        assert ("g" in machine.held) == wanted

@@ -105,3 +105,11 @@ async def test_a_closed_queue_of_volcano_holds_a_job_back(kind: str, state: str,
     for path, said in (await verdicts.of(Case(kind, {"main": (2, pod)}, queue=state), tmp_path)).items():
         assert said.starts == (state == "Open"), path
         assert said.starts or path == "planner" or "Queue q, which is Closed" in said.why, path
+
+
+async def test_a_spread_counts_a_role_that_needs_other_nodes(tmp_path: Path) -> None:
+    large = template("main")
+    large["spec"]["containers"][0]["resources"]["requests"]["memory"] = "600Gi"
+    running = [(1, large), *IN_BOTH_RACKS, (1, template("old", "four")), (2, template("old", "four"))]
+    roles = {"main": (2, spread(term(RACK, "main"))), "more": (2, large)}
+    assert await starts(Case("JobSet", roles, tainted=[3], running=running), tmp_path)

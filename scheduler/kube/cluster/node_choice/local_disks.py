@@ -16,13 +16,15 @@ from scheduler.model import fabrics, gangs, levels, node_admission
 
 
 def limited(seen: observed_gangs.ObservedGang, known: world.World) -> observed_gangs.ObservedGang:
-    """Return a gang of which all pods need such disks, with the rule that it shares with others that need them.
+    """Return a gang of which some roles need such disks, with the rule that it shares with others that need them.
 
     Pods that are released count until their claims are bound: their disks look free for so long. A claim of several pods
     takes one disk for all of them. It sets no limit within a gang, nor for pods that follow the first.
     """
-    members = (member.pod for member in seen.members)
-    waiting = [pod for pod in members if not (pod.node or pod.released) or _lacks_disks(pod, known)]
+    members = [
+        each for each in seen.members if not (each.pod.node or each.pod.released) or _lacks_disks(each.pod, known)
+    ]
+    waiting = [member.pod for member in members]
     if seen.gang is None or not any(pod.volumes for pod in waiting):
         return seen
     wanted = [{key: storage for storage, (key, _) in _wanted(pod, known)} for pod in waiting]
@@ -31,13 +33,13 @@ def limited(seen: observed_gangs.ObservedGang, known: world.World) -> observed_g
         Counter(storage for key, storage in own.items() if users[key] == 1 and not _follows(pod, key, known))
         for pod, own in zip(waiting, wanted, strict=True)
     ]
-    rules = {
-        _rule(waiting[0], storage, max(need[storage] for need in needs), known)
-        for storage in needs[0]
-        if all(need[storage] for need in needs)
-    }
-    rules.update(_storage_rules(waiting, known))
-    balances = tuple(sorted({*seen.gang.balances, *(rule for rule in rules if rule is not None)}))
+    rules = [(_rule(pod, storage, max(each), known), roles) for storage, pod, each, roles in _by_class(members, needs)]
+    sizes = [free_storage.needed(pod, known) for pod in waiting]
+    # By the smallest need, so that no gang waits whose volumes fit.
+    rules += (
+        (_storage_rule(storage, min(each), known), roles) for storage, _, each, roles in _by_class(members, sizes)
+    )
+    balances = tuple(sorted({*seen.gang.balances, *(replace(rule, for_roles=roles) for rule, roles in rules if rule)}))
     return replace(seen, gang=replace(seen.gang, balances=balances))
 
 
@@ -50,15 +52,23 @@ def _lacks_disks(pod: pods.Pod, known: world.World) -> bool:
     return any(_wanted(pod, known)) or bool(free_storage.needed(pod, known))
 
 
-def _storage_rules(waiting: Sequence[pods.Pod], known: world.World) -> Iterator[gangs.Balance | None]:
-    """Yield how many pods the nodes take by the storage that is free, of the classes that all pods need."""
-    needs = [free_storage.needed(pod, known) for pod in waiting]
-    for storage in needs[0]:
-        # By the smallest need, so that no gang waits whose volumes fit.
-        if mib := min(need[storage] for need in needs):
-            room = free_storage.room(storage, mib, known)
-            if any(most < free_storage.MOST_PODS for most in room.values()):
-                yield _balance(f"{storage}, {mib} MiB a pod", room)
+def _by_class(
+    members: Sequence[observed_gangs.Member], needs: Sequence[Counter[str]]
+) -> Iterator[tuple[str, pods.Pod, list[int], tuple[str, ...]]]:
+    """Yield each class that all pods of some roles need: the first such pod, the need of each, and the roles, () for all."""
+    pairs = list(zip(members, needs, strict=True))
+    for storage in sorted({storage for need in needs for storage in need}):
+        without = {member.role for member, need in pairs if not need[storage]}
+        if own := [(member, need[storage]) for member, need in pairs if member.role not in without]:
+            roles = tuple(sorted({member.role for member, _ in own})) if without else ()
+            yield storage, own[0][0].pod, [need for _, need in own], roles
+
+
+def _storage_rule(storage: str, mib: int, known: world.World) -> gangs.Balance | None:
+    """Return how many pods of so many MiB the nodes take by the storage that is free; None where that sets no limit."""
+    room = free_storage.room(storage, mib, known)
+    limits = any(most < free_storage.MOST_PODS for most in room.values())
+    return _balance(f"{storage}, {mib} MiB a pod", room) if limits else None
 
 
 def unclaimed(known: world.World) -> Iterator[volumes.Volume]:

@@ -61,7 +61,9 @@ def own_wishes(pod: pods.Pod, known: world.World) -> tuple[tuple[int, Term], ...
 
 
 def _own_spreads(pod: pods.Pod, known: world.World) -> tuple[Term, ...]:
-    return tuple(term for term in pod.wished_spreads if not known.live.is_level(term.topology))
+    """Return the wishes to spread that the machine does not follow: over other labels, or those that count only others."""
+    spreads = pod.wished_spreads
+    return tuple(term for term in spreads if not (known.live.is_level(term.topology) and selected(term, pod, known)))
 
 
 def _wishes_of_others(pod: pods.Pod, known: world.World) -> frozenset[Term]:

@@ -78,6 +78,59 @@ def counted(
     return replace(seen, gang=replace(gang, balances=tuple(sorted(rules))))
 
 
+def wished(
+    seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
+) -> observed_gangs.ObservedGang:
+    """Return a gang with the wishes of each role to spread or keep apart, and with the pods of others that they count.
+
+    Its balances have to name labels still, not levels.
+    """
+    gang, wishing = seen.gang, dict[gangs.Balance, list[observed_gangs.Member]]()
+    for member in seen.members:
+        for rule in (rule for rule in member.pod.shared_rules if rule.soft):
+            wishing.setdefault(rule, []).append(member)
+    if gang is None or not wishing:
+        return seen
+    rules, sizes = set(gang.balances), Counter(member.role for member in seen.members)
+    for rule, members in wishing.items():
+        # A rule is for whole roles. One that each Job of a role has for itself would part all of them.
+        having = Counter(member.role for member in members)
+        roles = sorted(role for role, count in having.items() if 2 * count > sizes[role])
+        waiting = next((member.pod for member in members if not (member.pod.node or member.pod.released)), None)
+        if roles:
+            there = _strangers(rule, waiting, known, compiled) if waiting else ()
+            rules.discard(rule)
+            rules.add(replace(rule, there=there, for_roles=tuple(roles) if len(roles) < len(sizes) else ()))
+    return replace(seen, gang=replace(gang, balances=tuple(sorted(rules))))
+
+
+def _strangers(
+    wish: gangs.Balance, pod: pods.Pod, known: world.World, compiled: fleet.Compiled
+) -> tuple[tuple[str, int], ...]:
+    """Return by domain how many more pods a wish counts than the machine knows of.
+
+    Only a gang that finds any is read again as pods come and go: replicas would else be read for each one of their like.
+    """
+    tree, rows = compiled.topology.tree, compiled.topology.row
+    level = tree.level_index(assigned_domains.level_of(wish.level, compiled.spellings))
+    terms = pod.wished_spreads if wish.skew else (term for _, term in pod.wishes_apart)
+    term = next(term for term in terms if (term.topology, pod_spreading.group(term.pods)) == (wish.level, wish.group))
+    term = replace(term, apart=not wish.skew)
+    if level is None:
+        return ()
+    if (term, False) not in known.matching:
+        known.matching[term, False] = _by_node(term, known, False)
+    counts = [(rows[node], count) for node, count in known.matching[term, False].items() if count and node in rows]
+    if not counts:
+        return ()
+    known.follow_terms(pod)
+    able, there = closed_domains.counted_nodes(compiled.topology, wish, pod.nodes), Counter[str]()
+    for row, count in counts:
+        if (vertex := int(tree.ancestor[level][row])) >= 0 and (able[row] or term.apart):
+            there[tree.names[vertex]] += count
+    return tuple(sorted(there.items()))
+
+
 def _without_deleted_nodes(
     rule: gangs.Balance, own: str, known: world.World, compiled: fleet.Compiled
 ) -> gangs.Balance:
@@ -201,16 +254,18 @@ def _nodes(pod: pods.Pod, rule: gangs.Balance, known: world.World) -> node_admis
 def _by_node(term: pod_spreading.AffinityTerm, known: world.World, every: bool) -> Counter[str]:
     """Count the pods that a rule counts by their nodes: those that the machine does not know, or all.
 
-    Ending pods do not count, as in kube-scheduler. The machine counts them as long as their gangs hold devices. Lone pods,
-    which are replaced while they end, are therefore taken off again.
+    A spread does not count ending pods, as in kube-scheduler. The machine does as long as their gangs hold devices. Lone
+    pods, which are replaced while they end, are therefore taken off again.
     """
     counts: Counter[str] = Counter()
+    named = term.topology, pod_spreading.group(term.pods)
     for other in known.indexed.selected(term.pods):
         node = other.node or other.pinned
         if not node or other.finished:
             continue
-        counted = term in other.spread and not ownership.foreign(other, known)
-        if other.deleting:
+        shares = any((rule.level, rule.group) == named for rule in other.shared_rules)
+        counted = shares and not ownership.foreign(other, known)
+        if other.deleting and not term.apart:
             gang = known.gangs.gang_of((other.namespace, other.name))
             held = gang is not None and gang.kind == "Pod" and other.uid in known.holders
             counts[node] -= counted and not every and held

@@ -1,5 +1,6 @@
 """Each claim gets a disk of its own on the node of its pod."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -79,3 +80,17 @@ async def test_replicas_that_share_a_claim_take_one_disk(home: live.Cluster, at_
     assert len({(name[0], node) for name, node in bound.items()}) == len(set(bound.values())) == 2
     for name in bound:
         assert "lack disks" not in " ".join(await notes(home, name))
+
+
+@pytest.mark.usefixtures("virtual_time")
+async def test_disks_are_counted_where_only_one_role_needs_them(home: live.Cluster) -> None:
+    await disk(home, "a", "host-0")
+    await disk(home, "b", "host-1")
+    await home.start()
+    workers = [await with_claims(home, live.pod(f"w-{i}", "g", 4, "one"), "1Gi") for i in range(1, 4)]
+    await home.create(live.pod("w-0", "g", 4, "one"), *workers)
+    await asyncio.sleep(5)
+    assert not await home.claims()
+    await disk(home, "c", "host-1")
+    first, second = await nodes(home)
+    assert sorted((await home.bound("w-1", "w-2", "w-3")).values()) == [first, second, second]
