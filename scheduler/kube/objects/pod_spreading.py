@@ -170,7 +170,9 @@ def wished_spreads(metadata: JsonObject, spec: JsonObject) -> tuple[AffinityTerm
 
 def _is_apart_from_like(metadata: JsonObject, term: AffinityTerm) -> bool:
     namespace, labels = metadata.get("namespace", ""), metadata.get("labels") or {}
-    return term.apart and namespace in term.pods.namespaces and _holds(term.pods.labels, labels)
+    return (
+        term.apart and (namespace in term.pods.namespaces or term.pods.among == ()) and _holds(term.pods.labels, labels)
+    )
 
 
 def _preferred(metadata: JsonObject, spec: JsonObject) -> Iterator[tuple[int, AffinityTerm]]:

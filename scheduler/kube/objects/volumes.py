@@ -76,6 +76,8 @@ class VolumeClaim:
         What it asks of the labels of a volume that exists.
     attributes : str
         Its VolumeAttributesClass, "" for none: a volume has to have the same.
+    owner : str
+        UID of its controller, "" for none.
     """
 
     volume: str = ""
@@ -88,6 +90,7 @@ class VolumeClaim:
     raw: bool = False
     labels: tuple[node_admission.Requirement, ...] = ()
     attributes: str = ""
+    owner: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -241,6 +244,9 @@ def read_claim(item: JsonObject) -> VolumeClaim:
         raw=spec.get("volumeMode") == "Block",
         labels=tuple(node_selection.label_requirements(spec.get("selector") or {})),
         attributes=spec.get("volumeAttributesClassName") or "",
+        owner=next(
+            (each["uid"] for each in item["metadata"].get("ownerReferences") or () if each.get("controller")), ""
+        ),
     )
 
 

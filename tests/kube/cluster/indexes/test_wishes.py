@@ -98,3 +98,28 @@ async def test_the_node_with_the_fewest_such_taints_is_taken(home: live.Cluster)
     await taint(home, 2, 1, 2)
     await home.start()
     assert await places(home, pod("w", {})) == [1]
+
+
+async def test_a_wish_for_all_namespaces_parts_a_gang(home: live.Cluster) -> None:
+    wish = {"weight": 1, "podAffinityTerm": term(HOST, "web", namespaceSelector={})}
+    await home.start()
+    several = (pod(f"w-{i}", {"affinity": {"podAntiAffinity": {PREFERRED: [wish]}}}, size=3) for i in range(3))
+    assert sorted(await places(home, *several)) == [0, 1, 2]
+
+
+@pytest.mark.parametrize("size", [0, 3])
+async def test_the_wish_for_nodes_counts_once_each_rack_has_a_pod(home: live.Cluster, size: int) -> None:
+    await label(home, RACK, n0="a", n1="b", n2="b")
+    await home.start()
+    assert sorted(await places(home, *(pod(f"w-{i}", APART | spread(RACK), size=size) for i in range(3)))) == [0, 1, 2]
+
+
+async def test_a_replacement_keeps_off_the_other_pods_of_its_role(home: live.Cluster) -> None:
+    await home.start()
+    several = [pod("w-0", {}, "master", 4), *(pod(f"w-{i}", APART, size=4) for i in range(1, 4))]
+    for each in several:
+        each["metadata"]["annotations"][names.ROLE] = each["metadata"]["labels"]["app"]
+    before = await places(home, *several)
+    await home.api.delete(paths.of("v1", "pods", "default", "w-3"), grace_s=0)
+    await asyncio.sleep(1)
+    assert await places(home, several[3]) == before[3:]

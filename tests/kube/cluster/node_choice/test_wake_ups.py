@@ -2,7 +2,9 @@
 
 from typing import Any
 
-from scheduler.apiserver import paths
+import pytest
+
+from scheduler.apiserver import client, paths
 from tests.kube import live
 from tests.kube.cluster import test_free_storage
 from tests.kube.cluster.test_pods_beside_others import nodes, notes, storage
@@ -48,3 +50,37 @@ async def test_a_pod_has_no_node_before_the_claim_of_its_ephemeral_volume_is_mad
     claim["metadata"]["annotations"] = {"volume.kubernetes.io/selected-node": node}
     await home.api.create(paths.of("v1", "persistentvolumeclaims", "default"), claim)
     assert await home.bound("w") == {"w": node}
+
+
+@pytest.mark.usefixtures("virtual_time")
+async def test_a_pod_has_no_node_while_the_claim_of_its_ephemeral_volume_is_that_of_another(home: live.Cluster) -> None:
+    node, spec = (await nodes(home))[2], {"storageClassName": "disks"}
+    pod, path = live.pod("w", claim="one"), paths.of("v1", "persistentvolumeclaims", "default")
+    pod["spec"]["volumes"] = [{"name": "data", "ephemeral": {"volumeClaimTemplate": {"spec": spec}}}]
+    claim = storage("PersistentVolumeClaim", "w-data", spec=spec)
+    owner = {"apiVersion": "v1", "kind": "Pod", "name": "w", "controller": True}
+    other = await home.api.create(paths.of("v1", "pods", "default"), live.pod("other", claim="one"))
+    theirs = owner | {"name": "other", "uid": other["metadata"]["uid"]}
+    await home.api.create(path, claim | {"metadata": claim["metadata"] | {"ownerReferences": [theirs]}})
+    await home.start()
+    await home.create(pod, live.pod("later", claim="one"))
+    await home.bound("later")
+    await home.api.delete(f"{path}/w-data")
+    owner["uid"] = (await home.api.get(paths.of("v1", "pods", "default", "w")))["metadata"]["uid"]
+    claim["metadata"] |= {"annotations": {"volume.kubernetes.io/selected-node": node}, "ownerReferences": [owner]}
+    await home.api.create(path, claim)
+    assert await home.bound("w") == {"w": node}
+
+
+@pytest.mark.usefixtures("virtual_time")
+@pytest.mark.parametrize("key", ["special", "node.kubernetes.io/unschedulable"])
+async def test_a_pod_gets_a_toleration(home: live.Cluster, key: str) -> None:
+    taints = [{"key": key, "effect": "NoSchedule"}]
+    for node in await nodes(home):
+        await home.api.patch(paths.of("v1", "nodes", "", node), {"spec": {"taints": taints}}, client.MERGE)
+    await home.start()
+    await waits(home, live.pod("w", claim="one"))
+    path = paths.of("v1", "pods", "default", "w")
+    had = (await home.api.get(path))["spec"]["tolerations"]
+    await home.api.patch(path, {"spec": {"tolerations": had + taints}}, client.MERGE)
+    await home.until(home.claims)
