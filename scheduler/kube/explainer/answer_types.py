@@ -316,7 +316,7 @@ class Victim(Value, frozen=True):
 class Clearing(Value, frozen=True):
     """What would need to go so that a gang fits.
 
-    `allowed` says whether the leader would do that by itself: it may preempt, and all that go have a lower priority. `loses` is
+    `allowed` says whether the leader would do that by itself: priorities, quotas and the queue count as for any gang. `loses` is
     the work since their last checkpoints, or starts, in words.
     """
 

@@ -9,7 +9,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from scheduler.gang import decision_machine, room_search
+from scheduler.gang import decision_machine, effects, events, room_search
 from scheduler.gang.node_choice import followed_gangs
 from scheduler.kube.cluster import fleet, taken_accelerators
 from scheduler.kube.device_requests import device_assignment, needs
@@ -38,10 +38,11 @@ class FleetChanged(RuntimeError):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Search:
-    """What the engine says of one gang."""
+    """What the engine says of one gang; `evicts` if the leader would carry the `clearing` out."""
 
     story: explanations.Explanation
     clearing: preemption.Preemption | None = None
+    evicts: bool = False
 
 
 @dataclass(slots=True, eq=False)
@@ -103,6 +104,11 @@ class Trial:
             refused = machine.ledger.refusal(gang) or without_leader
             self.refusals.append(refused)
             story, opened = _tried(machine, gang, starts=refused is None), None
+            why = refused or story.decision
+            waits = isinstance(why, reasons.Rejection) and not (why.permanent or without_leader)
+            if waits and time.monotonic() < end and (evicted := _evicted(machine, gang)):
+                self.searches.append(Search(story, evicted, evicts=True))
+                continue
             if (
                 isinstance(story.decision, reasons.Rejection)
                 and not story.decision.permanent
@@ -171,7 +177,7 @@ class Trial:
         why = why and replace(why, gang=why.gang.replace(AGAIN, "/"))
         ahead = sum(priority >= gang.priority for priority in self.waiting)
         identity = asked.workload.identity
-        opened = clearing(search.clearing, gang, self.explainer) if search.clearing else None
+        opened = clearing(search.clearing, gang, self.explainer, search.evicts) if search.clearing else None
         return answer_types.Wish(
             namespace=identity.namespace,
             kind=identity.kind,
@@ -196,6 +202,23 @@ class Trial:
 def _asked(machine: decision_machine.Machine, gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
     """Return a gang as the engine is asked for it when some others have left."""
     return followed_gangs.with_followers(machine.asked(gang, gone=gone), machine.snapshot.topology)
+
+
+def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.Preemption | None:
+    """Return whom the machine evicts or shrinks when a gang is submitted; None unless that gang starts so."""
+    if not machine.config.preempt:
+        return None
+    after, holders = machine.copy(), machine.holders(machine.now)
+    losing = {
+        effect.gang.name: len(effect.keeps) if isinstance(effect, effects.Refill) else 0
+        for effect in after.handle(events.GangSubmitted(gang), machine.now)
+        if isinstance(effect, effects.Evict) or (isinstance(effect, effects.Refill) and effect.shrunk)
+    }
+    victims = tuple(holders.running(machine.held[name].gang) for name in losing if name in machine.held)
+    if not victims or gang.name not in after.held:
+        return None
+    cost = sum(each.price - each.price * losing[each.gang.name] // max(1, len(each.grants)) for each in victims)
+    return preemption.Preemption(victims, after.held[gang.name].placement, cost)
 
 
 def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) -> explanations.Explanation:
@@ -336,12 +359,12 @@ def _named(asked: manifest.ManifestGang) -> str:
 
 
 def clearing(
-    clearing: preemption.Preemption, gang: gangs.Gang, explainer: explain_gangs.Explain
+    clearing: preemption.Preemption, gang: gangs.Gang, explainer: explain_gangs.Explain, evicts: bool | None = None
 ) -> answer_types.Clearing:
-    """Return who would have to go; the leader does it by itself where all have a lower priority and both may preempt."""
+    """Return who would have to go; unless it is known whether the leader `evicts` them, priorities tell."""
     lower = gang.preempts and all(victim.gang.priority < gang.priority for victim in clearing.victims)
     return answer_types.Clearing(
-        allowed=lower and explainer.loop.machine.config.preempt,
+        allowed=lower and explainer.loop.machine.config.preempt if evicts is None else evicts,
         gangs=[
             answer_types.Victim(
                 gang=victim.gang.name, tenant=victim.gang.tenant, priority=victim.gang.priority, gpus=victim.gang.gpus

@@ -37,7 +37,7 @@ def room(explainer: explain_gangs.Explain, namespace: str, kind: str, name: str)
     def job() -> console_types.Room:
         trial.search()
         [search], [refusal] = trial.searches, trial.refusals
-        clearing = explain_whatif.clearing(search.clearing, gang, explainer) if search.clearing else None
+        clearing = explain_whatif.clearing(search.clearing, gang, explainer, search.evicts) if search.clearing else None
         if refusal is not None:
             text = f"tenant {gang.tenant} has used up its quota: a gang of it has to end, or the quota to grow"
         elif isinstance(search.story.decision, placements.Placement):
