@@ -63,6 +63,8 @@ def of(pod: pods.Pod) -> observed_gangs.Identity | None:
     None while the pod is being made and that is not known: a lone pod that the API server has still to name, and a pod of
     a LeaderWorkerSet that the set's own webhook has not numbered.
     """
+    if is_cleanup(pod):
+        return lone(pod.namespace, pod.name) if pod.name else None
     for find in (_annotated, _jobset, _lws):
         identity = find(pod)
         if identity is not None:
@@ -74,6 +76,11 @@ def of(pod: pods.Pod) -> observed_gangs.Identity | None:
         if identity is not None:
             return identity
     return lone(pod.namespace, pod.name) if pod.name else None
+
+
+def is_cleanup(pod: pods.Pod) -> bool:
+    """Return whether a pod cleans up after a RayCluster: KubeRay copies it from the head when all other pods are gone."""
+    return pod.labels.get(marks.RAY_NODE) == "redis-cleanup"
 
 
 def of_workload(item: JsonObject) -> observed_gangs.Identity | None:
@@ -90,7 +97,7 @@ def of_workload(item: JsonObject) -> observed_gangs.Identity | None:
     match owner.kind:
         case "JobSet" | "TrainJob":  # which makes a JobSet of its own name, suspended as it is itself
             return jobset(namespace, owner.name)
-        case "Job":
+        case "Job" if "." not in owner.api_version:  # custom kinds have that name too, as in batch.volcano.sh
             return job(namespace, owner.name)
         case "LeaderWorkerSet":
             group = _text(metadata.get("annotations"), marks.KUEUE_COMPONENT)

@@ -20,7 +20,7 @@ from scheduler.kube.gangs import (
     topology_requests,
 )
 from scheduler.kube.gangs.owners import batch_pod_groups, group_rules, jobs, jobsets, leader_worker_sets
-from scheduler.kube.kueue_admission import admission_check, coming_pods, plain_pods
+from scheduler.kube.kueue_admission import admission_check, annotated_sets, coming_pods, plain_pods
 from scheduler.kube.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.kube.views import gang_views, workload_priorities
 from scheduler.model import annotations, gangs, names, node_admission, requests
@@ -164,6 +164,9 @@ def _gang(
         roles=parts,
         min_member=min(_minimum(asked), sum(part.count for part in parts)),
     )
+    sets = {podset.name: podset for podset in asked.podsets}
+    if identity.kind == "Annotated":
+        gang = annotated_sets.as_planned(gang, sets)
     owner = asked.owner if asked.owner.uid else pods.Owner()
     item = view.object(identity.kind, identity.namespace, identity.owner) if identity.kind in OWNERS else None
     outline = outlines.GangOutline(identity, owner, f"Workload {asked.key}", (), item or {})
@@ -171,7 +174,7 @@ def _gang(
     plain = view.known.gangs.members(identity.key) if identity.kind in PLAIN else ()
     coming = [pod for pod in plain if pod.claims and not (pod.gone or pod.deleting)]
     gang = model_gangs.as_foreseen(gang, outline, coming or [each.template for each in asked.podsets], view.object)
-    templates = {podset.name: podset.template for podset in asked.podsets}
+    templates = {role.name: (sets.get(role.name) or sets[roles.origin(role.name)]).template for role in gang.roles}
     return _bound(observed_gangs.ObservedGang(identity, owner, gang), templates, asked, view, compiled)
 
 

@@ -169,7 +169,8 @@ class GangView:
             yield _refused(identity, members, f"{identity.where}: {problem}")
             return
         item = self.object(identity.kind, identity.namespace, identity.owner) if identity.kind in PLURALS else None
-        notes = [pod.annotations for pod in members if not pod.gone] + [outlines.annotations(item or {})]
+        notes = [pod.annotations for pod in members if not (pod.gone or identities.is_cleanup(pod))]
+        notes.append(outlines.annotations(item or {}))
         wish = next((key for key in (*annotations.PLACING, names.GANG_SIZE) for each in notes if key in each), "")
         if wish and any(not pod.gone for pod in members) and not self.misses_pods(identity, members):
             other = next((pod.scheduler for pod in members if pod.scheduler in ownership.OTHER_SCHEDULERS), "")

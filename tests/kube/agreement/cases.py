@@ -114,8 +114,9 @@ def drawn(seed: int) -> Case:
 
 def _elastic(case: Case, dice: random.Random) -> None:
     least = dice.randint(1, min(count for count, _ in case.roles.values()))
-    for _, pod in case.roles.values():
-        pod["metadata"]["annotations"][names.MIN_MEMBER] = str(least)
+    by_role = case.kind in ("JobSet", "PyTorchJob") and dice.random() < 0.6
+    for count, pod in case.roles.values():
+        pod["metadata"]["annotations"][names.MIN_MEMBER] = str(dice.randint(1, count) if by_role else least)
 
 
 def _some(case: Case, dice: random.Random) -> list[Item]:

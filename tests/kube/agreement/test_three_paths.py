@@ -9,6 +9,8 @@ from typing import Any
 
 import pytest
 
+from scheduler.model import names
+from tests.kube import live
 from tests.kube.agreement import cases, verdicts
 from tests.kube.agreement.cases import HOST, POOL, RACK, Case, own_disk, template, term, with_term
 
@@ -34,11 +36,36 @@ def with_disks(kind: str, count: int, gib: int) -> Case:
     return Case(kind, {"main": (count, template("main", volumes=[own_disk(gib)]))}, disks=[(0, 1), (1, 2)])
 
 
+def noted(notes: dict[str, str], claim: str = "eight") -> cases.Item:
+    return template("main", claim) | {"metadata": {"labels": {}, "annotations": notes}}
+
+
+def elastic(taken: int, **roles: tuple[int, int]) -> Case:
+    """Return roles of whole nodes, each with its count and minimum, where some nodes are taken."""
+    own = {role: (count, noted({names.MIN_MEMBER: str(least)})) for role, (count, least) in roles.items()}
+    return Case("PyTorchJob", own, running=FULL[:taken])
+
+
+def in_one_rack(*taken: int) -> Case:
+    pod = noted({names.GANG_NAME: verdicts.NAME, names.GANG_SIZE: "2", names.REQUIRED_LEVEL: "rack"})
+    return Case("PyTorchJob", {"master": (1, pod), "worker": (1, pod)}, running=[FULL[node] for node in taken])
+
+
+def of_tenant(name: str, **spec: Any) -> cases.Item:
+    return template("main", "eight", **spec) | {"metadata": {"labels": {names.TENANT: name}, "annotations": {}}}
+
+
+FULL = [(node, template("old", "eight")) for node in range(cases.NODES)]
 OWN_JOB = {"matchLabelKeys": [cases.JOB_NAME]}
 OWN_INDEX = {"matchLabelKeys": ["batch.kubernetes.io/job-completion-index"]}
 IN_BOTH_RACKS = [(0, template("main", "")), (2, template("main", ""))]
 
 START = {
+    "room for the minimum of each role": elastic(1, master=(2, 1), worker=(3, 2)),
+    "a rack for all pod sets of a named gang": in_one_rack(0),
+    "the devices were borrowed": Case(
+        "Job", {"main": (1, of_tenant("research"))}, running=[(node, of_tenant("guest")) for node, _ in FULL], quota=8
+    ),
     "a label that only the Job names": Case("Job", {"main": (2, spread(term(POOL, "main", **OWN_JOB)))}),
     **{
         f"a flavour narrows the spread of a {kind}": beside_old_pods(kind, flavor={RACK: "a"})
@@ -51,6 +78,15 @@ START = {
     "apart only from its own index": Case("Job", {"main": (3, apart(term(RACK, "main", **OWN_INDEX)))}),
 }
 WAIT = {
+    "room for the minimum of one role": elastic(2, master=(1, 1), worker=(3, 2)),
+    "no rack for all pod sets of a named gang": in_one_rack(0, 2),
+    "the devices are within the quota of another tenant": Case(
+        "Job",
+        {"main": (1, of_tenant("research", priorityClassName="high"))},
+        running=FULL,
+        quota=8,
+        priority="PreemptLowerPriority",
+    ),
     "a spread of other pods": beside_old_pods("Job", tainted=[2, 3]),
     "uneven over a new label": Case("Job", {"main": (2, spread(term(POOL, "main")))}, tainted=[1, 3]),
     "too few disks": with_disks("Job", 3, 1),
@@ -113,3 +149,18 @@ async def test_a_spread_counts_a_role_that_needs_other_nodes(tmp_path: Path) -> 
     running = [(1, large), *IN_BOTH_RACKS, (1, template("old", "four")), (2, template("old", "four"))]
     roles = {"main": (2, spread(term(RACK, "main"))), "more": (2, large)}
     assert await starts(Case("JobSet", roles, tainted=[3], running=running), tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("case", "pods"),
+    [
+        (elastic(1, master=(2, 1), worker=(3, 2)), {"master-0", "worker-0", "worker-1"}),
+        (elastic(2, gpu=(3, 2), head=(1, 2)), {"head-0", "gpu-0"}),
+        (in_one_rack(0), {"master-0", "worker-0"}),
+    ],
+)
+async def test_the_pods_get_what_was_kept_for_their_sets(case: Case, pods: set[str], tmp_path: Path) -> None:
+    async with verdicts.built(case, tmp_path) as site:
+        assert (await site.check()).starts
+        await site.home.create(live.pod("rival"))
+        assert await site.admitted() == pods

@@ -54,7 +54,8 @@ async def built(case: Case, folder: Path) -> AsyncIterator["Site"]:
         await _install(home, case)
         await _furnish(home, case, hosts)
         quotas = folder / "quotas.yaml"
-        tenants = f"[{{name: default, nominal: 32}}, {{name: research, nominal: {case.quota}, borrow: 0}}]"
+        others = "{name: default, nominal: 32}, {name: guest, nominal: 0, borrow: 32}"
+        tenants = f"[{others}, {{name: research, nominal: {case.quota}, borrow: 0}}]"
         quotas.write_text(f"apiVersion: {names.API_VERSION}\nkind: Quotas\nspec: {{tenants: {tenants}}}\n")
         await home.start(port=asker.port, preempt="execute", quotas=str(quotas) if case.quota else "")
         for number, (node, template) in enumerate(case.running):
@@ -147,6 +148,15 @@ class Site:
         enough = any if names.MIN_MEMBER in made[0]["metadata"]["annotations"] else all
         placed = await self.home.claims()
         return Verdict(enough(name in placed for name in wanted), "; ".join(said))
+
+    async def admitted(self) -> set[str]:
+        """Make the pods of an annotated job for which the check keeps devices; return those that get some."""
+        for pod in self._pods(True, None):
+            notes = pod["metadata"]["annotations"]
+            notes |= {names.GANG_NAME: f"{self.case.kind.lower()}-{NAME}"} if names.ROLE in notes else {}
+            await self._create(pod)
+        await asyncio.sleep(SETTLED_S)
+        return {name.removeprefix(f"{NAME}-") for name in await self.home.claims() if name.startswith(NAME)}
 
     async def check(self, made: int | None = None) -> Verdict:
         """Ask the check; of plain pods only the first are `made`, if that is given."""
@@ -250,7 +260,8 @@ class Site:
             labels |= {marks.LWS_NAME: NAME, marks.LWS_GROUP: "0", marks.LWS_WORKER: str(index + (role == "worker"))}
         if kind == "group":
             labels[marks.KUEUE_GROUP], notes[marks.KUEUE_TOTAL] = NAME, str(size)
-        if kind == "PyTorchJob" and role != "driver":
+        if kind == "PyTorchJob" and role != "driver" and names.GANG_NAME not in notes:
+            labels[marks.REPLICA_TYPE] = role
             size -= "driver" in self.case.roles
             notes |= {names.GANG_NAME: NAME, names.GANG_SIZE: str(size), names.ROLE: role}
 

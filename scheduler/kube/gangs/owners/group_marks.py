@@ -215,9 +215,14 @@ def _of_yunikorn(pod: JsonObject) -> tuple[str, str]:
 
 def turn(pod: pods.Pod) -> outlines.Turn:
     """Return how early a pod of a group gets its rank: the last ranks start last, and leave first."""
+    return -pod.priority, not leads(pod), not is_protected(pod)
+
+
+def leads(pod: pods.Pod) -> bool:
+    """Return whether the operator of a pod calls it a master, a head or the like: the others can't work without it."""
     keys = marks.VOLCANO_TASK, marks.REPLICA_TYPE, marks.JOB_ROLE, marks.RAY_NODE, marks.SPARK_ROLE
     tasks = (pod.annotations.get(marks.VOLCANO_TASK, ""), *(pod.labels.get(key, "") for key in keys))
-    return -pod.priority, not any(LEADING.search(task.lower()) for task in tasks), not is_protected(pod)
+    return any(LEADING.search(task.lower()) for task in tasks)
 
 
 def is_protected(pod: pods.Pod) -> bool:

@@ -39,7 +39,7 @@ def gang_of(pod: pods.Pod, objects: outlines.Objects) -> observed_gangs.Identity
     if identity is not None and identity.kind == marks.JOB and is_part(pod, objects):
         identity = identities.of(replace(pod, owner=pods.Owner()))
     loose = identity.kind in LOOSE if identity is not None else marks.LWS_NAME not in pod.labels
-    if loose and (name := _marked_name(pod, objects)):
+    if loose and not identities.is_cleanup(pod) and (name := _marked_name(pod, objects)):
         return identities.marked(pod.namespace, name)
     return identity and composite_pod_groups.joined(identity, objects)
 

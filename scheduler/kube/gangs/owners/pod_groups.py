@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from scheduler import bad_input
-from scheduler.kube.gangs import marks, observed_gangs, outlines, ranks
+from scheduler.kube.gangs import identities, marks, observed_gangs, outlines, ranks
 from scheduler.kube.gangs.owners import (
     batch_pod_groups,
     composite_pod_groups,
@@ -139,9 +139,13 @@ def annotated(
     members = _latest_run(namesakes.without_former(members), lambda pod: _written_size(pod, names.GANG_SIZE))
     size = _size(members, names.GANG_SIZE, where)
     size += _has_late_pod(members, size) - sum(map(outlines.has_succeeded, members))
-    seated = tuple(outlines.IndexedPod(None, member) for member in members)
     living = sum(not member.gone and not member.deleting for member in members)
-    least = 0 if living <= size or any(names.MIN_MEMBER in member.annotations for member in members) else max(1, size)
+    elastic = any(names.MIN_MEMBER in member.annotations for member in members)
+    least = 0 if living <= size or elastic else max(1, size)
+    in_part = elastic or living > size  # its last ranks may be left out
+    seated = tuple(
+        outlines.IndexedPod(None, pod, turn=(0, in_part and not group_marks.leads(pod), False)) for pod in members
+    )
     part = replace(_mixed(where, seated, max(living, size)), full=size)
     return (outlines.GangOutline(identity, eldest(members), where, (part,), min_member=least),)
 
@@ -161,7 +165,9 @@ def lone(
     slots = range(0 if members and all(member.finished for member in members) else 1)
     part = outlines.RoleOutline("pod", where, slots, seated, full=1)
     owner = next((as_owner(member) for member in members), pods.Owner())
-    return (outlines.GangOutline(identity, owner, where, (part,)),)
+    # A cleanup is the last stage of a larger gang, and has the minimum of that.
+    whole = outlines.MAX_COMPLETIONS if any(map(identities.is_cleanup, members)) else 0
+    return (outlines.GangOutline(identity, owner, where, (part,), in_all_stages=whole),)
 
 
 def as_owner(pod: pods.Pod) -> pods.Owner:
