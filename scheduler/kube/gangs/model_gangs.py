@@ -87,9 +87,11 @@ def _described(
     priority = _priority(outline, members, least, objects)
     living = [seat.pod for part in outline.parts for seat in part.seated if not seat.pod.gone] or members
     most = max((least, *(pod.priority for pod in living), *batch_pod_groups.kept_priorities(members, objects)))
-    protected = _is_protected(outline.item, members, objects)
-    guaranteed = protected and _is_guaranteed(outline.item, members, objects)
-    allowed = all(each.preemptible is not False for each in everyone)
+    planned = {pod.uid for pod in members}
+    unplanned = [pod for pod in living if pod.uid not in planned]  # they would leave with the others
+    protected = _is_protected(outline.item, [*members, *unplanned], objects)
+    guaranteed = protected and _is_guaranteed(outline.item, [*members, *unplanned], objects)
+    allowed = all(each.preemptible is not False for each in everyone) and _may_leave(unplanned)
     by_pod = protected and allowed and not guaranteed
     return replace(
         shape,
@@ -137,12 +139,17 @@ def with_standing(
         top_priority=most if most > gang.priority else None,
         preemptible=gang.preemptible
         and above.preemptible is not False
-        and not _is_protected(owner, with_devices, objects),
-        guaranteed=_is_guaranteed(owner, with_devices, objects),
+        and _may_leave([pod for pod in living if not pod.claims])
+        and not _is_protected(owner, living, objects),
+        guaranteed=_is_guaranteed(owner, living, objects),
         preempts=_may_preempt(owner, with_devices, objects),
         waits_in_place=batch_pod_groups.grace_s(with_devices, objects, owner) > 0,
         resident=_is_resident(living),
     )
+
+
+def _may_leave(members: Sequence[pods.Pod]) -> bool:
+    return all(pod.annotations.get(names.PREEMPTIBLE) != "false" for pod in members)
 
 
 def _is_protected(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
@@ -153,14 +160,15 @@ def _is_protected(owner: JsonObject, members: Sequence[pods.Pod], objects: outli
 def _protected_pods(owner: JsonObject, gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> int:
     """Return how many ranks reach up to the last pod that Volcano's mark protects; 0 if that is the gang's last pod.
 
-    A pod that is still to come counts as protected if another one of its role is.
+    A pod that is still to come counts as protected if another one of its role is. The first rank stands for pods
+    without devices.
     """
     protected: list[bool] = []
     for role in gang_roles:
         seated = {position: batch_pod_groups.protects(pod, objects, owner) for position, pod in role.seats.items()}
         coming = any(seated.values())
         protected += (seated.get(position, coming) for position in range(role.count))
-    ranks = max((rank + 1 for rank, stays in enumerate(protected) if stays), default=0)
+    ranks = max((rank + 1 for rank, stays in enumerate(protected) if stays), default=1)
     return ranks if ranks < len(protected) else 0
 
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from scheduler.gang import events
-from scheduler.kube.cluster import mirror, shared_claims
+from scheduler.kube.cluster import mirror
 from scheduler.kube.loop import decisions
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.kube.views import disruption_budgets
@@ -66,8 +66,7 @@ class BudgetUpdates:
         had = machine.common_budgets.covers.get(gang.key, ())
         if gang.key not in machine.held:
             return
-        members = [member.pod for member in gang.workload.members]
-        members += shared_claims.guests(gang.workload, self.core.known)
+        members = self.core.executor.leaving_with(gang.workload)
         broken = disruption_budgets.broken(budgets, members)
         if not (broken or budgets or had or gang.key in machine.budgets):
             return

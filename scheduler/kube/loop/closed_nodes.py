@@ -9,6 +9,7 @@ from scheduler.kube.gangs import plans
 from scheduler.kube.loop import decisions
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.model import node_admission
+from scheduler.snapshot import admissions
 
 
 @dataclass(slots=True, eq=False)
@@ -30,6 +31,9 @@ class ClosedNodes:
         for gang in list(self.core.registry.gangs.values()):
             if gang.task in self.core.executor.unbegun and self._spoilt(gang):
                 self.core.place_again(gang, now)
+            elif gang.state is tracked_gangs.State.RESERVED and (unsuited := self._unsuited(gang)):
+                gang.waits()
+                self.core.decide(events.BindFailed(gang.key, f"node {min(unsuited)} has other labels or taints"), now)
         self._update_absent()
         closed = self.core.compiled.closed
         if closed == self._closed:
@@ -98,6 +102,14 @@ class ClosedNodes:
         names = ((compiled.topology.nodes[grant.node].name, pod) for grant, pod in kept)
         return next((name for name, pod in names if compiled.closes(name, pod)), "")
 
+    def _unsuited(self, gang: tracked_gangs.TrackedGang) -> set[str]:
+        """Return the nodes of a gang that take none of its pods any more: by their labels, or by a taint that others tolerate."""
+        holding, topology = self.core.holding(gang), self.core.compiled.topology
+        if holding is None:
+            return set()
+        suiting = admissions.of_any_pod(topology, holding.gang).lasting
+        return {topology.nodes[grant.node].name for grant in holding.placement.grants if not suiting[grant.node]}
+
     def _spoilt(self, gang: tracked_gangs.TrackedGang) -> bool:
         """Return whether a pod that is not released yet can't start any more on the node or the devices of its plan."""
         holding, fresh = self.core.holding(gang), self._fresh(gang)
@@ -105,6 +117,8 @@ class ClosedNodes:
             return False
         admitted = {member.pod.uid: member.pod.nodes for member in gang.workload.members}
         if any(pod.uid in admitted and self.core.compiled.closes(pod.node, admitted[pod.uid]) for pod in fresh):
+            return True
+        if not self._unsuited(gang).isdisjoint(pod.node for pod in fresh):
             return True
         planned = {(row.pool, row.device) for pod in fresh for claim in pod.claims for row in claim.rows}
         tainted = planned & {(node, device) for node, device, _ in self.core.compiled.tainted}

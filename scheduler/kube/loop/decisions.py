@@ -378,8 +378,7 @@ class Decisions:
                 self.registry.look_again(gang)
             case effects.Evict(_, _, reason, _, lost_gpu_s, spared):
                 self._dropped(gang.evicted(now))
-                self.note_evicted(member.pod for member in gang.workload.members)
-                self.note_evicted(shared_claims.guests(gang.workload, self.known))
+                self.note_evicted(self.executor.leaving_with(gang.workload))
                 self.executor.evict(gang, reason, lost_gpu_s, spared)
                 self.executor.reword(gang.promised, reservation_answer.EVICTED)
             case effects.Expire():

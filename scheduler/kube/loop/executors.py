@@ -386,12 +386,17 @@ class Executor(gang_reports.GangReports):
         self, gang: tracked_gangs.TrackedGang, reason: effects.Eviction, lost_gpu_s: int = 0, spared: str = ""
     ) -> None:
         """Have the pods of a gang deleted, drivers and launchers without devices too."""
-        members = [member.pod for member in gang.workload.members if not member.pod.gone]
-        members += [*self._without_devices(gang.workload), *shared_claims.guests(gang.workload, self.known)]
+        members = self.leaving_with(gang.workload)
         text = messages.evicted(gang, reason, lost_gpu_s, spared)
         self._record(gang, kubernetes_events.Reason.GANG_EVICTED, text)
         moved = reason is effects.Eviction.MOVED
         self._later(f"evict {gang.key}", self.evictor.evict(members, reason.value, politely=moved))
+
+    def leaving_with(self, workload: observed_gangs.ObservedGang) -> list[pods.Pod]:
+        """Return all pods that the eviction of a gang takes."""
+        members = (member.pod for member in workload.members if not member.pod.gone)
+        every = *members, *self._without_devices(workload), *shared_claims.guests(workload, self.known)
+        return list({pod.uid: pod for pod in every}.values())
 
     def _without_devices(self, workload: observed_gangs.ObservedGang) -> list[pods.Pod]:
         """Return the running pods of a gang that are not planned for: they ask for no devices, or use another's."""

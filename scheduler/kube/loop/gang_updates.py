@@ -346,7 +346,9 @@ class GangUpdates:
             self.core.registry.look_at(gang, now + delay_s + patience.BEHIND_S)
         self.core.places.meet(workload, now)
         if workload.gang is not None:
-            self.core.registry.look_at(gang, self.refused.opens_at(workload))
+            self.core.registry.look_at(
+                gang, min(self.refused.opens_at(workload), self.refused.evicts_at(workload, now))
+            )
         workload = closed_queues.awaited(self.core, gang, workload)
         workload = self._fellows.awaited(gang, unplaced_members.awaited(self.core, gang, workload, now), now)
         workload = stale_gangs.graced(self.core, gang, workload, now)

@@ -28,6 +28,9 @@ REJECTED = backoffs.Backoff(REJECTED_S, FORGET_S)
 each try leaves a failed pod.
 """
 
+REFUSING = 2
+"""Nodes whose kubelets refuse a gang, from which on its pods may be to blame: they would empty one node after the other."""
+
 FAILURES = 3
 """Writes of a gang that failed one after the other, from which on no gang is evicted for it."""
 
@@ -142,6 +145,13 @@ class RefusedNodes:
         """Treat a gang as any other, whose pods were released."""
         self._held_back.pop(_key(gang.workload), None)
 
+    def _spares_until(self, key: str) -> float:
+        """Return until when nobody is evicted for a gang that kubelets keep refusing; it can try their nodes before."""
+        rows = [last for (gang, _), last in self._rejections.items() if gang == key]
+        if len(rows) < REFUSING:
+            return -math.inf
+        return max(at + REJECTED.pause_s(count) for count, at in rows) + REJECTED_S
+
     def _stalled_like(self, workload: observed_gangs.ObservedGang) -> pods.Pod | None:
         """Return a pod that can't start, of a gang with pods that wait or of their controller: these would fare no better."""
         members = [member.pod for member in workload.members]
@@ -160,7 +170,7 @@ class RefusedNodes:
         key = _key(workload)
         if workload.gang is None:
             return workload
-        if self._held_back.get(key, now) > now or self._stalled_like(workload) or self.delay_s(workload):
+        if self.evicts_at(workload, now) < math.inf or self._stalled_like(workload) or self.delay_s(workload):
             workload = replace(workload, gang=replace(workload.gang, preempts=False))
         if workload.gang is None or (key not in self._closed_nodes and key not in self._apart):
             return workload
@@ -188,6 +198,8 @@ class RefusedNodes:
         for why, by_kubelet in whys:
             until = [f"{name} until {node.reopens}" for name, node in nodes.items() if node.rejected is by_kubelet]
             said += f"; not tried, since {why}: {', '.join(until)}" if until else ""
+        if self._spares_until(_key(workload)) > now:
+            said += "; nobody is evicted for it before it has had time to try the nodes again whose kubelets refused it"
         if stalled := self._stalled_like(workload):
             said += f"; nobody is evicted for it while pod {stalled.name} can't start: {stalled.stalled}"
         return said, min((node.until for node in nodes.values() if node.rejected and not node.again), default=0.0)
@@ -196,6 +208,11 @@ class RefusedNodes:
         """Return when the next node is open to a gang again, or its pods may share one; infinite for never."""
         key = _key(workload)
         return min([self._apart.get(key, math.inf), *(node.until for node in self._closed_nodes.get(key, {}).values())])
+
+    def evicts_at(self, workload: observed_gangs.ObservedGang, now: float) -> float:
+        """Return when others may be evicted again for a gang that is held back; infinite for another one."""
+        until = max(self._held_back.get(_key(workload), now), self._spares_until(_key(workload)))
+        return until if until > now else math.inf
 
     def _closed(self, key: str, now: float) -> tuple[Node, ...]:
         nodes = self._closed_nodes.get(key, {})
