@@ -113,3 +113,15 @@ async def test_the_volumes_of_one_pod_have_to_fit_together(home: live.Cluster, m
     assert "storage of class disks for its 2 volumes together" in " ".join(await home.until(lambda: notes(home, "w")))
     await free(home, "more", on(names[1]), **more)
     assert await home.bound("w") == {"w": names[1]}
+
+
+@pytest.mark.usefixtures("virtual_time")
+async def test_storage_is_counted_where_only_one_role_needs_it(home: live.Cluster) -> None:
+    names = await nodes(home)
+    await driver(home, True)
+    await free(home, "one", on(names[1]), capacity="1500Mi")
+    await free(home, "two", on(names[2]), capacity="2500Mi")
+    await home.start()
+    workers = [await with_disk(home, live.pod(f"w-{i}", "g", 4, "one")) for i in range(1, 4)]
+    await home.create(live.pod("w-0", "g", 4, "one"), *workers)
+    assert sorted((await home.bound("w-1", "w-2", "w-3")).values()) == [names[1], names[2], names[2]]
