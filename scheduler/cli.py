@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from scheduler import app, bad_input, config, heap, options
+from scheduler import app, bad_input, config, options
 from scheduler.apiserver import access, errors
 from scheduler.installation import commands
 from scheduler.tracing import logs
@@ -34,7 +34,6 @@ def run(**values: Any) -> None:
     """Run the scheduler until SIGTERM."""
     validated = options.validated(config.Config, values)
     logs.to_stderr(validated.log_level)
-    heap.collect_rarely()
     asyncio.run(app.main(validated))
 
 
