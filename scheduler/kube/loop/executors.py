@@ -369,9 +369,7 @@ class Executor(gang_reports.GangReports):
     def ask_again(self, pod: pods.Pod) -> None:
         """Mark the refusal of a released pod as old, so that it shows when kube-scheduler repeats it."""
         text = pod.unbound + scheduler_signs.ASKED_AGAIN
-        self._later(
-            f"ask about {pod.key}", self.writer.pods.set_scheduled(pod, "Unschedulable", text, if_unchanged=True)
-        )
+        self._later(f"ask about {pod.key}", self.writer.pods.reword_refusal(pod, text))
 
     def _show(self, pod: pods.Pod, reason: str, text: str) -> None:
         """Say in a gated pod's status why it has no node, as long as it says something else."""

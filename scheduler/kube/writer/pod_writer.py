@@ -74,6 +74,11 @@ class PodWriter:
         same = {"resourceVersion": pod.version} if if_unchanged else {"uid": pod.uid}
         await self._try_patch(pod, {"metadata": same, "status": {"conditions": [condition]}})
 
+    async def reword_refusal(self, pod: pods.Pod, text: str) -> None:
+        """Change the message of a refusal, unless the pod has changed. Its reason stays: autoscalers act on that."""
+        status = {"conditions": [{"type": "PodScheduled", "message": text}]}
+        await self._try_patch(pod, {"metadata": {"resourceVersion": pod.version}, "status": status})
+
     async def set_gated(self, pod: pods.Pod, text: str) -> None:
         """Say in a gated pod's status what else it lacks, unless the pod has changed: it may be released by now."""
         await self.set_scheduled(pod, "SchedulingGated", text, if_unchanged=True)

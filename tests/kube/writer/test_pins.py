@@ -342,3 +342,15 @@ async def test_a_pod_that_is_bound_while_its_claim_is_replaced_leaves(tmp_path: 
         await asyncio.sleep(330)
         assert all("deletionTimestamp" in each["metadata"] for each in (await home.pods()).values())
         assert "the pod is deleted" in await told(home, "p")
+
+
+@clocks.virtual
+async def test_a_failed_binding_that_is_asked_about_calls_no_autoscaler(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await released(home, live.pod("p"))
+        await fail_binding(home)
+        await home.create(live.pod("next"))
+        await asyncio.sleep(800)
+        [condition] = (await home.pods())["p"]["status"]["conditions"]
+        assert "to try again" in condition["message"]
+        assert condition["reason"] == "SchedulerError"
