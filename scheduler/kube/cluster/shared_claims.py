@@ -248,6 +248,12 @@ def given_up(pod: pods.Pod, known: world.World) -> str:
     return ""
 
 
+def being_deleted(pod: pods.Pod, known: world.World) -> str:
+    """Return a claim of a gated pod that is being deleted, "" for none: kube-scheduler would not bind the pod."""
+    own = (known.claim(pod.namespace, ref.claim) for ref in pod.claims if names.GATE in pod.gates and stays(pod))
+    return next((claim.key for claim in own if claim is not None and claim.deleting), "")
+
+
 def follows(pod: pods.Pod, known: world.World) -> bool:
     """Return whether a pod can be bound beside the one whose devices it uses, and does not start before its own gang."""
     first, gang = holder(pod, known), known.gangs.gang_of((pod.namespace, pod.name))
@@ -277,7 +283,7 @@ def _served(pod: pods.Pod, known: world.World) -> bool:
     """Return whether a pod runs, or all its claims have their devices."""
     own = [known.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, known)]
     allocated = all(claim is not None and claim.rows is not None for claim in own)
-    return bool(pod.node) or (allocated and not given_up(pod, known))
+    return bool(pod.node) or (allocated and not given_up(pod, known) and not being_deleted(pod, known))
 
 
 def _planned(pod: pods.Pod, known: world.World) -> bool:

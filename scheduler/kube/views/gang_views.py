@@ -356,6 +356,8 @@ class GangView:
                 raise outlines.NotYet(f"ResourceClaimTemplate {pod.namespace}/{awaited[0]}{refused}")
             self.wanted(pod, compiled)  # a claim that can't be planned is reported before it is waited for
             raise outlines.NotYet(f"claims of pod {pod.key}")
+        if claim := shared_claims.being_deleted(pod, self.known):
+            raise outlines.NotYet(f"ResourceClaim {claim}, which is being deleted, to be made anew")
         if claim := shared_claims.given_up(pod, self.known):
             raise outlines.NotYet(f"ResourceClaim {claim}, whose pods have still to end")
         if room := allocated_claims.full(pod, self.known):
