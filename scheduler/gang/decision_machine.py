@@ -589,11 +589,15 @@ class Machine(machine_state.MachineState):
         if len(kept) == len(answer.grants):
             return answer
         others = [holding for holding in self.held if holding.gang.name != gang.name] if gang.balances else []
-        wishing = wished_nodes.beside_own(gang, kept, self.scoring.topology)
-        for wished in wished_nodes.kept_off(asked, wishing, others, self.scoring.topology, self.config.edition):
-            better = self._fill_in(room, wished, kept, chosen)
-            if isinstance(better, placements.Placement) and len(better.grants) == len(answer.grants):
-                return better
+        for roles in dict.fromkeys(((), *(rule.for_roles for rule in gang.balances if rule.soft))):
+            if roles and all(rank in kept for rank, role, _ in gang.ranks() if role.name in roles):
+                continue
+            wishing = wished_nodes.beside_own(gang, kept, self.scoring.topology, roles)
+            for wished in wished_nodes.kept_off(asked, wishing, others, self.scoring.topology, self.config.edition):
+                better = self._fill_in(room, wished, kept, chosen)
+                if isinstance(better, placements.Placement) and len(better.grants) == len(answer.grants):
+                    asked, answer = wished, better
+                    break
         return answer
 
     def _fill_in(
@@ -614,6 +618,8 @@ class Machine(machine_state.MachineState):
             if isinstance(answer, reasons.Rejection):
                 return answer
             asked = answer
+        if not kept:
+            return label_values.place(self.search.on(room), asked)
         return replacements.fill(room, asked, kept, self.scoring, self.tiers, chosen)
 
     def _exchange(

@@ -190,6 +190,8 @@ class MachineState:
         staying = [holding for holding in held if holding.gang.name not in gone] if gone else held
         closed = {*closed_domains.of_others(gang, staying, fleet.tree), *closed_domains.overfull(gang, staying, fleet)}
         gang = leaving_gangs.opened(gang, gone) if gone else gang
+        if key is None:  # the search for a gang that waits keeps these rules itself
+            gang = closed_domains.closed_by_role(gang, staying, fleet)
         if self.drain is not None and key is not None:
             entry = self.queue.waiting.get(gang.name)
             lasts_s = entry.shape.lasts_s if lasts_s is None and entry is not None else lasts_s

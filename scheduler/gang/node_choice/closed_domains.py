@@ -73,6 +73,16 @@ def overfull(
     return (fleet.tree.names[vertex] for vertex, _ in excess(gang, held, fleet, soft))
 
 
+def closed_by_role(gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology) -> gangs.Gang:
+    """Return a gang whose roles keep out of the domains that are overfull by rules which only some roles have."""
+    for rule in (rule for rule in gang.balances if rule.for_roles and not rule.soft):
+        if roles := tuple(gangs.Role(r.name, r.count, r.request) for r in gang.roles if rule.is_for(r.name)):
+            full = set(overfull(gangs.Gang(gang.name, roles, balances=(replace(rule, for_roles=()),)), held, fleet))
+            for role in roles:
+                gang = gangs.closed_to(gang, full, role.name)
+    return gang
+
+
 def excess(
     gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology, soft: bool
 ) -> Iterator[tuple[int, int]]:

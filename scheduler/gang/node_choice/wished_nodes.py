@@ -223,11 +223,15 @@ def _bound_by(gang: gangs.Gang, wish: gangs.Balance, slack: int) -> gangs.Gang:
     return replace(gang, balances=tuple(sorted({*gang.balances, rule} - {wish})))
 
 
-def beside_own(gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], fleet: topologies.Topology) -> gangs.Gang:
-    """Return the missing pods of a gang as a gang whose balances count the pods that stay."""
-    if not kept:
+def beside_own(
+    gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], fleet: topologies.Topology, only: Sequence[str] = ()
+) -> gangs.Gang:
+    """Return the missing pods of a gang, or `only` of some roles, as a gang whose balances count the pods that stay."""
+    if not (kept or only):
         return gang
-    lacking = Counter(role.name for rank, role, _ in gang.ranks() if rank not in kept)
+    lacking = Counter(
+        role.name for rank, role, _ in gang.ranks() if rank not in kept and (not only or role.name in only)
+    )
 
     def counting(rule: gangs.Balance) -> gangs.Balance:
         level = fleet.tree.level_index(rule.level)

@@ -268,8 +268,10 @@ class Site:
     async def _create(self, pod: Item) -> Item:
         if "priorityClassName" in pod["spec"]:
             pod["spec"] |= {"priority": 100, "preemptionPolicy": self.case.priority}
-        for volume in (each for each in pod["spec"].get("volumes", ()) if "ephemeral" in each):
-            named = {"metadata": {"name": f"{pod['metadata']['name']}-{volume['name']}"}}
-            await self.home.api.create(CLAIMS, volume["ephemeral"]["volumeClaimTemplate"] | named)
         made: Item = await self.home.api.create(paths.of("v1", "pods", "default"), pod)
+        owner = {"apiVersion": "v1", "kind": "Pod", "controller": True}
+        owner |= {key: made["metadata"][key] for key in ("name", "uid")}
+        for volume in (each for each in pod["spec"].get("volumes", ()) if "ephemeral" in each):
+            named = {"metadata": {"name": f"{pod['metadata']['name']}-{volume['name']}", "ownerReferences": [owner]}}
+            await self.home.api.create(CLAIMS, volume["ephemeral"]["volumeClaimTemplate"] | named)
         return made

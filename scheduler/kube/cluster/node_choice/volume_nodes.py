@@ -115,7 +115,7 @@ def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.Worl
     key = f"{pod.namespace}/{volume.claim}"
     if claim is not None and claim.deleting:
         raise outlines.NotYet(f"PersistentVolumeClaim {key}, which is being deleted, to be made anew")
-    if claim is not None and volume.coming is not None and claim.owner not in ("", pod.uid):
+    if claim is not None and volume.coming is not None and pod.uid in known.by_uid and claim.owner != pod.uid:
         raise outlines.NotYet(f"PersistentVolumeClaim {key}, which was not made for this pod, to be deleted")
     if claim is not None and volumes.FOR_ONE_POD in claim.modes:
         _check_alone(pod, volume, known)

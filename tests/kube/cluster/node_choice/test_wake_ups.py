@@ -47,13 +47,19 @@ async def test_a_pod_has_no_node_before_the_claim_of_its_ephemeral_volume_is_mad
     await home.create(pod, live.pod("later", claim="one"))
     await home.bound("later")
     claim = storage("PersistentVolumeClaim", "w-data", spec=spec)
+    uid = (await home.api.get(paths.of("v1", "pods", "default", "w")))["metadata"]["uid"]
+    owner = {"apiVersion": "v1", "kind": "Pod", "name": "w", "uid": uid, "controller": True}
+    claim["metadata"]["ownerReferences"] = [owner]
     claim["metadata"]["annotations"] = {"volume.kubernetes.io/selected-node": node}
     await home.api.create(paths.of("v1", "persistentvolumeclaims", "default"), claim)
     assert await home.bound("w") == {"w": node}
 
 
 @pytest.mark.usefixtures("virtual_time")
-async def test_a_pod_has_no_node_while_the_claim_of_its_ephemeral_volume_is_that_of_another(home: live.Cluster) -> None:
+@pytest.mark.parametrize("owners", [0, 1])
+async def test_a_pod_has_no_node_while_the_claim_of_its_ephemeral_volume_is_not_its_own(
+    home: live.Cluster, owners: int
+) -> None:
     node, spec = (await nodes(home))[2], {"storageClassName": "disks"}
     pod, path = live.pod("w", claim="one"), paths.of("v1", "persistentvolumeclaims", "default")
     pod["spec"]["volumes"] = [{"name": "data", "ephemeral": {"volumeClaimTemplate": {"spec": spec}}}]
@@ -61,7 +67,7 @@ async def test_a_pod_has_no_node_while_the_claim_of_its_ephemeral_volume_is_that
     owner = {"apiVersion": "v1", "kind": "Pod", "name": "w", "controller": True}
     other = await home.api.create(paths.of("v1", "pods", "default"), live.pod("other", claim="one"))
     theirs = owner | {"name": "other", "uid": other["metadata"]["uid"]}
-    await home.api.create(path, claim | {"metadata": claim["metadata"] | {"ownerReferences": [theirs]}})
+    await home.api.create(path, claim | {"metadata": claim["metadata"] | {"ownerReferences": [theirs] * owners}})
     await home.start()
     await home.create(pod, live.pod("later", claim="one"))
     await home.bound("later")
