@@ -60,9 +60,10 @@ async def test_selected_pods_count_that_do_not_have_the_wish(home: live.Cluster,
     assert await places(home, pod("new", wish, app)) == [2]
 
 
-async def test_a_replica_takes_the_place_of_one_that_ends(home: live.Cluster) -> None:
+@pytest.mark.parametrize("wish", [spread(), {}])
+async def test_a_replica_takes_the_place_of_one_that_ends(home: live.Cluster, wish: Item) -> None:
     await home.start()
-    replicas = [pod(f"w-{i}", spread()) for i in range(3)]
+    replicas = [pod(f"w-{i}", wish | {"nodeSelector": {HOST: node}}) for i, node in enumerate(await nodes(home))]
     last = (await places(home, *replicas)).index(2)
     await home.api.delete(paths.of("v1", "pods", "default", f"w-{last}"), grace_s=live.LONG_S)
     await asyncio.sleep(1)
