@@ -177,6 +177,8 @@ class World:
         Those that changed since they were last looked at, the last state before for those that are gone.
     by_uid : dict of UID to key
         Pods that exist.
+    rejected_gone : set of UID
+        Pods of plans that their kubelets did not admit, and that are deleted.
     moved_pools : set of str
         Pools of which a device was allocated or given back since they were last looked at.
     devices_changed : bool
@@ -241,6 +243,7 @@ class World:
     moved_pods: dict[str, pods.Pod] = field(default_factory=dict)
     moved_claims: dict[str, claims.Claim] = field(default_factory=dict)
     by_uid: dict[str, mirror.Key] = field(default_factory=dict)
+    rejected_gone: set[str] = field(default_factory=set)
     moved_pools: set[str] = field(default_factory=set)
     devices_changed: bool = True
     fleet_changed: bool = True
@@ -500,6 +503,10 @@ class World:
             self.by_uid.pop(change.before.uid, None)
             if change.after is None or change.after.uid != change.before.uid:
                 self.leaving.pop(change.before.uid, None)
+                if change.before.rejected:
+                    self.rejected_gone = {
+                        uid for uid in (*self.rejected_gone, change.before.uid) if uid in self.holders
+                    }
         if change.after is not None:
             self.by_uid[change.after.uid] = change.key
 

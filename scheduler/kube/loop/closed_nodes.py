@@ -29,7 +29,7 @@ class ClosedNodes:
             return
         self._compiled = self.core.compiled
         for gang in list(self.core.registry.gangs.values()):
-            if gang.task in self.core.executor.unbegun and self._spoilt(gang):
+            if gang.task in self.core.executor.unbegun and (self._spoilt(gang) or self._shrunk(gang)):
                 self.core.place_again(gang, now)
             elif gang.state is tracked_gangs.State.RESERVED and (unsuited := self._unsuited(gang)):
                 gang.waits()
@@ -77,6 +77,16 @@ class ClosedNodes:
         """Return whether a holder is a pod that asks for no devices of ours; one that does may be a victim."""
         pod = self.core.known.pod_of(holder.rpartition("pod/")[2])
         return pod is not None and ownership.foreign(pod, self.core.known)
+
+    def _shrunk(self, gang: tracked_gangs.TrackedGang) -> bool:
+        """Return whether the node of a pod that is not released yet has less CPU or memory than gangs were given there."""
+        holding, free = self.core.holding(gang), self.core.machine.snapshot
+        nodes = {pod.node for pod in self._fresh(gang)}
+        return holding is not None and any(
+            free.cpu_free[grant.node] < 0 < grant.cpu_milli or free.memory_free[grant.node] < 0 < grant.memory_mib
+            for grant in holding.placement.grants
+            if free.topology.nodes[grant.node].name in nodes
+        )
 
     def _fresh(self, gang: tracked_gangs.TrackedGang) -> list[plans.PlannedPod]:
         """Return the pods of a plan for which nothing is written yet."""

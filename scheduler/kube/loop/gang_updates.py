@@ -296,6 +296,7 @@ class GangUpdates:
         if any(workload.gang is None and workload.members for workload in seen):
             return
         for gang in self.core.registry.ended_stages(identity, (workload.identity.key for workload in seen)):
+            self.refused.learn_rejected(gang, now)
             self._ends.check_vanished(gang, now)
 
     def _told_apart(self, workload: observed_gangs.ObservedGang) -> list[observed_gangs.ObservedGang]:

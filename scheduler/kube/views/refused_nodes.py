@@ -80,9 +80,11 @@ class RefusedNodes:
         """Remember the nodes whose kubelets did not admit pods of a gang: controllers make others at once, without end."""
         planned = gang.plan.pods if gang.plan else ()
         keys = [self.known.by_uid[pod.uid] for pod in planned if pod.uid in self.known.by_uid]
-        uids = {pod.uid for pod in map(self.known.pod, keys) if pod is not None and pod.rejected} - self._rejected
-        if uids:
-            self._rejected = uids | {uid for uid in self._rejected if uid in self.known.by_uid}
+        uids = {pod.uid for pod in map(self.known.pod, keys) if pod is not None and pod.rejected}
+        uids |= self.known.rejected_gone.intersection(pod.uid for pod in planned)
+        if uids := uids - self._rejected:
+            gone = self._rejected & self.known.rejected_gone
+            self._rejected = uids | gone | {uid for uid in self._rejected if uid in self.known.by_uid}
             self.learn(gang, uids, now, REJECTED_S, faulty=True)
 
     def learn(

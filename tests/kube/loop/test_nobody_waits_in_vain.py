@@ -171,6 +171,30 @@ def test_only_the_pods_that_kube_scheduler_would_evict_leave_room(standing: dict
     assert others.crowding(snapshot, gang, grant, bool) == ({"small"} if is_crowded else set())
 
 
+@pytest.mark.parametrize(("cpus", "waits"), [("7", True), ("8", False)])
+async def test_a_preemptor_holds_no_gpus_of_a_node_that_shrank_while_its_victim_ended(
+    tmp_path: Path, cpus: str, waits: bool
+) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        [node], _ = await home.api.list("/api/v1/nodes")
+        path, big = f"/api/v1/nodes/{node['metadata']['name']}/status", live.pod("big")
+        big["spec"]["priority"] = 100
+        big["spec"]["containers"][0]["resources"]["requests"]["cpu"] = "8"
+        await home.start(preempt="execute")
+        await home.create(live.pod("victim"))
+        await home.bound("victim")
+        await slow(home, "victim")
+        await home.create(big)
+        await asyncio.sleep(3)
+        await home.api.patch(path, {"status": {"allocatable": {"cpu": cpus}}}, client.MERGE)
+        await asyncio.sleep(3)
+        await home.api.patch(f"{PODS}/victim", {"metadata": {"finalizers": None}}, client.MERGE)
+        await asyncio.sleep(5)
+        assert bool((await home.claims()).get("big")) is not waits
+        await home.api.patch(path, {"status": node["status"]}, client.MERGE)
+        await home.bound("big")
+
+
 async def test_room_that_appears_elsewhere_is_taken_while_the_old_pods_still_end(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

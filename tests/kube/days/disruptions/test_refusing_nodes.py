@@ -13,6 +13,21 @@ def _reject(town, pod):
     town.patch("pods", pod["metadata"]["name"], {"status": {"phase": "Failed", "reason": "OutOfcpu"}}, "status")
 
 
+@pytest.mark.parametrize("size", [1, 2])
+def test_a_refusal_counts_although_the_pod_is_deleted_at_once(size, tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(towns.Gang("job", "job", size, 8))
+        await asyncio.sleep(5)
+        refused = town.pods("job")[0]
+        _reject(town, refused)
+        town.delete("pods", refused["metadata"]["name"], 0)
+        await asyncio.sleep(20)
+        assert _staying(town, "job") == size
+        assert refused["spec"]["nodeName"] not in [pod["spec"]["nodeName"] for pod in town.pods("job")]
+
+    _play(tmp_path, monkeypatch, 3, play)
+
+
 @pytest.mark.parametrize(("rejected", "nodes", "within_s"), [(1, 1, 70), (4, 1, 70), (4, 2, 20)])
 def test_pods_that_a_kubelet_refuses_may_share_a_node_again(rejected, nodes, within_s, tmp_path, monkeypatch):
     async def play(town):
