@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import http.server
+import socket
 import ssl
 import threading
 from collections.abc import Iterator
@@ -93,3 +94,12 @@ def test_a_server_of_our_authority_is_listening(https: tuple[int, Path], tmp_pat
     assert webhooks.listening(port, ca)
     assert not webhooks.listening(port, pki.Authority(tmp_path / "other").ca)
     assert not webhooks.listening(ports.one(), ca)
+
+
+def test_a_strict_client_accepts_our_certificates(https: tuple[int, Path]) -> None:
+    port, ca = https
+    tls = ssl.create_default_context(cafile=ca)
+    tls.verify_flags |= ssl.VERIFY_X509_STRICT
+    with tls.wrap_socket(socket.create_connection(("127.0.0.1", port)), server_hostname="127.0.0.1") as connection:
+        connection.sendall(b"GET / HTTP/1.0\r\n\r\n")
+        assert b"".join(iter(connection.recv, b"")).startswith(b"HTTP/")

@@ -1,17 +1,17 @@
 """Removes what a killed testbed could not: a small process that waits for the end of its parent.
 
 Processes and mounts end by themselves (see `process` and `node`); cgroups and the folder are left to this one. It is in
-a session of its own, so that Ctrl-C and the kill of a process group do not reach it.
+a process group of its own, so that Ctrl-C and the kill of the parent's group do not reach it.
 """
 
 from __future__ import annotations
 
 import json
 import os
-import select
 import shutil
 import signal
 import sys
+import time
 from pathlib import Path
 
 from tests.testbed.machine import cgroups
@@ -23,7 +23,7 @@ def watch(folder: Path, groups: list[str], remove_folder: bool) -> None:
     argv = [sys.executable, "-m", "tests.testbed.machine.sweep", given]
     quiet = [(os.POSIX_SPAWN_OPEN, number, os.devnull, os.O_RDWR, 0) for number in (0, 1, 2)]
     environment = os.environ | {"PYTHONPATH": str(Path(__file__).parents[3])}
-    os.posix_spawn(sys.executable, argv, environment, file_actions=quiet, setsid=True)
+    os.posix_spawn(sys.executable, argv, environment, file_actions=quiet, setpgroup=0)
 
 
 def main() -> None:
@@ -37,11 +37,9 @@ def main() -> None:
 
 
 def wait_for_the_end(pid: int) -> None:
-    try:
-        handle = os.pidfd_open(pid)
-    except ProcessLookupError:
-        return
-    select.select([handle], [], [])
+    """Wait until the parent is gone; not every build of Python has `os.pidfd_open`."""
+    while os.getppid() == pid:
+        time.sleep(0.1)
 
 
 if __name__ == "__main__":

@@ -68,7 +68,7 @@ class Authority:
         self, subject: x509.Name, public: ec.EllipticCurvePublicKey, issuer: x509.Name | None = None
     ) -> x509.CertificateBuilder:
         now = datetime.datetime.now(datetime.UTC)
-        return x509.CertificateBuilder(
+        built = x509.CertificateBuilder(
             issuer_name=issuer or self._cert.subject,
             subject_name=subject,
             public_key=public,
@@ -76,6 +76,10 @@ class Authority:
             not_valid_before=now - datetime.timedelta(minutes=5),
             not_valid_after=now + LIFETIME,
         )
+        # From 3.13 on, Python refuses certificates without these two.
+        signer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
+        own = x509.SubjectKeyIdentifier.from_public_key(public)
+        return built.add_extension(signer, critical=False).add_extension(own, critical=False)
 
 
 def _host(host: str) -> x509.GeneralName:
