@@ -238,6 +238,7 @@ class GangUpdates:
             gang = gangs[key]
             near_until = self.core.executor.late_since.setdefault(key, now) + other_devices.NEAR_S
             near = self._late[key] = now < near_until
+            gang.is_late(stays_near=near)
             if near:
                 self.core.registry.look_at(gang, near_until)
             if before.get(key) == near and not self.core.room_appeared:
@@ -246,7 +247,7 @@ class GangUpdates:
             holders = devices_free.holders(self.core.known, gang.plan) if gang.plan else ()
             occupied = {holder.node for holder in holders}
             unbegun = self.core.executor.unbegun
-            yielding = other_devices.find(self.core.machine, gang, stands, occupied, gangs.values(), unbegun, near=near)
+            yielding = other_devices.find(self.core.machine, gang, stands, occupied, gangs.values(), unbegun)
             if yielding is not None:
                 self.core.place_again(gang, now, yielding)
                 del self._late[key]

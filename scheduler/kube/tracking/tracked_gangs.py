@@ -157,6 +157,7 @@ class TrackedGang:
     growth: str = ""
     ranked: tuple[str, ...] = ()
     announced: frozenset[str] = frozenset()
+    stays_near: bool = field(default=True, init=False)
     recorded: bool = False
     complete_at: float | None = None
     incomplete_since: float | None = None
@@ -590,6 +591,10 @@ class TrackedGang:
     def shows(self, now: float) -> None:
         """The conditions of its pods get the last message."""
         self.shown_at = now
+
+    def is_late(self, stays_near: bool) -> None:
+        """Other pods still have its devices; while it `stays_near`, it takes no wider place instead."""
+        self.stays_near = stays_near
 
     def announces(self) -> bool:
         """All pods of the plan were released; return whether one of them is new since the last Event about that."""

@@ -15,15 +15,13 @@ NEAR_S = 120.0
 """A gang that is late waits so long for its place rather than lie farther apart. New nodes seldom come sooner."""
 
 
-def find(  # noqa: PLR0913
+def find(
     machine: decision_machine.Machine,
     gang: tracked_gangs.TrackedGang,
     stands: plans.Plan | None,
     occupied: Collection[str],
     others: Collection[tracked_gangs.TrackedGang],
     unbegun: Mapping[asyncio.Task[None] | None, plans.Plan | None] | None = None,
-    *,
-    near: bool = True,
 ) -> Names | None:
     """Return which gangs have to yield so that the pods that are not written yet fit on other devices; None if they don't.
 
@@ -37,8 +35,10 @@ def find(  # noqa: PLR0913
         Those that have devices and no pods for them yet may yield, if they are less important.
     unbegun : Mapping, optional
         As in `Executor`: gangs of which nothing is written yet may yield too.
-    near : bool
-        Whether the pods have to be as near to each other as planned.
+
+    Notes
+    -----
+    The pods will be as near to each other as planned while the gang `stays_near`.
     """
     if gang.plan is None or gang.key not in machine.held:
         return None
@@ -50,7 +50,7 @@ def find(  # noqa: PLR0913
         pairs = zip(gang.plan.pods, planned.grants, strict=True)
         bulk.release_all(room, [grant for pod, grant in pairs if pod.node not in occupied])
     levels = machine.scoring.topology.tree.levels
-    widest = levels.index(planned.level) if near else 0
+    widest = levels.index(planned.level) if gang.stays_near else 0
 
     def fits(room: snapshots.Snapshot) -> bool:
         answer = replacements.fill(room, machine.asked(holding.gang), kept, machine.scoring, machine.tiers)
