@@ -243,7 +243,7 @@ class World:
     moved_pods: dict[str, pods.Pod] = field(default_factory=dict)
     moved_claims: dict[str, claims.Claim] = field(default_factory=dict)
     by_uid: dict[str, mirror.Key] = field(default_factory=dict)
-    rejected_gone: set[str] = field(default_factory=set)
+    rejected_gone: set[str] = field(default_factory=set, kw_only=True)
     moved_pools: set[str] = field(default_factory=set)
     devices_changed: bool = True
     fleet_changed: bool = True
