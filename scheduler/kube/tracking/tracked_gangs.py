@@ -67,7 +67,7 @@ class TrackedGang:
         The last message about it in Events and status.
     said_of : frozenset of str
         UIDs of the pods that it had then: they have the Events, and may own the record.
-    told : frozenset of str
+    told_of_wait : frozenset of str
         UIDs of the pods that it had at its last Event about a wait.
     follows_bound : bool
         Whether that message is about what keeps pods of its bound plan from running: it is renewed when these change.
@@ -148,7 +148,7 @@ class TrackedGang:
     failures: int = 0
     said: str = ""
     said_of: frozenset[str] = frozenset()
-    told: frozenset[str] = frozenset()
+    told_of_wait: frozenset[str] = frozenset()
     follows_bound: bool = field(default=False, kw_only=True)
     lone: bool = False
     renamed: bool = False
@@ -573,12 +573,12 @@ class TrackedGang:
 
     def has_told_of_wait(self) -> None:
         """Its pods have got an Event that says why some of them wait."""
-        self.told = frozenset(self.uids)
+        self.told_of_wait = frozenset(self.uids)
 
     def waits_untold(self) -> bool:
         """Return whether pods wait beside its plan, and all of them were made since it last got such an Event."""
         waiting = set(self.uids).difference(self.ranked)
-        return self.plan is not None and bool(waiting) and waiting.isdisjoint(self.told)
+        return self.plan is not None and bool(waiting) and waiting.isdisjoint(self.told_of_wait)
 
     def has_said_of_bound(self) -> None:
         """The last message, if there is one, is about what keeps pods of its bound plan from running."""
@@ -600,6 +600,7 @@ class TrackedGang:
         """All pods of the plan were released; return whether one of them is new since the last Event about that."""
         before = self.announced
         self.announced = frozenset(pod.uid for pod in self.plan.pods) if self.plan else frozenset()
+        self.told_of_wait = self.announced  # the latest Event says nothing of pods that still wait
         return not self.announced <= before
 
     def gets_record(self, grows: bool = False) -> bool:

@@ -102,3 +102,10 @@ def test_a_release_is_announced_only_for_new_pods() -> None:
 def test_the_same_message_is_not_said_twice() -> None:
     gang = TrackedGang(seen(2))
     assert [gang.says(text) for text in ("no room", "no room", "", "no room")] == [True, False, True, True]
+
+
+def test_a_release_is_announced_after_a_wait() -> None:
+    gang = TrackedGang(seen(2))
+    gang.has_told_of_wait()
+    gang.writes(PLAN)
+    assert gang.announces()
