@@ -796,10 +796,10 @@ class _Renamed(importlib.machinery.SourceFileLoader):
             elif owner:  # the class has its new name already
                 holder = getattr(module, new.partition(".")[0], None)
                 if holder is None:
-                    setattr(getattr(module, owner), method, _moved(new))
+                    _alias(getattr(module, owner), method, _moved(new))
                 else:
                     attribute = new.partition(".")[2]
-                    setattr(holder, method, inspect.getattr_static(holder, attribute, _forwarded(attribute)))
+                    _alias(holder, method, inspect.getattr_static(holder, attribute, _forwarded(attribute)))
         for function, renamed in parameters.items():
             _accept(module, function, renamed)
 
@@ -811,6 +811,15 @@ class _Renamed(importlib.machinery.SourceFileLoader):
             return getattr(importlib.import_module(elsewhere) if elsewhere else module, new)
 
         module.__getattr__ = look_up  # type: ignore[method-assign]
+
+
+def _alias(holder: type, name: str, value: object) -> None:
+    """Give a class a name that it had. A member that has taken the name since would silently become the other one."""
+    if name in vars(holder) or name in inspect.get_annotations(holder):
+        raise ImportError(
+            f"{holder.__module__}.{holder.__name__}.{name} is a former name; call the new member otherwise"
+        )
+    setattr(holder, name, value)
 
 
 def _forwarded(name: str) -> property:

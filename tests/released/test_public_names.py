@@ -136,6 +136,14 @@ def test_an_attribute_that_changed_its_name_is_read_and_set_by_the_old_one() -> 
     assert box.width == 4
 
 
+def test_no_new_member_takes_a_former_name() -> None:
+    class Box:
+        size: int
+
+    with pytest.raises(ImportError, match=r"Box\.size is a former name"):
+        former_names._alias(Box, "size", former_names._forwarded("width"))
+
+
 def test_parameters_are_taken_by_their_old_names_and_moved_methods_are_called() -> None:
     module = types.ModuleType("example")
     exec(
