@@ -12,7 +12,14 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.gang import effects, events, holdings, machine_state, replacements, room_search, serving
-from scheduler.gang.node_choice import followed_gangs, growing_gangs, label_values, short_gangs, wished_nodes
+from scheduler.gang.node_choice import (
+    followed_gangs,
+    former_nodes,
+    growing_gangs,
+    label_values,
+    short_gangs,
+    wished_nodes,
+)
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, scorings
 from scheduler.placement.evictions import victim_search
@@ -514,7 +521,7 @@ class Machine(machine_state.MachineState):
     ) -> placements.Placement | None:
         """Find devices that no pod has any more, for pods whose predecessors are still ending.
 
-        None where the gang would lie farther apart: then it waits for its old devices, unless they are overdue.
+        None where the gang would lie farther apart or be slower: then it waits for its old devices, unless they are overdue.
         """
         busy = [before.grants[rank] for rank in event.ending if rank < len(before.grants)]
         room = self.open_to(event.gang).copy() if busy else self.snapshot
@@ -524,7 +531,9 @@ class Machine(machine_state.MachineState):
         levels = self.scoring.topology.tree.levels
         if isinstance(answer, reasons.Rejection):
             return None
-        near = event.overdue or levels.index(answer.level) >= levels.index(before.level)
+        slower = len(answer.grants) == len(before.grants) and answer.bandwidth_mb_s < before.bandwidth_mb_s
+        wider = levels.index(answer.level) < levels.index(before.level)
+        near = event.overdue or not (wider or (slower and self.config.edition > 18))
         return replace(answer, gang=event.gang) if near else None
 
     def _make_room(self, event: events.GangChanged, kept: Mapping[int, snapshots.Grant], now: float) -> bool:
@@ -598,6 +607,24 @@ class Machine(machine_state.MachineState):
                 if isinstance(better, placements.Placement) and len(better.grants) == len(answer.grants):
                     asked, answer = wished, better
                     break
+        return self._fill_as_before(room, asked, kept, chosen, answer) if kept and self.config.edition > 18 else answer
+
+    def _fill_as_before(
+        self,
+        room: snapshots.Snapshot,
+        asked: gangs.Gang,
+        kept: Mapping[int, snapshots.Grant],
+        chosen: Mapping[int, int],
+        answer: placements.Placement,
+    ) -> placements.Placement:
+        """Return an answer, or the nodes of the lost pods where the gang is faster with these."""
+        before = self.held[asked.name].placement if asked.name in self.held else None
+        if before is None or answer.bandwidth_mb_s >= before.bandwidth_mb_s:
+            return answer
+        bound = former_nodes.bound(asked, kept, before, self.scoring.topology)
+        former = self._fill_in(room, bound, kept, chosen) if bound else None
+        if isinstance(former, placements.Placement) and former.bandwidth_mb_s > answer.bandwidth_mb_s:
+            return former
         return answer
 
     def _fill_in(

@@ -14,7 +14,7 @@ are expected to end soon, and keeps nodes for the first gang that is due.
 Way = Literal["preempt", "defragment"]
 """How room is made for a gang: others go, or others move."""
 
-EDITION = 18
+EDITION = 19
 """Of the rules that this program follows by default."""
 
 
@@ -110,6 +110,7 @@ class QueueConfig:
         - up to 16: a wish to spread or to keep apart does not part the pods of a gang that start together.
         - up to 17: no wish counts among nodes that ask pods to go elsewhere, nor for nodes that are too few for a gang.
           A gang crowds in the last domains without its like. Roles do not change places to keep a rule over a label.
+        - up to 18: a successor goes to another node than the pod before it, also where its gang is slower then.
     """
 
     mode: Mode = "skip"

@@ -1,6 +1,7 @@
 """A PodGroup that falls below its minimum keeps the devices of its lost pods for a while, as other gangs do."""
 
 import asyncio
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -203,3 +204,28 @@ def test_the_group_of_a_replica_set_learns_what_holds_a_rolling_update_up(
         assert "maxSurge: 100%" in truths.records(town)["sigs-podgroup-group"][2]
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+@pytest.mark.parametrize("ending", [False, True])
+def test_pods_that_are_made_anew_one_by_one_leave_their_gang_as_fast(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ending: bool
+) -> None:
+    """The other node has room for one more pod, and the node with the fewest GPUs bounds the bandwidth."""
+
+    def shape(town: towns.Town) -> list[int]:
+        return sorted(Counter(pod["spec"].get("nodeName") for pod in town.pods("group")).values())
+
+    async def play(town: towns.Town) -> None:
+        group = Gang("group", "group", 6, 2)
+        town.submit(group)
+        await asyncio.sleep(5)
+        assert shape(town) == [3, 3]
+        for pod in town.pods("group"):
+            town.delete("pods", pod["metadata"]["name"])
+            await asyncio.sleep(1 if ending else 15)
+            town._make(group)
+            await asyncio.sleep(15)
+            assert shape(town) == [3, 3]
+
+    monkeypatch.setattr(towns, "END_S", 3.0)
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
