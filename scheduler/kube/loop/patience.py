@@ -17,6 +17,8 @@ OWNER_S = 660.0
 SANDBOX_S = 120.0
 """A kubelet has mounted the volumes of a bound pod and had its devices prepared after this, if all goes well."""
 
+NODE_S = 600.0
+"""An autoscaler has added a node with GPUs after this, if it can."""
 
 REMAKE_S = 20.0
 """An owner that does not pause has made the next pods of an evicted gang so long after the last one is gone."""

@@ -340,6 +340,49 @@ def test_a_pod_whose_fellow_came_first_and_runs_far_from_its_volume_hears_what_h
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
+@pytest.mark.parametrize("first", ["plain", "disk"])
+@pytest.mark.parametrize("then", ["room", "a node comes", "no node comes"])
+def test_a_pod_without_a_volume_keeps_to_the_zone_of_its_fellow_with_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first: str, then: str
+) -> None:
+    """Their node is deleted, and each StatefulSet makes its pod again in its own time."""
+    zone = "topology.kubernetes.io/zone"
+
+    async def play(town: towns.Town) -> None:
+        other, spare, home = names = sorted(node["metadata"]["name"] for node in town.of("nodes"))
+        own = {"metadata": {"labels": {zone: "c", "shelf": "a"}}}
+        for name in names:
+            town.patch("nodes", name, own if name == home else {"metadata": {"labels": {zone: "b"}}})
+        both = {name: _of_set(town, name, "gpus-2", names) for name in ("disk", "plain")}
+        both["disk"]["spec"] |= await test_joint_reasons.volume(town.home, [], [home])
+        for pod in both.values():
+            pod["spec"]["affinity"]["podAffinity"][test_joint_reasons.REQUIRED][0]["topologyKey"] = zone
+            await asyncio.sleep(5)
+            town.create("pods", copy.deepcopy(pod))
+        await asyncio.sleep(10)
+        assert _nodes(town, "near") == [home, home]
+        if then == "room":
+            town.patch("nodes", spare, own)
+        town.delete("nodes", home)
+        await asyncio.sleep(45)
+        for name in both:
+            town.delete("pods", f"{name}-0", grace_s=0)
+        for name in sorted(both, key=lambda name: name != first):
+            await asyncio.sleep(1)
+            town.create("pods", copy.deepcopy(both[name]))
+        await asyncio.sleep(120)
+        if then != "room":
+            assert _nodes(town, "near") == ["", ""]
+            assert any("the volume of pod disk-0" in note for note in await notes(town.home, "plain-0"))
+        if then == "a node comes":
+            town.patch("nodes", spare, own)
+        await asyncio.sleep(600 if then == "no node comes" else 40)
+        where = sorted(_nodes(town, "near"))
+        assert where in ([["", other], ["", spare]] if then == "no node comes" else [[spare, spare]])
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
 def test_a_pod_that_only_an_ending_one_ties_is_told_to_wait(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def play(town: towns.Town) -> None:
         old = _drawn(live.pod("near-0", claim="gpus-2"), "near")

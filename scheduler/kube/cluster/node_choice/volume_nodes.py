@@ -49,6 +49,15 @@ def admission(pod: pods.Pod, known: world.World) -> node_admission.Admission:
     return replace(nodes, selector=tuple(sorted({*nodes.selector, *more})))
 
 
+def bound(pod: pods.Pod, known: world.World) -> volumes.Terms:
+    """Return where the volumes that a pod has already can be used; () for everywhere."""
+    claims = (known.store["volumeclaims"].get((pod.namespace, volume.claim)) for volume in pod.volumes)
+    own = (known.store["volumes"].get(("", claim.volume)) for claim in claims if claim is not None and claim.volume)
+    places = [terms for volume in own if volume is not None and (terms := volume.among(known.zone_labels))]
+    terms = tuple(tuple(itertools.chain(*each)) for each in itertools.product(*places))
+    return terms if all(terms) else ()
+
+
 def check_without_scheduler(pod: pods.Pod, known: world.World) -> None:
     """Keep devices from a pod that was made with its node, until it can get its volumes.
 
