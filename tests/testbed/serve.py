@@ -121,7 +121,7 @@ class _AskedToEnd(BaseException):
 
 
 def spawn(wanted: Wanted) -> int:
-    """Start the holding process in a session of its own, so that Ctrl-C in the terminal does not reach it."""
+    """Start the holding process."""
     log = homes.Home(wanted.name).log
     log.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     arguments = [wanted.name, wanted.version, str(wanted.real_nodes), wanted.fleet, ",".join(wanted.controllers)]
@@ -131,10 +131,12 @@ def spawn(wanted: Wanted) -> int:
     files = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)]
     files += [(os.POSIX_SPAWN_OPEN, number, str(log), opened, 0o600) for number in (1,)]
     files += [(os.POSIX_SPAWN_DUP2, 1, 2)]  # type: ignore[list-item]
-    return os.posix_spawn(sys.executable, argv, os.environ, file_actions=files, setsid=True)
+    return os.posix_spawn(sys.executable, argv, os.environ, file_actions=files)
 
 
 def main() -> None:
+    if os.getpid() != os.getpgrp():
+        os.setsid()  # Ctrl-C in the terminal must not reach it; the `posix_spawn` of some builds of Python can't do this
     name, version, nodes, fleet, controllers, *network = sys.argv[1:]
     chosen = tuple(name for name in controllers.split(",") if name)
     sys.exit(Served(Wanted(name, version, int(nodes), fleet, chosen, bool(network))).run())
