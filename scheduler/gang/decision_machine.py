@@ -13,8 +13,8 @@ from dataclasses import dataclass, replace
 
 from scheduler.gang import effects, events, holdings, machine_state, replacements, room_search, serving
 from scheduler.gang.node_choice import (
+    faster_places,
     followed_gangs,
-    former_nodes,
     growing_gangs,
     label_values,
     short_gangs,
@@ -607,24 +607,11 @@ class Machine(machine_state.MachineState):
                 if isinstance(better, placements.Placement) and len(better.grants) == len(answer.grants):
                     asked, answer = wished, better
                     break
-        return self._fill_as_before(room, asked, kept, chosen, answer) if kept and self.config.edition > 18 else answer
-
-    def _fill_as_before(
-        self,
-        room: snapshots.Snapshot,
-        asked: gangs.Gang,
-        kept: Mapping[int, snapshots.Grant],
-        chosen: Mapping[int, int],
-        answer: placements.Placement,
-    ) -> placements.Placement:
-        """Return an answer, or the nodes of the lost pods where the gang is faster with these."""
-        before = self.held[asked.name].placement if asked.name in self.held else None
-        if before is None or answer.bandwidth_mb_s >= before.bandwidth_mb_s:
-            return answer
-        bound = former_nodes.bound(asked, kept, before, self.scoring.topology)
-        former = self._fill_in(room, bound, kept, chosen) if bound else None
-        if isinstance(former, placements.Placement) and former.bandwidth_mb_s > answer.bandwidth_mb_s:
-            return former
+        if kept and self.config.edition > 18 and len(answer.grants) == asked.size:
+            for narrow, bound in faster_places.trials(self.search.on(room), asked, kept, answer):
+                better = self._fill_in(narrow, bound, kept, chosen)
+                if isinstance(better, placements.Placement) and better.bandwidth_mb_s > answer.bandwidth_mb_s:
+                    return better if better.choices == answer.choices else answer
         return answer
 
     def _fill_in(

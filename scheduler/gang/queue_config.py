@@ -110,7 +110,7 @@ class QueueConfig:
         - up to 16: a wish to spread or to keep apart does not part the pods of a gang that start together.
         - up to 17: no wish counts among nodes that ask pods to go elsewhere, nor for nodes that are too few for a gang.
           A gang crowds in the last domains without its like. Roles do not change places to keep a rule over a label.
-        - up to 18: a successor goes to another node than the pod before it, also where its gang is slower then.
+        - up to 18: missing pods are packed, also where their gang would be faster with other nodes or GPUs.
     """
 
     mode: Mode = "skip"

@@ -1,7 +1,6 @@
 """A PodGroup that falls below its minimum keeps the devices of its lost pods for a while, as other gangs do."""
 
 import asyncio
-from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -206,26 +205,76 @@ def test_the_group_of_a_replica_set_learns_what_holds_a_rolling_update_up(
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
-@pytest.mark.parametrize("ending", [False, True])
-def test_pods_that_are_made_anew_one_by_one_leave_their_gang_as_fast(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ending: bool
+@pytest.mark.parametrize("case", ["gone", "ending", "elastic", "restart"])
+def test_pods_that_are_made_anew_one_by_one_keep_their_gang_even(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, case: str
 ) -> None:
     """The other node has room for one more pod, and the node with the fewest GPUs bounds the bandwidth."""
 
-    def shape(town: towns.Town) -> list[int]:
-        return sorted(Counter(pod["spec"].get("nodeName") for pod in town.pods("group")).values())
-
     async def play(town: towns.Town) -> None:
-        group = Gang("group", "group", 6, 2)
+        group = Gang("group", "group", 6, 2, least=4 if case == "elastic" else 0)
+        await town.home.stop()  # so that an elastic gang starts whole
         town.submit(group)
-        await asyncio.sleep(5)
-        assert shape(town) == [3, 3]
+        await town.home.start(**town.settings)
+        await asyncio.sleep(10)
         for pod in town.pods("group"):
             town.delete("pods", pod["metadata"]["name"])
-            await asyncio.sleep(1 if ending else 15)
+            await asyncio.sleep(1 if case == "ending" else 15)
+            if case == "restart":
+                await town.restart()
+                await asyncio.sleep(5)
             town._make(group)
-            await asyncio.sleep(15)
-            assert shape(town) == [3, 3]
+            await asyncio.sleep(20)
+            nodes = [pod["spec"].get("nodeName") for pod in town.pods("group")]
+            assert [nodes.count(node) for node in set(nodes)] == [3, 3]
 
     monkeypatch.setattr(towns, "END_S", 3.0)
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize(("size", "gpus", "busy"), [(2, 2, 2), (4, 2, 2), (5, 2, 1)])
+def test_a_successor_takes_gpus_that_are_linked_to_those_of_its_gang(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int, gpus: int, busy: int
+) -> None:
+    """Others leave GPUs that are as good for one pod, but have no NVLink to those of the rest."""
+
+    async def play(town: towns.Town) -> None:
+        def speed() -> int:
+            return test_later_runs.machine(town).held["default/sigs-podgroup-group"].placement.bandwidth_mb_s
+
+        names = [node["metadata"]["name"] for node in town.of("nodes")]
+        others = [Gang(f"{node}-{number}", "bare", 1, 2, node=node) for node in names for number in range(busy)]
+        for gang in (*others, group := Gang("group", "group", size, gpus)):
+            town.submit(gang)
+            await asyncio.sleep(5)
+        for gang in others:
+            town.end(gang.name)
+        await asyncio.sleep(10)
+        first = speed()
+        for pod in town.pods("group"):
+            town.delete("pods", pod["metadata"]["name"])
+            await asyncio.sleep(10)
+            town._make(group)
+            await asyncio.sleep(10)
+            assert speed() >= first > 6000
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "dgx-1v=3")
+
+
+def test_successors_come_when_deleted_nodes_have_renumbered_the_fleet(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        half, full, stays, goes = sorted(node["metadata"]["name"] for node in town.of("nodes"))
+        for gang in (Gang("half", "bare", 1, 4, node=half), Gang("full", "bare", 1, 8, node=full)):
+            town.submit(gang)
+        await asyncio.sleep(5)
+        town.submit(Gang("job", "job", 6, 2))
+        await asyncio.sleep(10)
+        town.remove(full)
+        town.remove(goes)
+        await asyncio.sleep(150)
+        nodes = [pod["spec"].get("nodeName") for pod in town.pods("job") if truths.alive(pod)]
+        assert sorted(nodes) == [half] * 2 + [stays] * 4
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")

@@ -1,0 +1,122 @@
+"""Nodes and GPUs for missing pods with which their whole gang is faster.
+
+The search for missing pods packs them, and does not count the pods that run. So it would make 4 + 2 pods of 3 + 3, or take
+GPUs with slow links to those of the others. The places of the lost pods are no guide: an elastic gang has given them back,
+and a new leader never knew them.
+"""
+
+import heapq
+import itertools
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from scheduler.model import gangs
+from scheduler.placement import bandwidths, placements, searches
+from scheduler.placement.feasibility import node_capacity
+from scheduler.placement.packing import role_choice
+from scheduler.snapshot import shapes, snapshots, subsets
+
+Kept = Mapping[int, snapshots.Grant]
+
+Nodes = Mapping[int, int]
+"""The node of each missing pod, by its rank."""
+
+DEALS = 4
+"""Ways to deal the pods out that are compared with the answer; each reads the whole gang."""
+
+
+def trials(
+    search: searches.Search, gang: gangs.Gang, kept: Kept, answer: placements.Placement
+) -> Iterator[tuple[snapshots.Snapshot, gangs.Gang]]:
+    """Yield a room and a gang that leave the search no choice but one that may beat its answer, the fastest first.
+
+    They use no node that the answer does not use. There are none where followers or another program decide on the places.
+    """
+    if not answer.bandwidth_mb_s or any(role.places or role.followers for role in gang.roles):
+        return
+    room, found = search.snapshot, []
+    packed = {rank: grant.node for rank, grant in enumerate(answer.grants) if rank not in kept}
+    dealt = itertools.takewhile(bool, (_even(search, gang, kept, answer, turn) for turn in range(DEALS)))
+    for nodes in (packed, *(other for other in dealt if other != packed)):
+        masks = _masks(room, kept, answer, nodes)
+        grants = [snapshots.Grant(node, mask, snapshots.FULL) for node, mask in masks.items()]
+        speed = role_choice.predict(room.topology, grants, search.score, search.tiers) if grants else 0
+        if speed > answer.bandwidth_mb_s:
+            found.append((speed, nodes, masks))
+    for _, nodes, masks in sorted(found, key=lambda each: -each[0]):
+        yield _only(room, {node: masks[node] for node in nodes.values()}), _bound(room, gang, answer, nodes)
+
+
+def _even(search: searches.Search, gang: gangs.Gang, kept: Kept, answer: placements.Placement, skip: int) -> Nodes:
+    """Deal the missing pods out, each to the node on which the gang has the fewest GPUs; empty if one finds no room so.
+
+    The first one passes `skip` nodes over: on some, four GPUs are faster than two or six.
+    """
+    room, rows = search.snapshot, sorted({grant.node for grant in answer.grants if grant.mask})
+    gpus: Counter[int] = Counter()
+    for grant in kept.values():
+        gpus[grant.node] += grant.mask.bit_count()
+    free = {row: int(room.free_mask[row]).bit_count() for row in rows}
+    nodes, fitting = {}, {}
+    for rank, role, _ in gang.ranks():
+        if rank in kept:
+            continue
+        nodes[rank], size = answer.grants[rank].node, answer.grants[rank].mask.bit_count()
+        if not size:
+            continue
+        if role.name not in fitting:
+            fitting[role.name] = node_capacity.pods_at_most(room, role.request, search.score.demand).copy()
+        able = [row for row in rows if fitting[role.name][row] > 0 and free[row] >= size]
+        if len(able) <= skip:
+            return {}
+        row = nodes[rank] = heapq.nsmallest(skip + 1, able, key=gpus.__getitem__)[-1]
+        skip = 0
+        fitting[role.name][row] -= 1
+        free[row] -= size
+        gpus[row] += size
+    return nodes
+
+
+def _masks(room: snapshots.Snapshot, kept: Kept, answer: placements.Placement, nodes: Nodes) -> dict[int, int]:
+    """Return the GPUs of the whole gang on each node, with the best ones for the missing pods."""
+    masks: Counter[int] = Counter()
+    more: Counter[int] = Counter()
+    for grant in kept.values():
+        masks[grant.node] |= grant.mask
+    for rank, node in nodes.items():
+        more[node] += answer.grants[rank].mask.bit_count()
+    several = len(+masks + more) > 1
+    for node, count in more.items():
+        shape = room.topology.shapes[room.topology.shape[node]]
+        masks[node] = _best(shape, masks[node], int(room.free_mask[node]), count, several)
+    return masks
+
+
+def _best(shape: shapes.NodeShape, own: int, free: int, count: int, several: bool) -> int:
+    """Return some GPUs of a node and so many free ones; on a node too large for tables, the first ones."""
+
+    def speed(mask: int) -> tuple[int, int]:
+        ring = shape.bandwidth(mask) if mask.bit_count() > 1 else bandwidths.NO_LIMIT
+        return min(ring, bandwidths.outward(shape, mask)) if several else ring, ring
+
+    bits = [1 << gpu for gpu in range(shape.gpus) if free >> gpu & 1]
+    choices = (own | sum(some) for some in itertools.combinations(bits, count))
+    return max(choices, key=speed, default=own) if shape.gpus <= subsets.DENSE_GPUS else next(choices, own)
+
+
+def _only(room: snapshots.Snapshot, masks: Mapping[int, int]) -> snapshots.Snapshot:
+    """Return a room in which some nodes have no other free GPUs than these."""
+    room = room.copy()
+    for node, mask in masks.items():
+        others = int(room.free_mask[node]) & ~mask
+        for gpu in (gpu for gpu in range(others.bit_length()) if others >> gpu & 1):
+            room.set_gpu_failed(node, gpu, True)
+    return room
+
+
+def _bound(room: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement, nodes: Nodes) -> gangs.Gang:
+    """Return a gang whose pods are bound to their nodes."""
+    names = (room.topology.nodes[nodes.get(rank, grant.node)].name for rank, grant in enumerate(answer.grants))
+    roles = tuple(replace(role, places=gangs.in_runs(itertools.islice(names, role.count))) for role in gang.roles)
+    return replace(gang, roles=roles)
