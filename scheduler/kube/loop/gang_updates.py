@@ -32,7 +32,6 @@ from scheduler.kube.loop.gang_phases import (
     running_gangs,
     stale_gangs,
     unplaced_members,
-    volume_fellows,
 )
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import queue_places, tracked_gangs
@@ -352,7 +351,7 @@ class GangUpdates:
             self.core.registry.look_at(
                 gang, min(self.refused.opens_at(workload), self.refused.evicts_at(workload, now))
             )
-        workload = closed_queues.awaited(self.core, gang, volume_fellows.beside(self.core, gang, workload, now))
+        workload = closed_queues.awaited(self.core, gang, drawn_pods.beside_volumes(self.core, gang, workload, now))
         workload = self._fellows.awaited(gang, unplaced_members.awaited(self.core, gang, workload, now), now)
         workload = stale_gangs.graced(self.core, gang, workload, now)
         renewed = renewed or _outlives_owner(gang, workload)

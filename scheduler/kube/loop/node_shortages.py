@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from scheduler.kube.loop import decisions, patience
+from scheduler.kube.loop.gang_phases import drawn_pods
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.model import names
@@ -38,7 +39,8 @@ class NodeShortages:
         if gang.key in executor.late:  # pods that end still have its devices, and it would take those of a new node
             since = executor.late_since.setdefault(gang.key, now)
             self._show(gang, [pod for pod in gated if pod.uid in planned], since, now)
-        if gang.lacks_nodes_since is None:
+        # An autoscaler would imagine a pod that keeps to others' volumes on any node, and then find none for those.
+        if gang.lacks_nodes_since is None or drawn_pods.is_beside_volumes(gang.workload):
             executor.mark_gated([pod for pod in unplanned if pod.unbound])
         else:
             self._show(gang, unplanned, gang.lacks_nodes_since, now)

@@ -95,7 +95,7 @@ def _check_together(namespace: str, places: Mapping[str, volumes.Terms], known: 
     bound = [name for name in places if (claim := claims.get((namespace, name))) is not None and claim.volume]
     for (name, terms), other in itertools.product(places.items(), bound):
         pairs = list(itertools.product(terms, places[other]))
-        if name not in bound and pairs and all(itertools.starmap(_exclude, pairs)):
+        if name not in bound and pairs and all(itertools.starmap(exclude, pairs)):
             there, elsewhere = (node_admission.Admission(terms=each[:NAMED]) for each in (places[other], terms))
             more = " and other places" if len(terms) > NAMED else ""
             raise outlines.NotYet(
@@ -104,7 +104,7 @@ def _check_together(namespace: str, places: Mapping[str, volumes.Terms], known: 
             )
 
 
-def _exclude(first: Sequence[node_admission.Requirement], second: Sequence[node_admission.Requirement]) -> bool:
+def exclude(first: Sequence[node_admission.Requirement], second: Sequence[node_admission.Requirement]) -> bool:
     """Return whether no node can fulfil two terms, whichever nodes come; a passing requirement says its own reason."""
     return any(
         (own.key, own.operator, other.operator) == (other.key, "In", "In") and set(own.values).isdisjoint(other.values)

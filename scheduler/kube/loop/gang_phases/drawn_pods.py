@@ -2,25 +2,30 @@
 
 import bisect
 import itertools
+import time
 from collections import Counter
-from collections.abc import Hashable, Iterable, Iterator
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from scheduler.apiserver import timestamps
 from scheduler.gang import effects, events
 from scheduler.kube.cluster import world
-from scheduler.kube.cluster.node_choice import allocated_claims, pod_affinity
+from scheduler.kube.cluster.node_choice import allocated_claims, fellow_volumes, pod_affinity
 from scheduler.kube.gangs import assigned_domains, identities, observed_gangs
-from scheduler.kube.loop import decisions
+from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import pods
 from scheduler.kube.reports import true_reasons
 from scheduler.kube.tracking import tracked_gangs
-from scheduler.model import gangs, node_admission, requests
+from scheduler.model import gangs, names, node_admission, requests
 from scheduler.placement import engine, placements
 from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import snapshots
 
 FELLOWS = 64
 """Pods for which the first one looks for room at most."""
+
+VOLUME_OF = "the volume of pod "
+"""Begins the `Requirement.passing` of a first pod that keeps to the volumes of its fellows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,6 +117,69 @@ def with_room_for_fellows(
     return replace(workload, gang=replace(gang, roles=(replace(role, request=request),)))
 
 
+def beside_volumes(
+    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, now: float
+) -> observed_gangs.ObservedGang:
+    """Return a lone pod that is the first of its kind, kept to the domains of its fellows' volumes while a node may come.
+
+    It evicts nobody meanwhile. A fellow that can run does that itself, and one that can't is not worth it.
+    """
+    known = core.known
+    if workload.gang is None or workload.identity.kind != "Pod" or len(workload.members) != 1:
+        return workload
+    pod = workload.members[0].pod
+    if not pod.drawn or known.node_of(pod) or pod_affinity.is_drawn(pod, known):
+        return workload
+    left_s = timestamps.seconds(pod.created) + patience.NODE_S - time.time()
+    if left_s <= 0 or not pod_affinity.beside(pod, pod, known):
+        return workload
+    found = fellow_volumes.reached(pod, itertools.islice(_with_volumes(core, pod), FELLOWS), known)
+    if found is None:
+        return workload
+    core.registry.look_at(gang, now + min(left_s + patience.LOOK_S, decisions.RENEW_S))
+    nodes, fellow = found
+    why = (
+        f"{VOLUME_OF}{fellow}, which has to run beside it "
+        f"(this holds until the pod is {patience.NODE_S / 60:g} minutes old)"
+    )
+    return replace(workload, gang=replace(_within(nodes, workload.gang, why), preempts=False))
+
+
+def is_beside_volumes(workload: observed_gangs.ObservedGang) -> bool:
+    """Return whether `beside_volumes` keeps a pod from some nodes."""
+    roles = workload.gang.roles if workload.gang else ()
+    return any(each.passing.startswith(VOLUME_OF) for role in roles for each in role.request.nodes.selector)
+
+
+def _with_volumes(core: decisions.Decisions, pod: pods.Pod) -> Iterator[pods.Pod]:
+    """Yield the pods with volumes that would have to follow a pod: those that wait, and those that StatefulSets will make."""
+    known = core.known
+
+    def coming() -> list[pods.Pod]:
+        waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.drawn and other.volumes)
+        last = (gang.last_pod for gang in core.registry.gangs.values() if gang.lone)
+        return [
+            *(other for other in waiting if not other.deleting and set(other.gates) <= {names.GATE}),
+            *(other for other in last if other and other.drawn and other.volumes and _is_remade(other, known)),
+        ]
+
+    others = itertools.chain(known.once(_with_volumes, coming), _unmade(pod, known) if pod.volumes else ())
+    return (other for other in others if other.key != pod.key and pod_affinity.beside(other, pod, known))
+
+
+def _is_remade(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether a pod is gone or has lost its node, and its StatefulSet wants the next one."""
+    there = known.pod((pod.namespace, pod.name))
+    wanted = any(pod.name == f"{pod.owner.name}-{number}" for number in _ordinals(pod, known))
+    return wanted and (there is None or there.gone or known.live.is_absent(there.node))
+
+
+def _ordinals(pod: pods.Pod, known: world.World) -> Sequence[int]:
+    """Return the numbers of the pods that the StatefulSet of a pod wants; none for a pod of another owner."""
+    of_set = (pod.owner.api_version, pod.owner.kind) == ("apps/v1", "StatefulSet")
+    return known.store["statefulsets"].get((pod.namespace, pod.owner.name), ()) if of_set else ()
+
+
 def _by_affinity(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
     """Return the ties and the fellows of a pod that is the first with an affinity to its kind."""
     known, tree = core.known, core.compiled.topology.tree
@@ -139,16 +207,15 @@ def _by_claim(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], Iter
     return [Tie(nodes=nodes) for nodes in reaches], itertools.chain(others, itertools.repeat(pod) if grows else ())
 
 
-def _within(nodes: tuple[str, ...], gang: gangs.Gang) -> gangs.Gang:
+def _within(nodes: tuple[str, ...], gang: gangs.Gang, passing: str = "") -> gangs.Gang:
     """Return a gang that keeps to some nodes."""
-    there = node_admission.Requirement(node_admission.NAME, "In", nodes, field=True)
+    there = node_admission.Requirement(node_admission.NAME, "In", nodes, field=True, passing=passing)
     return gangs.with_nodes(gang, lambda own: replace(own, selector=tuple(sorted({*own.selector, there}))))
 
 
 def _unmade(pod: pods.Pod, known: world.World) -> Iterator[pods.Pod]:
     """Yield the fellows that the StatefulSet of a pod has still to make: by default each comes when the last is ready."""
-    ordinals = known.store["statefulsets"].get((pod.namespace, pod.owner.name), ())
-    for number in ordinals[:FELLOWS] if (pod.owner.api_version, pod.owner.kind) == ("apps/v1", "StatefulSet") else ():
+    for number in _ordinals(pod, known)[:FELLOWS]:
         name = f"{pod.owner.name}-{number}"
         own = {"statefulset.kubernetes.io/pod-name": name, "apps.kubernetes.io/pod-index": str(number)}
         volumes = tuple(
