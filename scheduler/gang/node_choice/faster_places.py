@@ -35,7 +35,7 @@ def trials(
     """
     if not answer.bandwidth_mb_s or any(role.places or role.followers for role in gang.roles):
         return
-    room, found = search.snapshot, []
+    room, faster = search.snapshot, []
     packed = {rank: grant.node for rank, grant in enumerate(answer.grants) if rank not in kept}
     dealt = itertools.takewhile(bool, (_even(search, gang, kept, answer, turn) for turn in range(DEALS)))
     for nodes in (packed, *(other for other in dealt if other != packed)):
@@ -43,8 +43,8 @@ def trials(
         grants = [snapshots.Grant(node, mask, snapshots.FULL) for node, mask in masks.items()]
         speed = role_choice.predict(room.topology, grants, search.score, search.tiers) if grants else 0
         if speed > answer.bandwidth_mb_s:
-            found.append((speed, nodes, masks))
-    for _, nodes, masks in sorted(found, key=lambda each: -each[0]):
+            faster.append((speed, nodes, masks))
+    for _, nodes, masks in sorted(faster, key=lambda each: -each[0]):
         yield _only(room, {node: masks[node] for node in nodes.values()}), _bound(room, gang, answer, nodes)
 
 

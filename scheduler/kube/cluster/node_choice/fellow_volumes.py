@@ -32,11 +32,11 @@ class _Nodes:
 
     def selected(self, terms: volumes.Terms) -> set[str]:
         """Return the nodes that fulfil one of some terms."""
-        found = set() if terms else set(self.labels)
+        fit = set() if terms else set(self.labels)
         for term in terms:
             near = min((self._listed(each) for each in term if each.operator == "In"), key=len, default=self.labels)
-            found.update(name for name in near if node_selection.selects((term,), name, self.labels[name]))
-        return found
+            fit.update(name for name in near if node_selection.selects((term,), name, self.labels[name]))
+        return fit
 
     def beside(self, nodes: Iterable[str], keys: list[str]) -> set[str]:
         """Return the nodes that share the values of all of some labels with one of some nodes."""

@@ -133,11 +133,11 @@ def beside_volumes(
     left_s = timestamps.seconds(pod.created) + patience.NODE_S - time.time()
     if left_s <= 0 or not pod_affinity.beside(pod, pod, known):
         return workload
-    found = fellow_volumes.reached(pod, itertools.islice(_with_volumes(core, pod), FELLOWS), known)
-    if found is None:
+    reach = fellow_volumes.reached(pod, itertools.islice(_with_volumes(core, pod), FELLOWS), known)
+    if reach is None:
         return workload
     core.registry.look_at(gang, now + min(left_s + patience.LOOK_S, decisions.RENEW_S))
-    nodes, fellow = found
+    nodes, fellow = reach
     why = (
         f"{VOLUME_OF}{fellow}, which has to run beside it "
         f"(this holds until the pod is {patience.NODE_S / 60:g} minutes old)"

@@ -1,0 +1,1 @@
+"""Tests of what narrows the nodes of a pod."""
