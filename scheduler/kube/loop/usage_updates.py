@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 
 from scheduler.gang import events
 from scheduler.kube.cluster import foreign_devices, foreign_usage, shared_claims, world
-from scheduler.kube.cluster.node_choice import attached_volumes, coming_daemons
+from scheduler.kube.cluster.node_choice import coming_daemons
+from scheduler.kube.cluster.storage import attached_volumes
 from scheduler.kube.loop import decisions, verifiers
 from scheduler.kube.objects import pods
 from scheduler.kube.writer import devices_free

@@ -10,18 +10,15 @@ from typing import Any
 from scheduler.kube.cluster import fleet, foreign_usage, gang_index, ownership, served_pools, shared_claims, world
 from scheduler.kube.cluster.node_choice import (
     allocated_claims,
-    attached_volumes,
     declared_features,
     job_rules,
     label_rules,
-    local_disks,
     loose_pods,
     member_affinity,
     pod_affinity,
-    shared_volumes,
     spread_counts,
-    volume_nodes,
 )
+from scheduler.kube.cluster.storage import attached_volumes, local_disks, shared_volumes, volume_nodes
 from scheduler.kube.device_requests import device_catalog, needs, pod_requests
 from scheduler.kube.gangs import (
     assigned_domains,

@@ -1,1 +1,1 @@
-"""What volumes and other pods leave of the nodes for a pod."""
+"""What other pods, claims and features of nodes leave of the nodes for a pod."""

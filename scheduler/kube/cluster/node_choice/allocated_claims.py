@@ -12,7 +12,7 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from scheduler.kube.cluster import fleet, ownership, shared_claims, world
-from scheduler.kube.cluster.node_choice import shared_volumes
+from scheduler.kube.cluster.storage import shared_volumes
 from scheduler.kube.device_requests import claim_drivers, device_catalog
 from scheduler.kube.gangs import observed_gangs, roles
 from scheduler.kube.objects import claims, pods, volumes

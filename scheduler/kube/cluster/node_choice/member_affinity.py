@@ -8,7 +8,8 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler.kube.cluster import fleet, world
-from scheduler.kube.cluster.node_choice import pod_affinity, shared_volumes
+from scheduler.kube.cluster.node_choice import pod_affinity
+from scheduler.kube.cluster.storage import shared_volumes
 from scheduler.kube.gangs import assigned_domains, marks, observed_gangs
 from scheduler.kube.gangs.owners import leader_worker_sets
 from scheduler.kube.gangs.roles import RUNS

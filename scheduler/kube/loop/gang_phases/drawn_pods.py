@@ -10,7 +10,8 @@ from dataclasses import dataclass, replace
 from scheduler.apiserver import timestamps
 from scheduler.gang import effects, events
 from scheduler.kube.cluster import world
-from scheduler.kube.cluster.node_choice import allocated_claims, fellow_volumes, pod_affinity
+from scheduler.kube.cluster.node_choice import allocated_claims, pod_affinity
+from scheduler.kube.cluster.storage import fellow_volumes
 from scheduler.kube.gangs import assigned_domains, identities, observed_gangs
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import pods

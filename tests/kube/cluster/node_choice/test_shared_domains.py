@@ -1,7 +1,7 @@
 """Roles that need one domain, for a volume or by their affinity, ask nothing of the other roles."""
 
 from scheduler.gang import events
-from scheduler.kube.cluster.node_choice import shared_volumes
+from scheduler.kube.cluster.storage import shared_volumes
 from scheduler.model import gangs, requests
 from tests.gang.test_machine_live import core
 

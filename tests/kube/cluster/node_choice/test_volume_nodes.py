@@ -8,7 +8,7 @@ import pytest
 
 from scheduler.apiserver import client, paths, watch
 from scheduler.kube.cluster import world
-from scheduler.kube.cluster.node_choice import attached_volumes, volume_nodes
+from scheduler.kube.cluster.storage import attached_volumes, volume_nodes
 from scheduler.kube.gangs import outlines
 from scheduler.kube.objects import pods, volumes
 from tests.kube import live

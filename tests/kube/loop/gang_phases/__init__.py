@@ -1,1 +1,1 @@
-"""Tests of what narrows the nodes of a pod."""
+"""Tests of what the loop does in the phases of a gang."""

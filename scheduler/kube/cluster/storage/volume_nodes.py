@@ -12,13 +12,7 @@ from dataclasses import replace
 from typing import cast
 
 from scheduler.kube.cluster import world
-from scheduler.kube.cluster.node_choice import (
-    attached_volumes,
-    free_storage,
-    local_disks,
-    missing_drivers,
-    shared_volumes,
-)
+from scheduler.kube.cluster.storage import attached_volumes, free_storage, local_disks, missing_drivers, shared_volumes
 from scheduler.kube.gangs import outlines
 from scheduler.kube.objects import pod_resources, pods, volumes
 from scheduler.model import levels, node_admission

@@ -8,7 +8,7 @@ the limit would hold their devices and never start.
 from collections.abc import Iterator
 
 from scheduler.kube.cluster import world
-from scheduler.kube.cluster.node_choice import attached_volumes
+from scheduler.kube.cluster.storage import attached_volumes
 from scheduler.kube.objects import pods
 from scheduler.model import node_admission
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler.kube.cluster import world
-from scheduler.kube.cluster.node_choice import free_storage
+from scheduler.kube.cluster.storage import free_storage
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.objects import pods, volumes
 from scheduler.model import fabrics, gangs, levels, node_admission

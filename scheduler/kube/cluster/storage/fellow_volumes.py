@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from scheduler.kube.cluster import world
-from scheduler.kube.cluster.node_choice import volume_nodes
+from scheduler.kube.cluster.storage import volume_nodes
 from scheduler.kube.objects import node_selection, pods, volumes
 from scheduler.model import levels, node_admission
 

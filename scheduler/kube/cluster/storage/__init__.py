@@ -1,0 +1,1 @@
+"""What volumes leave of the nodes for a pod."""
