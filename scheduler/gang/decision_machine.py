@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.gang import effects, events, holdings, machine_state, replacements, room_search, serving
 from scheduler.gang.node_choice import (
+    even_successors,
     faster_places,
     followed_gangs,
     growing_gangs,
@@ -521,7 +522,8 @@ class Machine(machine_state.MachineState):
     ) -> placements.Placement | None:
         """Find devices that no pod has any more, for pods whose predecessors are still ending.
 
-        None where the gang would lie farther apart or be slower: then it waits for its old devices, unless they are overdue.
+        None where the gang would lie farther apart, or be faster with its old devices: then it waits for these, unless
+        they are overdue.
         """
         busy = [before.grants[rank] for rank in event.ending if rank < len(before.grants)]
         room = self.open_to(event.gang).copy() if busy else self.snapshot
@@ -531,9 +533,10 @@ class Machine(machine_state.MachineState):
         levels = self.scoring.topology.tree.levels
         if isinstance(answer, reasons.Rejection):
             return None
-        slower = len(answer.grants) == len(before.grants) and answer.bandwidth_mb_s < before.bandwidth_mb_s
-        wider = levels.index(answer.level) < levels.index(before.level)
-        near = event.overdue or not (wider or (slower and self.config.edition > 18))
+        near = event.overdue or levels.index(answer.level) >= levels.index(before.level)
+        if near and not event.overdue and answer.bandwidth_mb_s < before.bandwidth_mb_s and self.config.edition > 18:
+            later = self._fill(event.gang, kept, replacements.choices(before, kept))
+            near = isinstance(later, reasons.Rejection) or later.bandwidth_mb_s <= answer.bandwidth_mb_s
         return replace(answer, gang=event.gang) if near else None
 
     def _make_room(self, event: events.GangChanged, kept: Mapping[int, snapshots.Grant], now: float) -> bool:
@@ -634,7 +637,16 @@ class Machine(machine_state.MachineState):
             asked = answer
         if not kept:
             return label_values.place(self.search.on(room), asked)
-        return replacements.fill(room, asked, kept, self.scoring, self.tiers, chosen)
+
+        def fill(
+            free: snapshots.Snapshot, gang: gangs.Gang, staying: replacements.Kept, picks: Mapping[int, int]
+        ) -> placements.Placement | reasons.Rejection:
+            return replacements.fill(free, gang, staying, self.scoring, self.tiers, picks)
+
+        first = fill(room, asked, kept, chosen)
+        if isinstance(first, reasons.Rejection) or not asked.balances or self.config.edition <= 18:
+            return first
+        return even_successors.evened(fill, room, asked, kept, first, list(self.held))
 
     def _exchange(
         self,

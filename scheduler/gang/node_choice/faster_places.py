@@ -7,7 +7,7 @@ and a new leader never knew them.
 
 import heapq
 import itertools
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
@@ -25,21 +25,27 @@ Nodes = Mapping[int, int]
 DEALS = 4
 """Ways to deal the pods out that are compared with the answer; each reads the whole gang."""
 
+MISSING = 32
+"""More missing pods than these are whole nodes, which the search fills well. Binding 500 to nodes would take a second."""
+
 
 def trials(
     search: searches.Search, gang: gangs.Gang, kept: Kept, answer: placements.Placement
 ) -> Iterator[tuple[snapshots.Snapshot, gangs.Gang]]:
     """Yield a room and a gang that leave the search no choice but one that may beat its answer, the fastest first.
 
-    They use no node that the answer does not use. There are none where followers or another program decide on the places.
+    No role gets a node that it does not have in the answer. The pods of a gang with balances keep their nodes. There are
+    no trials where followers or another program decide on the places.
     """
-    if not answer.bandwidth_mb_s or any(role.places or role.followers for role in gang.roles):
+    decided = any(role.places or role.followers for role in gang.roles)
+    if decided or not answer.bandwidth_mb_s or len(answer.grants) - len(kept) > MISSING:
         return
     room, faster = search.snapshot, []
     packed = {rank: grant.node for rank, grant in enumerate(answer.grants) if rank not in kept}
-    dealt = itertools.takewhile(bool, (_even(search, gang, kept, answer, turn) for turn in range(DEALS)))
+    turns = range(0 if gang.balances else DEALS)
+    dealt = itertools.takewhile(bool, (_even(search, gang, kept, answer, turn) for turn in turns))
     for nodes in (packed, *(other for other in dealt if other != packed)):
-        masks = _masks(room, kept, answer, nodes)
+        masks = _masks(search, gang, kept, answer, nodes)
         grants = [snapshots.Grant(node, mask, snapshots.FULL) for node, mask in masks.items()]
         speed = role_choice.predict(room.topology, grants, search.score, search.tiers) if grants else 0
         if speed > answer.bandwidth_mb_s:
@@ -53,11 +59,13 @@ def _even(search: searches.Search, gang: gangs.Gang, kept: Kept, answer: placeme
 
     The first one passes `skip` nodes over: on some, four GPUs are faster than two or six.
     """
-    room, rows = search.snapshot, sorted({grant.node for grant in answer.grants if grant.mask})
+    room, rows = search.snapshot, defaultdict[str, set[int]](set)
+    for (_, role, _), grant in zip(gang.ranks(), answer.grants, strict=True):
+        rows[role.name].add(grant.node)
     gpus: Counter[int] = Counter()
     for grant in kept.values():
         gpus[grant.node] += grant.mask.bit_count()
-    free = {row: int(room.free_mask[row]).bit_count() for row in rows}
+    free = {row: int(room.free_mask[row]).bit_count() for own in rows.values() for row in own}
     nodes, fitting = {}, {}
     for rank, role, _ in gang.ranks():
         if rank in kept:
@@ -67,7 +75,7 @@ def _even(search: searches.Search, gang: gangs.Gang, kept: Kept, answer: placeme
             continue
         if role.name not in fitting:
             fitting[role.name] = node_capacity.pods_at_most(room, role.request, search.score.demand).copy()
-        able = [row for row in rows if fitting[role.name][row] > 0 and free[row] >= size]
+        able = [row for row in sorted(rows[role.name]) if fitting[role.name][row] > 0 and free[row] >= size]
         if len(able) <= skip:
             return {}
         row = nodes[rank] = heapq.nsmallest(skip + 1, able, key=gpus.__getitem__)[-1]
@@ -78,18 +86,24 @@ def _even(search: searches.Search, gang: gangs.Gang, kept: Kept, answer: placeme
     return nodes
 
 
-def _masks(room: snapshots.Snapshot, kept: Kept, answer: placements.Placement, nodes: Nodes) -> dict[int, int]:
+def _masks(
+    search: searches.Search, gang: gangs.Gang, kept: Kept, answer: placements.Placement, nodes: Nodes
+) -> dict[int, int]:
     """Return the GPUs of the whole gang on each node, with the best ones for the missing pods."""
     masks: Counter[int] = Counter()
     more: Counter[int] = Counter()
     for grant in kept.values():
         masks[grant.node] |= grant.mask
-    for rank, node in nodes.items():
-        more[node] += answer.grants[rank].mask.bit_count()
+    room = search.snapshot
+    free = {node: int(room.free_mask[node]) for node in nodes.values()}
+    for rank, role, _ in gang.ranks():
+        if rank in nodes and (size := answer.grants[rank].mask.bit_count()):
+            more[nodes[rank]] += size
+            free[nodes[rank]] &= int(search.score.demand(role.request).eligible[nodes[rank]])
     several = len(+masks + more) > 1
     for node, count in more.items():
         shape = room.topology.shapes[room.topology.shape[node]]
-        masks[node] = _best(shape, masks[node], int(room.free_mask[node]), count, several)
+        masks[node] = _best(shape, masks[node], free[node], count, several)
     return masks
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from scheduler.kube.cluster import world
 from scheduler.kube.cluster.storage import volume_nodes
-from scheduler.kube.objects import node_selection, pods, volumes
+from scheduler.kube.objects import node_selection, nodes, pods, volumes
 from scheduler.model import levels, node_admission
 
 
@@ -38,9 +38,9 @@ class _Nodes:
             fit.update(name for name in near if node_selection.selects((term,), name, self.labels[name]))
         return fit
 
-    def beside(self, nodes: Iterable[str], keys: list[str]) -> set[str]:
+    def beside(self, names: Iterable[str], keys: list[str]) -> set[str]:
         """Return the nodes that share the values of all of some labels with one of some nodes."""
-        domains = {tuple(self.labels[name].get(key) for key in keys) for name in nodes}
+        domains = {tuple(self.labels[name].get(key) for key in keys) for name in names}
         whole = (map(self.having, keys, domain) for domain in domains if None not in domain)
         return set().union(*(set.intersection(*each) for each in whole))
 
@@ -54,24 +54,29 @@ def reached(pod: pods.Pod, fellows: Iterable[pods.Pod], known: world.World) -> t
     """Return the nodes of a pod to which the most fellows can follow, and one of these; None where any node will do.
 
     There are no such nodes if the most have their volumes where no node is now. A fellow does not count if it would wait in
-    vain: for its own selector, for that of the pod, or for the one node of its volume.
+    vain: for a selector, a claim, or the one node of its volume. For a pod with a bound volume, a fellow counts only if it
+    has some of the pod's nodes and no others: so no two pods wait for each other.
     """
     tied: dict[tuple[volumes.Terms, volumes.Terms, tuple[str, ...]], list[str]] = defaultdict(list)
     for other in fellows:
-        if places := volume_nodes.bound(other, known):
+        if (places := volume_nodes.bound(other, known)) and _can_mount(other, places, known):
             keys = tuple(term.topology for term in other.affinity if not term.apart)
             tied[places, _usable(other, places), keys].append(other.name)
     if not tied:
         return None
-    nodes = known.once(_Nodes, lambda: _present(known))
-    own = _usable(pod, volume_nodes.bound(pod, known))
-    able, served, ways = nodes.selected(own), Counter[str](), []
+    present = _present(known)
+    fixed = volume_nodes.bound(pod, known)
+    own = _usable(pod, fixed)
+    able, served, ways = present.selected(own), Counter[str](), []
     awaited: list[str] = []
     for (places, usable, keys), names in tied.items():
-        if around := nodes.beside(nodes.selected(usable), list(keys)) & able:
+        theirs = present.selected(usable)
+        if fixed and not (theirs and theirs < able):
+            continue
+        if around := present.beside(theirs, list(keys)) & able:
             served.update(dict.fromkeys(around, len(names)))
             ways.append((around, min(names)))
-        elif len(names) > len(awaited) and not nodes.selected(places) and _may_come(usable, own):
+        elif len(names) > len(awaited) and not present.selected(places) and _may_come(usable, own):
             awaited = names
     most = max(served.values(), default=0)
     if len(awaited) > most:
@@ -82,21 +87,35 @@ def reached(pod: pods.Pod, fellows: Iterable[pods.Pod], known: world.World) -> t
 
 
 def _present(known: world.World) -> _Nodes:
-    nodes = known.store["nodes"].items()
-    return _Nodes({name: dict(node.labels) for (_, name), node in nodes if not known.live.is_absent(name)})
+    there = ((name, node) for (_, name), node in known.store["nodes"].items() if not known.live.is_absent(name))
+    return known.once(_Nodes, lambda: _Nodes({name: dict(node.labels) for name, node in there}))
+
+
+def _can_mount(pod: pods.Pod, places: volumes.Terms, known: world.World) -> bool:
+    """Return whether the claims of a pod are in order, and it tolerates a node if its volumes name theirs."""
+    claims = (known.store["volumeclaims"].get((pod.namespace, volume.claim)) for volume in pod.volumes)
+    if any(claim is not None and (claim.deleting or (claim.volume and not claim.bound)) for claim in claims):
+        return False
+    if not all(map(_names_node, places)):
+        return True
+    named = _present(known).selected(places)
+    return any(pod.nodes.tolerates(nodes.barring(known.store["nodes"]["", name])) for name in named)
+
+
+def _names_node(term: Iterable[node_admission.Requirement]) -> bool:
+    return any(each.field or each.key == levels.HOSTNAME for each in term)
 
 
 def _usable(pod: pods.Pod, places: volumes.Terms) -> volumes.Terms:
     """Return what a pod and its volumes ask of nodes; () for nothing."""
-    nodes = volumes.joined(pod.nodes, [places])
-    terms = tuple((*nodes.selector, *term) for term in nodes.terms or ((),))
+    both = volumes.joined(pod.nodes, [places])
+    terms = tuple((*both.selector, *term) for term in both.terms or ((),))
     return terms if any(terms) else ()
 
 
 def _may_come(usable: volumes.Terms, own: volumes.Terms) -> bool:
     """Return whether a new node could suit both a fellow and the first pod."""
     return any(
-        not any(each.field or each.key == levels.HOSTNAME for each in term)
-        and not volume_nodes.exclude(term, (*term, *other))
+        not _names_node(term) and not volume_nodes.exclude(term, (*term, *other))
         for term, other in itertools.product(usable, own or ((),))
     )

@@ -134,7 +134,9 @@ def beside_volumes(
     left_s = timestamps.seconds(pod.created) + patience.NODE_S - time.time()
     if left_s <= 0 or not pod_affinity.beside(pod, pod, known):
         return workload
-    reach = fellow_volumes.reached(pod, itertools.islice(_with_volumes(core, pod), FELLOWS), known)
+    fellows = itertools.islice(_with_volumes(core, pod), FELLOWS)
+    with known.unchanged():
+        reach = fellow_volumes.reached(pod, (each for each in fellows if not pod_affinity.is_drawn(each, known)), known)
     if reach is None:
         return workload
     core.registry.look_at(gang, now + min(left_s + patience.LOOK_S, decisions.RENEW_S))
@@ -155,16 +157,13 @@ def is_beside_volumes(workload: observed_gangs.ObservedGang) -> bool:
 def _with_volumes(core: decisions.Decisions, pod: pods.Pod) -> Iterator[pods.Pod]:
     """Yield the pods with volumes that would have to follow a pod: those that wait, and those that StatefulSets will make."""
     known = core.known
-
-    def coming() -> list[pods.Pod]:
-        waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.drawn and other.volumes)
-        last = (gang.last_pod for gang in core.registry.gangs.values() if gang.lone)
-        return [
-            *(other for other in waiting if not other.deleting and set(other.gates) <= {names.GATE}),
-            *(other for other in last if other and other.drawn and other.volumes and _is_remade(other, known)),
-        ]
-
-    others = itertools.chain(known.once(_with_volumes, coming), _unmade(pod, known) if pod.volumes else ())
+    waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.drawn and other.volumes)
+    last = (gang.last_pod for gang in core.registry.gangs.values() if gang.lone)
+    others = itertools.chain(
+        (other for other in waiting if not other.deleting and set(other.gates) <= {names.GATE}),
+        (other for other in last if other and other.drawn and other.volumes and _is_remade(other, known)),
+        _unmade(pod, known) if pod.volumes else (),
+    )
     return (other for other in others if other.key != pod.key and pod_affinity.beside(other, pod, known))
 
 

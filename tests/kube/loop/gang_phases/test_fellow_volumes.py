@@ -74,11 +74,19 @@ def test_the_first_pod_waits_where_all_can_follow(tmp_path: Path, monkeypatch: p
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
-@pytest.mark.parametrize("case", ["its selector", "its gate", "own selector"])
+@pytest.mark.parametrize("case", ["its selector", "its gate", "own selector", "claim is lost", "taint", "is drawn"])
 def test_a_fellow_that_cannot_come_does_not_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, case: str) -> None:
     async def play(town: towns.Town) -> None:
         other, home = await zones(town, "bc", busy=1)
-        fellow = near("disk", **await disk(town, "d", "d" if case == "own selector" else "c"))
+        place = {"own selector": "d", "taint": home}.get(case, "c")
+        fellow = near("disk", **await disk(town, "d", place, key=levels.HOSTNAME if place == home else ZONE))
+        if case == "claim is lost":
+            town.patch("persistentvolumeclaims", "d", {"status": {"phase": "Lost"}}, "status")
+        if case == "taint":
+            town.taint(home, {"key": "retired", "effect": "NoSchedule"}, True)
+        if case == "is drawn":
+            [term] = fellow["spec"]["affinity"]["podAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+            term["labelSelector"] = {"matchExpressions": [{"key": "gang", "operator": "In", "values": ["near", home]}]}
         if case == "its selector":
             fellow["spec"]["nodeSelector"] = {"pool": "retired"}
         if case == "its gate":
@@ -106,14 +114,17 @@ def test_the_first_pod_evicts_nobody_for_a_fellow(tmp_path: Path, monkeypatch: p
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
 
-def test_autoscalers_see_only_the_pod_that_knows_the_zone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("both", [False, True])
+def test_autoscalers_see_only_the_pods_that_know_the_zone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, both: bool
+) -> None:
     async def play(town: towns.Town) -> None:
         await zones(town, "bb")
         town.create("pods", near("disk", **await disk(town, "d", "c")))
         await asyncio.sleep(5)
-        town.create("pods", near("first"))
+        town.create("pods", near("first", **await disk(town, "own", "c") if both else {}))
         await asyncio.sleep(90)
         reasons = {pod["metadata"]["name"]: pod["status"]["conditions"][0]["reason"] for pod in town.pods("near")}
-        assert reasons == {"disk": "Unschedulable", "first": "SchedulingGated"}
+        assert reasons == {"disk": "Unschedulable", "first": "Unschedulable" if both else "SchedulingGated"}
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")

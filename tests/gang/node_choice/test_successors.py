@@ -1,0 +1,81 @@
+"""Missing pods go where their whole gang is fastest, within all that it asks for."""
+
+import itertools
+
+import pytest
+
+from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.model import gangs, node_admission, requests
+from scheduler.model.machine_models import catalog
+from scheduler.snapshot import snapshots
+from tests.placement import fleets
+
+TWO = requests.PodRequest(gpus=2)
+
+
+def machine(**kinds: str) -> decision_machine.Machine:
+    """Return a machine with nodes of some kinds; the name of a node begins with that of its rack."""
+    built = {name: catalog.build(kind, name) for name, kind in kinds.items()}
+    fleet = fleets.fleet({name: ("b0", name[:2]) for name in built}, built)
+    return decision_machine.Machine(fleets.compiled(fleet), queue_config.QueueConfig())
+
+
+def adopt(core: decision_machine.Machine, gang: gangs.Gang, *places: tuple[int, int]) -> None:
+    grants = tuple(snapshots.Grant(node, mask, snapshots.FULL) for node, mask in places)
+    core.handle(events.Adopted(gang, grants), 0)
+    assert core.held[gang.name].placement.grants == grants
+
+
+def occupy(core: decision_machine.Machine, node: str, mask: int) -> None:
+    core.handle(events.Occupied(f"on {node}", node, snapshots.Grant(0, mask, snapshots.FULL)), 0)
+
+
+def nodes(core: decision_machine.Machine) -> list[int]:
+    return [grant.node for grant in core.held["g"].placement.grants]
+
+
+def test_a_successor_stays_in_the_preferred_rack_of_its_role() -> None:
+    core, near = machine(r0n0="hgx-h100", r1n0="hgx-h100"), gangs.TopologyConstraint(preferred="rack")
+    gang = gangs.Gang("g", (gangs.Role("a", 3, TWO, near), gangs.Role("b", 1, TWO, near)))
+    adopt(core, gang, (0, 0b11), (0, 0b1100), (0, 0b110000), (1, 0b11))
+    core.handle(events.GangChanged(gang, (0, 1, -1, 3)), 1)
+    assert nodes(core) == [0, 0, 0, 1]
+
+
+@pytest.mark.parametrize("busy", [0, 0b1111_0000, 0b1111_1000])
+@pytest.mark.parametrize("lost", [1, 2, 3])
+def test_successors_keep_a_spread_that_counts_pods_of_others(busy: int, lost: int) -> None:
+    """Two such pods are on the first node. It has the fewest GPUs of the gang, and if it is busy the fewest free ones."""
+    core = machine(r0n0="hgx-h100", r0n1="hgx-h100")
+    rule = gangs.Balance("node", "app", skew=1, there=(("r0n0", 2),))
+    gang = gangs.Gang("g", (gangs.Role("w", 6, requests.PodRequest(gpus=1)),), balances=(rule,))
+    if busy:
+        occupy(core, "r0n0", busy)
+    adopt(core, gang, (0, 1), (0, 2), (1, 1), (1, 2), (1, 4), (1, 8))
+    core.handle(events.GangChanged(gang, (*range(6 - lost), *[-1] * lost)), 1)
+    assert nodes(core) == [0, 0, 1, 1, 1, 1]
+
+
+def test_a_slower_place_beside_ending_pods_is_taken_where_theirs_are_no_better() -> None:
+    core = machine(r0n0="hgx-h100", r0n1="dgx-1v")
+    gang = gangs.Gang("g", (gangs.Role("w", 4, TWO, segment=gangs.Segment(2, "node")),))
+    occupy(core, "r0n1", 0b11)
+    adopt(core, gang, (0, 0b11), (0, 0b1100), (1, 0b110000), (1, 0b11000000))
+    done = core.handle(events.GangChanged(gang, (-1, -1, 2, -1), (0, 1, 3)), 1)
+    assert [type(effect) for effect in done] == [effects.Refill]
+
+
+@pytest.mark.parametrize("shut", list(itertools.combinations(range(2, 8), 2)))
+def test_gpus_that_are_closed_count_as_those_that_are_taken(shut: tuple[int, ...]) -> None:
+    speeds, mask = [], sum(1 << gpu for gpu in shut)
+    lost = sum([1 << gpu for gpu in range(2, 8) if gpu not in shut][:2])
+    for closed in ((node_admission.gpus_of("r0n0", [f"gpu-{gpu}" for gpu in shut]),), ()):
+        core, pod = machine(r0n0="dgx-1v"), requests.PodRequest(gpus=2, nodes=node_admission.Admission(closed=closed))
+        gang = gangs.Gang("g", (gangs.Role("w", 2, pod),))
+        if not closed:
+            occupy(core, "r0n0", mask)
+        adopt(core, gang, (0, 0b11), (0, lost))
+        core.handle(events.GangChanged(gang, (0, -1)), 1)
+        assert not core.held["g"].placement.grants[1].mask & mask
+        speeds.append(core.held["g"].placement.bandwidth_mb_s)
+    assert speeds[0] == speeds[1]
