@@ -18,6 +18,7 @@ from scheduler.gang.node_choice import (
     followed_gangs,
     growing_gangs,
     label_values,
+    separate_roles,
     short_gangs,
     wished_nodes,
 )
@@ -579,6 +580,8 @@ class Machine(machine_state.MachineState):
         bulk.release_all(room, tuple(kept.values()))
         if self.config.edition > 5:
             asked = followed_gangs.beside_leaders(asked, self.scoring.topology)
+        if (asked.balances or asked.roles_apart) and self.config.edition > 18:
+            return isinstance(separate_roles.place(self.search.on(room), asked, self.held), placements.Placement)
         if asked.label_rules:
             return isinstance(label_values.place(self.search.on(room), asked), placements.Placement)
         return engine.fits(room, asked, self.scoring, self.tiers)
@@ -635,6 +638,8 @@ class Machine(machine_state.MachineState):
             if isinstance(answer, reasons.Rejection):
                 return answer
             asked = answer
+        if not kept and self.config.edition > 18:
+            return separate_roles.place(self.search.on(room), asked, self.held)
         if not kept:
             return label_values.place(self.search.on(room), asked)
 

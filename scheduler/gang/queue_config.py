@@ -111,7 +111,8 @@ class QueueConfig:
         - up to 17: no wish counts among nodes that ask pods to go elsewhere, nor for nodes that are too few for a gang.
           A gang crowds in the last domains without its like. Roles do not change places to keep a rule over a label.
         - up to 18: missing pods are packed, also where their gang would be faster with other nodes or GPUs.
-          Their topology spread does not count the pods of the gang together with those of others.
+          Their topology spread does not count the pods of the gang together with those of others. A gang that lost
+          all pods, or moves for a lost one, is placed without its spread and with roles together that have to be apart.
     """
 
     mode: Mode = "skip"

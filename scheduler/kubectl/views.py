@@ -40,7 +40,7 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
             "tenant": f"{gang['tenant']}, priority {gang['priority']}",
             "replica of": gang.get("pool", ""),
             "asks": "; ".join(_role(each) for each in answer["roles"]),
-            "domain": f"{gang['level']} {gang['domain']}".strip(),
+            "domain": " ".join(dict.fromkeys((gang["level"], gang["domain"]))).strip(),
             "bandwidth": f"{gang['bandwidthMbS'] / 1000:.0f} GB/s predicted" if gang["bandwidthMbS"] else "",
             "decision": str(answer["decision"] or ""),
             "decision id": answer["decisionId"],

@@ -75,7 +75,7 @@ def explain(
 
 def _domains(decision: placements.Placement) -> tuple[placements.Candidate, ...]:
     """Return the domains that were compared for a gang."""
-    return placements.Candidate(decision.domain, decision.level, decision.terms), *decision.runners_up
+    return placements.Candidate(decision.domain, decision.level, decision.terms), *decision.rivals
 
 
 def _nodes(snapshot: snapshots.Snapshot, gang: gangs.Gang, score: scorings.Scoring) -> Iterator[placements.Candidate]:

@@ -64,6 +64,11 @@ class Placement:
             yield rank, role, grant
 
     @property
+    def rivals(self) -> tuple[Candidate, ...]:
+        """Return the `runners_up` if they could hold the gang: of several roles they were compared for one alone."""
+        return self.runners_up if len(self.gang.roles) == 1 else ()
+
+    @property
     def where(self) -> str:
         """Return what a sentence calls the tightest domain."""
         return called(self.level, self.domain)

@@ -149,7 +149,8 @@ def barred(pod: pods.Pod, known: world.World) -> str:
         if elsewhere:
             return (
                 f"spec.schedulerName: {pod.scheduler} places pods itself, and gets none of Muster's devices, which have the "
-                f"taint {TAINT}; take schedulerName away, or ask for devices of another class"
+                f"taint {TAINT}; write schedulerName: default-scheduler, since an operator may fill in an empty one, "
+                "or ask for devices of another class"
             )
         return (
             f"claim {claim}, request {request.name}: adminAccess has no effect without a toleration of the taint "

@@ -18,7 +18,7 @@ from scheduler.kube.device_requests import needs
 from scheduler.kube.explainer import answer_types, expected_starts, kept_nodes
 from scheduler.kube.gangs import observed_gangs, outlines, plans
 from scheduler.kube.loop import control_loop
-from scheduler.kube.objects import pods
+from scheduler.kube.objects import node_selection, nodes, pods
 from scheduler.kube.reports import gang_statuses
 from scheduler.kube.tracking import history, messages, tracked_gangs
 from scheduler.model import gangs, reasons
@@ -37,6 +37,8 @@ STATES = (*(state.value for state in tracked_gangs.State), INCOMPLETE)
 
 EXAMPLES = 3
 """Nodes named for each reason of the extender, and best nodes named."""
+
+RULED_OUT = "kube-scheduler: the pod does not select the node, or does not tolerate its taints"
 
 
 class NoSuchObject(LookupError):
@@ -149,8 +151,8 @@ class Explain:
         member = self._member(gang, pod)
         asks, problem = self._asks(pod)
         verdict = self._verdict(pod, member) if asks else NodeVerdicts((), {})
-        nodes = len(verdict.feasible) + len(verdict.refused)
-        open_to = f"the extender lets it go to {len(verdict.feasible)} of {reasons.counted(nodes, 'node')}"
+        asked = len(verdict.feasible) + len(verdict.refused)
+        open_to = f"the extender lets it go to {len(verdict.feasible)} of {reasons.counted(asked, 'node')}"
         return answer_types.Pod(
             by=self.by(),
             namespace=namespace,
@@ -162,7 +164,7 @@ class Explain:
             member=member,
             asks=asks,
             text=self._watches(pod) or _pod_text(pod, gang, member, (asks, problem)) or open_to,
-            nodes=nodes,
+            nodes=asked,
             feasible=len(verdict.feasible),
             best=list(verdict.feasible[:EXAMPLES]),
             refused=list(_by_reason(verdict.refused)),
@@ -344,8 +346,20 @@ class Explain:
         return next((member for member in placed if member.pod == pod.name), None)
 
     def _verdict(self, pod: pods.Pod, member: answer_types.Member | None) -> NodeVerdicts:
-        """Ask the extender, unless the pod's node is decided."""
-        return NodeVerdicts((), {}) if pod.node or (member and member.node) else self.verdict(pod)
+        """Ask the extender, unless the pod's node is decided. kube-scheduler shows it no node that the pod rules out."""
+        if pod.node or (member and member.node):
+            return NodeVerdicts((), {})
+        verdict, there = self.verdict(pod), self._known.store["nodes"]
+        out = {name for name in verdict.feasible if ("", name) in there and _rules_out(pod, name, there["", name])}
+        feasible = [name for name in verdict.feasible if name not in out]
+        return NodeVerdicts(feasible, {**verdict.refused, **dict.fromkeys(sorted(out), RULED_OUT)})
+
+
+def _rules_out(pod: pods.Pod, name: str, node: nodes.Node) -> bool:
+    """Return whether a pod does not select a node, or does not tolerate its taints."""
+    terms = tuple((*pod.nodes.selector, *term) for term in pod.nodes.terms or ((),))
+    selected = not any(terms) or node_selection.selects(terms, name, dict(node.labels))
+    return not (selected and pod.nodes.tolerates(nodes.barring(node)))
 
 
 def recognised(workload: observed_gangs.ObservedGang, loop: control_loop.ControlLoop) -> tracked_gangs.TrackedGang:
@@ -445,7 +459,7 @@ def _compared(gang: tracked_gangs.TrackedGang) -> list[answer_types.Candidate]:
     if placement is None:
         return []
     chosen = placements.Candidate(placement.domain, placement.level, placement.terms)
-    return [candidate(each) for each in (chosen, *placement.runners_up)]
+    return [candidate(each) for each in (chosen, *placement.rivals)]
 
 
 def _named(
@@ -491,8 +505,8 @@ def _by_reason(refused: Mapping[str, str]) -> Iterator[answer_types.NodesByReaso
     nodes_by_reason: dict[str, list[str]] = {}
     for node, reason in refused.items():
         nodes_by_reason.setdefault(reason, []).append(node)
-    for reason, nodes in sorted(nodes_by_reason.items(), key=lambda item: (-len(item[1]), item[0])):
-        yield answer_types.NodesByReason(reason=reason, nodes=len(nodes), examples=nodes[:EXAMPLES])
+    for reason, named in sorted(nodes_by_reason.items(), key=lambda item: (-len(item[1]), item[0])):
+        yield answer_types.NodesByReason(reason=reason, nodes=len(named), examples=named[:EXAMPLES])
 
 
 def _pod_text(

@@ -125,7 +125,7 @@ def _compared(placement: placements.Placement | None) -> list[answer_types.Candi
     if placement is None:
         return []
     chosen = placements.Candidate(placement.domain, placement.level, placement.terms)
-    return [explain_gangs.candidate(each) for each in (chosen, *placement.runners_up)]
+    return [explain_gangs.candidate(each) for each in (chosen, *placement.rivals)]
 
 
 def _entries(step: gang_records.Step) -> Iterator[answer_types.Told]:

@@ -74,7 +74,7 @@ def build(
         level=placement.level,
         bandwidth_mb_s=placement.bandwidth_mb_s,
         terms=placement.terms,
-        runners_up=tuple(f"{other.domain} ({other.level}): {_terms(other.terms)}" for other in placement.runners_up),
+        runners_up=tuple(f"{other.domain} ({other.level}): {_terms(other.terms)}" for other in placement.rivals),
         because=gang.because,
     )
 

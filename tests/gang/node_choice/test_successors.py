@@ -79,3 +79,40 @@ def test_gpus_that_are_closed_count_as_those_that_are_taken(shut: tuple[int, ...
         assert not core.held["g"].placement.grants[1].mask & mask
         speeds.append(core.held["g"].placement.bandwidth_mb_s)
     assert speeds[0] == speeds[1]
+
+
+def test_a_gang_that_lost_all_pods_keeps_its_roles_apart() -> None:
+    core = machine(r0n0="hgx-h100", r0n1="hgx-h100")
+    roles = gangs.Role("a", 1, TWO), gangs.Role("b", 1, TWO)
+    gang = gangs.Gang("g", roles, roles_apart=(gangs.RolesApart("node", ("a", "b")),))
+    adopt(core, gang, (0, 0b11), (1, 0b11))
+    core.handle(events.GangChanged(gang, (-1, -1)), 1)
+    assert sorted(nodes(core)) == [0, 1]
+
+
+def test_a_gang_that_lost_all_pods_keeps_its_spread() -> None:
+    core = machine(r0n0="hgx-h100", r0n1="hgx-h100")
+    gang = gangs.Gang("g", (gangs.Role("w", 4, TWO),), balances=(gangs.Balance("node", "app", skew=1),))
+    adopt(core, gang, (0, 0b11), (0, 0b1100), (1, 0b11), (1, 0b1100))
+    core.handle(events.GangChanged(gang, (-1,) * 4), 1)
+    assert sorted(nodes(core)) == [0, 0, 1, 1]
+
+
+def test_a_gang_is_not_evicted_for_a_place_that_its_spread_forbids() -> None:
+    """The free rack has room for all four pods, but only on one node."""
+    core = machine(r0n0="hgx-h100", r0n1="hgx-h100", r1n0="hgx-h100")
+    rule, rack = gangs.Balance("node", "app", most=2), gangs.TopologyConstraint("rack")
+    gang = gangs.Gang("g", (gangs.Role("w", 4, TWO),), constraint=rack, balances=(rule,))
+    occupy(core, "r0n0", 0b1111_0000)
+    adopt(core, gang, (0, 0b11), (0, 0b1100), (1, 0b11), (1, 0b1100))
+    core.handle(events.NodeCordoned("r0n1"), 1)
+    done = core.handle(events.GangChanged(gang, (0, 1, 2, -1)), 2)
+    assert [type(effect) for effect in done] == [effects.Wait]
+
+
+def test_places_that_were_compared_for_one_role_are_no_rivals_of_the_gang() -> None:
+    for roles in ((gangs.Role("a", 2, TWO),), (gangs.Role("a", 2, TWO), gangs.Role("b", 1, TWO))):
+        core = machine(r0n0="hgx-h100", r0n1="hgx-h100", r1n0="dgx-1v")
+        core.handle(events.GangSubmitted(gangs.Gang("g", roles)), 0)
+        placement = core.held["g"].placement
+        assert placement.runners_up and bool(placement.rivals) is (len(roles) == 1)

@@ -29,6 +29,7 @@ def test_a_pod_of_another_gang_scheduler_hears_that_it_gets_no_device(scheduler:
     pod = replace(fleets.pod(devices="c"), scheduler=scheduler)
     said = ownership.barred(pod, known(marked=True))
     assert said.startswith("spec.schedulerName: volcano places pods itself, and gets none") is is_barred
+    assert ("write schedulerName: default-scheduler" in said) is is_barred
     assert bool(said) is is_barred
     tolerations = [{"key": names.OWNED, "operator": "Exists"}]
     assert not ownership.barred(pod, known(marked=False)) and not ownership.barred(

@@ -153,6 +153,20 @@ async def test_a_pod_is_told_by_its_gang_or_by_the_extender(home: live.Cluster, 
     assert explained["best"] and explained["best"][0] not in nodes.values()
 
 
+async def test_a_pod_is_not_sent_to_nodes_that_it_rules_out(home: live.Cluster, asker: questions.Asker) -> None:
+    pod = live.pod("picky", claim="gpus-2")
+    pod["spec"]["nodeSelector"] = {"pool": "none"}
+    await home.create(pod)
+
+    async def is_seen() -> bool:
+        return bool((await asker.ask("/explain/gangs"))["gangs"])
+
+    await home.until(is_seen)
+    explained = await asker.ask("/explain/pods/default/picky")
+    assert (explained["nodes"], explained["feasible"], explained["best"]) == (4, 0, [])
+    assert [each["reason"] for each in explained["refused"]] == [explain_gangs.RULED_OUT]
+
+
 async def test_topology_and_top_count_every_gpu_once(home: live.Cluster, asker: questions.Asker) -> None:
     await gang(home, "train", 2)
     nodes = await home.bound("train-0", "train-1")

@@ -522,6 +522,7 @@ def test_a_pod_group_that_gets_no_pods_without_volcano_is_told_so(lived: Play) -
             return sorted(event["involvedObject"]["name"] for event in events)
 
         await serve(town, VOLCANO)
+        town.patch("namespaces", "default", {"metadata": {"labels": {names.MANAGED: "true"}}})
         uid = town.create("configmaps", {"metadata": {"name": "job"}})["metadata"]["uid"]
         owner = {"apiVersion": "kubeflow.org/v1", "kind": "PyTorchJob", "name": "job", "uid": uid, "controller": True}
         town.create(STORAGE[VOLCANO], {"metadata": {"name": "hangs", "ownerReferences": [owner]}, "spec": {}})
@@ -536,6 +537,7 @@ def test_a_pod_group_that_gets_no_pods_without_volcano_is_told_so(lived: Play) -
         assert not told()
         await asyncio.sleep(20)
         assert told() == ["hangs", "job"]
+        assert any("schedulerName: default-scheduler" in event["message"] for event in town.of("events"))
         await town.restart()
         await asyncio.sleep(40)
         assert told() == ["hangs", "hangs", "job", "job"]
@@ -547,6 +549,10 @@ def test_a_pod_group_that_gets_no_pods_without_volcano_is_told_so(lived: Play) -
         await town.restart()
         await asyncio.sleep(40)
         assert "ended" not in told()
+        town.patch("namespaces", "default", {"metadata": {"labels": {names.MANAGED: None}}})
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "unmanaged"}, "spec": {}})
+        await asyncio.sleep(60)
+        assert "unmanaged" not in told()
 
     lived(play, 1)
 

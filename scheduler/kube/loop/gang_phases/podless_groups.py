@@ -20,7 +20,8 @@ WAITING = ("kubeflow.org/v1", "batch.volcano.sh/v1alpha1")
 WHY = (
     "has no pods; if its job has not ended and its operator waits for the phase Inqueue, none will come: "
     "only Volcano's scheduler writes that. Then set status.phase of this one to Inqueue, "
-    "or have the operator make PodGroups of scheduling.x-k8s.io instead, if it can"
+    "or have the operator make PodGroups of scheduling.x-k8s.io instead, if it can. "
+    "Either way its pod templates need schedulerName: default-scheduler, or the operator writes another"
 )
 
 
@@ -66,7 +67,8 @@ class PodlessGroups:
             del self._due[key]
             item = self.known.store[STORE].get(key)
             if item is not None and not item["judged"] and not self.known.gangs.naming(*key):
-                self._say(batch_pod_groups.Group(marks.VOLCANO_POD_GROUP, *key, item))
+                if self.known.managed(key[0]):  # elsewhere the group is Volcano's business
+                    self._say(batch_pod_groups.Group(marks.VOLCANO_POD_GROUP, *key, item))
                 self._due[key] = now + kubernetes_events.WINDOW_S
         self.next_due = min(self._due.values(), default=math.inf)
 
