@@ -21,6 +21,7 @@ from scheduler.kube.reports import (
     eviction_advice,
     pod_rule_advice,
     reservation_answer,
+    share_advice,
     silent_nodes,
     true_reasons,
 )
@@ -313,6 +314,7 @@ class Decisions:
         holders += device_holders.drivers_text(self.known, self.compiled.topology, gang.workload, refusal)
         if asked and not gang.avoided:  # nodes that refused its pods are closed to it too, for a while
             holders += device_holders.too_few(self.machine, asked)
+        holders += share_advice.rounding(self.known, gang.workload, refusal)
         empty = empty_domains.text(self.known, self.machine, asked, refusal) if asked else ""
         overdue = self.overdue.in_the_way(asked, self.compiled.topology) if asked else self.overdue.text()
         closed = "" if refusal.reason in NOT_FOR_ROOM else messages.closed(self.compiled, asked)

@@ -154,14 +154,14 @@ async def test_a_pod_is_told_by_its_gang_or_by_the_extender(home: live.Cluster, 
 
 
 async def test_a_pod_is_not_sent_to_nodes_that_it_rules_out(home: live.Cluster, asker: questions.Asker) -> None:
-    pod = live.pod("picky", claim="gpus-2")
+    pod = live.pod("picky")
     pod["spec"]["nodeSelector"] = {"pool": "none"}
     await home.create(pod)
 
-    async def is_seen() -> bool:
-        return bool((await asker.ask("/explain/gangs"))["gangs"])
+    async def is_rejected() -> bool:
+        return bool((await asker.ask("/explain/gangs", state="Rejected"))["gangs"])
 
-    await home.until(is_seen)
+    await home.until(is_rejected)
     explained = await asker.ask("/explain/pods/default/picky")
     assert (explained["nodes"], explained["feasible"], explained["best"]) == (4, 0, [])
     assert [each["reason"] for each in explained["refused"]] == [explain_gangs.RULED_OUT]

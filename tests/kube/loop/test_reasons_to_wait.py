@@ -112,6 +112,17 @@ async def test_a_claim_for_memory_alone_is_told_that_it_takes_a_whole_gpu(home: 
     assert said.keys() == {"whole"} and 'add milli: "1"' in said["whole"]
 
 
+async def test_a_share_of_memory_that_waits_is_told_that_it_is_rounded_up(home: live.Cluster) -> None:
+    selector = {"cel": {"expression": 'device.attributes["gpu.muster.dev"].index == 3'}}
+    share = {"requests": {"memory": "60Gi", "milli": "1"}}
+    await home.create(live.template("most", 1, selectors=[selector], capacity=share))
+    await home.start()
+    await home.create(live.pod("first", claim="most"))
+    await home.bound("first")
+    await home.create(live.pod("second", claim="most"))
+    await told(home, "second", "a share of 60Gi is rounded up to whole thousandths")
+
+
 async def test_pods_that_do_not_end_are_named_with_the_way_out(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
