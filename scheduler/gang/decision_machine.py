@@ -18,6 +18,7 @@ from scheduler.gang.node_choice import (
     followed_gangs,
     growing_gangs,
     label_values,
+    plain_gpus,
     separate_roles,
     short_gangs,
     wished_nodes,
@@ -613,7 +614,22 @@ class Machine(machine_state.MachineState):
                 if isinstance(better, placements.Placement) and len(better.grants) == len(answer.grants):
                     asked, answer = wished, better
                     break
-        if kept and self.config.edition > 18 and len(answer.grants) == asked.size:
+        return self._improved(room, asked, kept, chosen, answer) if self.config.edition > 18 else answer
+
+    def _improved(
+        self,
+        room: snapshots.Snapshot,
+        asked: gangs.Gang,
+        kept: Mapping[int, snapshots.Grant],
+        chosen: Mapping[int, int],
+        answer: placements.Placement,
+    ) -> placements.Placement:
+        """Return an answer for missing pods, or one without GPUs in MIG mode, or one with which the gang is faster."""
+        if plain := plain_gpus.kept_to(self.scoring.topology, asked, answer, kept):
+            other = self._fill_in(room, plain, kept, chosen)
+            if plain_gpus.is_as_good(other, answer, self.scoring.topology):
+                asked, answer = plain, other
+        if kept and len(answer.grants) == asked.size:
             for narrow, bound in faster_places.trials(self.search.on(room), asked, kept, answer):
                 better = self._fill_in(narrow, bound, kept, chosen)
                 if isinstance(better, placements.Placement) and better.bandwidth_mb_s > answer.bandwidth_mb_s:

@@ -27,6 +27,7 @@ from scheduler.gang.node_choice import (
     closed_domains,
     followed_gangs,
     leaving_gangs,
+    plain_gpus,
     pool_replicas,
     separate_roles,
     short_gangs,
@@ -421,6 +422,10 @@ class MachineState:
         answer = separate_roles.place(search, gang, self.held)
         if isinstance(answer, placements.Placement):
             gang, answer = wished_nodes.granted(search, gang, entry.gang, answer, self.held, self.config.edition)
+            if self.config.edition > 18 and (plain := plain_gpus.kept_to(self.scoring.topology, gang, answer)):
+                other = separate_roles.place(search, plain, self.held)
+                if plain_gpus.is_as_good(other, answer, self.scoring.topology):
+                    gang, answer = plain, other
             past = self.past_replicas.of(gang.replica, self.now) if gang.replica else ()
             answer = pool_replicas.preferred(search, gang, answer, self.held, past)
         if isinstance(answer, reasons.Rejection):

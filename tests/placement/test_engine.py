@@ -153,6 +153,9 @@ def test_the_tightest_domain_wins_and_an_opened_rack_before_a_free_one() -> None
     assert isinstance(answer, placements.Placement)
     assert (answer.domain, answer.level, answer.nodes) == ("b0/r1", "rack", (6, 7))
     assert answer.runners_up and answer.runners_up[0].level == "rack"
+    assert answer.rivals == answer.runners_up
+    [workers] = answer.gang.roles
+    assert not replace(answer, gang=replace(answer.gang, roles=(workers, replace(workers, name="other")))).rivals
 
 
 def test_wide_nodes_beat_scattered_single_gpus() -> None:

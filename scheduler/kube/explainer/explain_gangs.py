@@ -163,7 +163,9 @@ class Explain:
             gang=self.line(gang) if gang else None,
             member=member,
             asks=asks,
-            text=self._watches(pod) or _pod_text(pod, gang, member, (asks, problem)) or open_to,
+            text=self._watches(pod)
+            or _pod_text(pod, gang and self._answered(gang), member, (asks, problem))
+            or open_to,
             nodes=asked,
             feasible=len(verdict.feasible),
             best=list(verdict.feasible[:EXAMPLES]),
@@ -264,7 +266,7 @@ class Explain:
             owner=identity.owner,
             tenant=gang.tenant if gang else self._known.tenant(identity.namespace),
             priority=gang.priority if gang else 0,
-            state=self._state(tracked),
+            state=self._state(self._answered(tracked)),
             pods=sum(not member.pod.gone for member in workload.members),
             wanted=gang.size if gang else len(workload.members) + workload.missing,
             gpus=_gpus(tracked),
@@ -272,7 +274,7 @@ class Explain:
             level=place.level if place else "",
             domain=place.domain if place else "",
             bandwidth_mb_s=place.bandwidth_mb_s if place else 0,
-            why=_why(tracked),
+            why=_why(self._answered(tracked)),
             since=self._since(tracked),
             starts=expected_starts.of(tracked.key, self.loop, self.clock().timestamp() - self.loop.clock()),
             pool=gang.replica.pool if gang and gang.replica else "",
@@ -290,6 +292,12 @@ class Explain:
     def node_names(self) -> tuple[str, ...]:
         """Return the names of all nodes by row."""
         return tuple(node.name for node in self.loop.machine.snapshot.topology.nodes)
+
+    def _answered(self, gang: tracked_gangs.TrackedGang) -> tracked_gangs.TrackedGang:
+        """Return the gang as Kueue was told to wait for it, if its pods have Kueue's gate for that reason; else itself."""
+        core = self.loop.core if self.loop.leads else None
+        declined = core is not None and not gang.reserver and gang.plan is None and core.is_answered(gang)
+        return self.loop.core.declined[gang.key][1] if declined else gang
 
     def _state(self, gang: tracked_gangs.TrackedGang) -> str:
         """Return how far a gang is; one whose pods are still coming is Incomplete."""

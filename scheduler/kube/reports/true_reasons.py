@@ -424,7 +424,25 @@ def _of_growth(
     def fits(opened: gangs.Gang) -> bool:
         return not isinstance(replacements.fill(room, opened, kept, machine.scoring, machine.tiers), reasons.Rejection)
 
-    return _kept_off(machine, event.gang, asked, refusal, fits)
+    said = _kept_off(machine, event.gang, asked, refusal, fits)
+    return _by_own_pods(asked, refusal, fits) if said is refusal and kept else said
+
+
+def _by_own_pods(
+    asked: gangs.Gang, refusal: reasons.Rejection, fits: Callable[[gangs.Gang], bool]
+) -> reasons.Rejection:
+    """Return the rule in the place of a shortage where only the pods that run keep a new one off nodes with room."""
+
+    def uncapped(request: requests.PodRequest) -> requests.PodRequest:
+        return replace(request, caps=(), alternatives=tuple(map(uncapped, request.alternatives)))
+
+    free = replace(
+        asked, roles=tuple(replace(role, request=uncapped(role.request)) for role in asked.roles), roles_apart=()
+    )
+    if free == asked or not fits(free):
+        return refusal
+    spread = any(rule.skew and not rule.soft for rule in asked.balances)
+    return _with_room_elsewhere(refusal, Reason.SPREAD if spread else Reason.CLOSED)
 
 
 def _with_domain_to_grow(
@@ -556,6 +574,11 @@ def _kept_off(
     reason = _closing(machine, asked)
     if reason is not Reason.CLOSED and reopened != anywhere and not fits(reopened):
         reason = Reason.CLOSED
+    return _with_room_elsewhere(refusal, reason)
+
+
+def _with_room_elsewhere(refusal: reasons.Rejection, reason: Reason) -> reasons.Rejection:
+    """Return a shortage in the words of the rule that closes the nodes with room."""
     lacks = f"{'room for ' if refusal.resource == 'pods' else ''}{reasons.amount(refusal.missing, refusal.resource)}"
     detail = blocks.join(f"nodes that it may not use have room, the others lack {lacks}", refusal.detail)
     return replace(refusal, reason=reason, nearest="", detail=detail)

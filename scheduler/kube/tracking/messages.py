@@ -106,6 +106,8 @@ def incomplete(gang: tracked_gangs.TrackedGang, why: str = "") -> str:
         ends = f"the pod ends, and {ONE_NOT_REMADE}" if _is_one_pod(gang) else f"its pods end, and {NOT_REMADE}"
         return f"evicted: {ends}{f'; {why}' if why else ''}"
     workload = gang.workload
+    if _is_one_pod(gang) and all(member.pod.deleting and member.pod.node for member in workload.members):
+        return f"the pod is being deleted, and has its devices until it has ended{f'; {why}' if why else ''}"
     what = workload.waiting_for or reasons.counted(workload.missing, "more pod")
     return f"not planned yet: waiting for {what}{f'; {why}' if why else ''}"
 

@@ -108,11 +108,3 @@ def test_a_gang_is_not_evicted_for_a_place_that_its_spread_forbids() -> None:
     core.handle(events.NodeCordoned("r0n1"), 1)
     done = core.handle(events.GangChanged(gang, (0, 1, 2, -1)), 2)
     assert [type(effect) for effect in done] == [effects.Wait]
-
-
-def test_places_that_were_compared_for_one_role_are_no_rivals_of_the_gang() -> None:
-    for roles in ((gangs.Role("a", 2, TWO),), (gangs.Role("a", 2, TWO), gangs.Role("b", 1, TWO))):
-        core = machine(r0n0="hgx-h100", r0n1="hgx-h100", r1n0="dgx-1v")
-        core.handle(events.GangSubmitted(gangs.Gang("g", roles)), 0)
-        placement = core.held["g"].placement
-        assert placement.runners_up and bool(placement.rivals) is (len(roles) == 1)

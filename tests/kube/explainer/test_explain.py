@@ -167,6 +167,17 @@ async def test_a_pod_is_not_sent_to_nodes_that_it_rules_out(home: live.Cluster, 
     assert [each["reason"] for each in explained["refused"]] == [explain_gangs.RULED_OUT]
 
 
+async def test_a_pod_that_ends_is_not_said_to_wait(home: live.Cluster, asker: questions.Asker) -> None:
+    await home.create(live.pod("bare"))
+    await home.bound("bare")
+    await home.api.delete("/api/v1/namespaces/default/pods/bare", grace_s=900)
+
+    async def ask() -> list[str]:
+        return [gang["why"] for gang in (await asker.ask("/explain/gangs", state="Incomplete"))["gangs"]]
+
+    assert await home.until(ask) == ["the pod is being deleted, and has its devices until it has ended"]
+
+
 async def test_topology_and_top_count_every_gpu_once(home: live.Cluster, asker: questions.Asker) -> None:
     await gang(home, "train", 2)
     nodes = await home.bound("train-0", "train-1")

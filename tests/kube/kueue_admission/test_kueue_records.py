@@ -10,6 +10,7 @@ from scheduler.kube.gangs import marks
 from scheduler.kube.loop import patience, reservation_requests
 from scheduler.kube.objects import kueue
 from tests.kube import live
+from tests.kube.explainer import questions
 from tests.kube.kueue_admission.test_kueue_whole import (
     admit,
     come,
@@ -291,6 +292,27 @@ async def test_a_gated_group_says_what_its_workload_waits_for(virtual_time: None
         await home.api.patch(workload_path("group"), {"spec": {"active": active}}, client.MERGE)
         await home.until(status(home, "kueue-podgroup-job-group", f"Workload default/job-group {words}"))
     assert not await recorded(home, "GangIncomplete")
+
+
+async def test_a_gated_group_is_explained_by_the_answer_to_kueue(home: live.Cluster) -> None:
+    asker = questions.Asker(questions.free_port())
+    await home.start(port=asker.port)
+    await home.create(live.pod("other"))
+    await home.bound("other")
+    await job(home, "group", 4)
+    members = [f"a-{number}" for number in range(4)]
+    for name in members:
+        pod = live.pod(name)
+        pod["metadata"] |= {"labels": {marks.KUEUE_GROUP: "job-group"}, "annotations": {marks.KUEUE_TOTAL: "4"}}
+        pod["spec"]["schedulingGates"].append({"name": marks.KUEUE_ADMISSION_GATE})
+        await home.create(pod)
+    owners = [{"apiVersion": "v1", "kind": "Pod", "name": name, "uid": name} for name in members]
+    await home.api.patch(workload_path("group"), {"metadata": {"ownerReferences": owners}}, client.MERGE)
+    await admit(home, "group", 4)
+    await state(home, "group", "Retry")
+    explained = await asker.ask("/explain/pods/default/a-0")
+    assert explained["gang"]["state"] == "Waiting"
+    assert explained["text"].startswith("InsufficientGPUs") and explained["gang"]["why"] == explained["text"]
 
 
 async def test_a_gated_group_says_that_it_has_no_workload_until_it_has(virtual_time: None, home: live.Cluster) -> None:

@@ -104,6 +104,37 @@ def test_a_rule_that_keeps_a_pod_off_free_gpus_is_its_reason(lived: Live, rule: 
     lived(play)
 
 
+@pytest.mark.parametrize(
+    ("rule", "reason"),
+    [
+        ({"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [ALIKE]}}}, "NodesClosed"),
+        ({"topologySpreadConstraints": [ALIKE | {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}]}, "SpreadLimit"),
+    ],
+)
+def test_a_rule_that_keeps_a_successor_off_its_own_gang_is_its_reason(
+    lived: Live, rule: dict[str, Any], reason: str
+) -> None:
+    def member(town: towns.Town, number: int, size: int) -> None:
+        item = live.pod(f"w-{number}", "train", size, "gpus-1")
+        item["metadata"]["labels"] = {"gang": "web"}
+        town.create("pods", item | {"spec": item["spec"] | rule})
+
+    async def play(town: towns.Town) -> None:
+        size = len(nodes(town))
+        for number in range(size):
+            member(town, number, size)
+        await asyncio.sleep(10)
+        town.taint(town.store.get("pods", "default", "w-0")["spec"]["nodeName"], towns.CORDONED, True)
+        town.delete("pods", "w-0", 0)
+        await asyncio.sleep(2)
+        member(town, 0, size)
+        await asyncio.sleep(20)
+        _, said_reason, text = truths.records(town)["gang-train"]
+        assert said_reason == reason and "nodes that it may not use have room" in text
+
+    lived(play)
+
+
 @pytest.mark.parametrize(("level", "reason"), [("", "NodesClosed"), ("node", "InsufficientGPUs")])
 def test_the_next_pod_of_a_gang_that_runs_gets_the_true_reason_too(lived: Live, level: str, reason: str) -> None:
     """Nodes with room that are outside the domain of the gang are no reason."""
