@@ -305,6 +305,8 @@ class Explain:
             return tracked_gangs.State.RUNNING.value
         if gang.plan is None and not gang.workload.complete and not gang.workload.problem and not gang.reserver:
             return INCOMPLETE
+        if gang.state is tracked_gangs.State.RUNNING and gang.said and gang.plan and not gang.runs_in(gang.workload):
+            return tracked_gangs.State.WAITING.value if gang.workload.complete else INCOMPLETE  # its pods are lost
         return gang_statuses.state(gang).value
 
     def _is_hidden(self, gang: tracked_gangs.TrackedGang) -> bool:

@@ -352,7 +352,8 @@ def unmade(gang: tracked_gangs.TrackedGang) -> str:
     if gang.left or held_up or not members or gang.workload.identity.kind not in model_gangs.REMADE:
         return ""
     of_jobs = " or JobCreationFailed" if gang.workload.identity.kind == marks.JOBSET else ""
-    return f"if no more pods come, look for Events FailedCreate{of_jobs} in the namespace"
+    pause = "a Job pauses after a lost pod; " if gang.workload.identity.kind in ("Job", marks.JOBSET) else ""
+    return f"{pause}if no more pods come, look for Events FailedCreate{of_jobs} in the namespace"
 
 
 def former_pods(former: list[pods.Pod]) -> str:

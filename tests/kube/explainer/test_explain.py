@@ -17,6 +17,7 @@ from scheduler import app, config
 from scheduler.apiserver import paths, timestamps
 from scheduler.kube.explainer import explain_gangs
 from scheduler.kube.gangs import identities, observed_gangs
+from scheduler.kube.loop import patience
 from scheduler.kube.objects.pods import Owner, read
 from scheduler.kube.tracking import gang_registry, history
 from tests.kube import live
@@ -176,6 +177,24 @@ async def test_a_pod_that_ends_is_not_said_to_wait(home: live.Cluster, asker: qu
         return [gang["why"] for gang in (await asker.ask("/explain/gangs", state="Incomplete"))["gangs"]]
 
     assert await home.until(ask) == ["the pod is being deleted, and has its devices until it has ended"]
+
+
+async def test_a_gang_whose_pods_are_all_lost_does_not_run(
+    home: live.Cluster, asker: questions.Asker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(patience, "SAY_S", 0.2)
+    await gang(home, "train", 2)
+    await home.bound("train-0", "train-1")
+    await home.api.delete("/api/v1/namespaces/default/pods/train-1", grace_s=900)
+    await home.api.delete("/api/v1/namespaces/default/pods/train-0", grace_s=0)
+    await home.create(live.pod("train-2", "train", 2))
+
+    async def ask() -> str:
+        placement = await home.placement("gang-train") or {}
+        [line] = (await asker.ask("/explain/gangs"))["gangs"]
+        return str(line["state"]) if placement.get("status", {}).get("phase") == "Waiting" else ""
+
+    assert await home.until(ask) == "Incomplete"
 
 
 async def test_topology_and_top_count_every_gpu_once(home: live.Cluster, asker: questions.Asker) -> None:
