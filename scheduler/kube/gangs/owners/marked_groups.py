@@ -184,7 +184,7 @@ def _needs(identity: observed_gangs.Identity, members: Sequence[pods.Pod], objec
         chosen = task_minimums.of_policies(group, members, beside)
         return Needs(max(1, max(group.least(), chosen.least) - placed), tasks=chosen, beside=beside)
     noun, minimums = "subgroup" if group.kind == marks.KAI_POD_GROUP else "task", group.tasks()
-    tasks = task_minimums.Tasks(noun, minimums, group.task_of) if minimums else None
+    tasks = task_minimums.Tasks(noun, minimums, group.task_of, plain=True) if minimums else None
     return Needs(max(1, group.least() - placed), tasks=tasks, beside=beside)
 
 
@@ -196,7 +196,7 @@ def _task_groups(members: Sequence[pods.Pod], least: int) -> task_minimums.Tasks
         return None
     if sum(minimums.values()) > least and any(pod.released for pod in members if not pod.gone):
         minimums = dict.fromkeys(minimums, 0)
-    return task_minimums.Tasks("task group", minimums, _task_group)
+    return task_minimums.Tasks("task group", minimums, _task_group, plain=True)
 
 
 def _listed(members: Sequence[pods.Pod]) -> dict[str, int]:

@@ -40,6 +40,8 @@ class Tasks:
         Parts that the group does not need, and that lack pods for their minimums: those that exist are not in its gang.
     nouns : Mapping
         What its scheduler calls those parts that are no `noun`.
+    plain : bool
+        Whether each part is a number of pods and no more, so that replicas of Ray may divide it further.
     """
 
     noun: str
@@ -49,6 +51,7 @@ class Tasks:
     optional: frozenset[str] = frozenset()
     short: frozenset[str] = frozenset()
     nouns: Mapping[str, str] = field(default_factory=dict)
+    plain: bool = False
 
     @property
     def least(self) -> int:
@@ -275,9 +278,7 @@ def of_ray(members: Sequence[pods.Pod], least: int) -> Tasks | None:
     with several hosts works only whole, whether it is needed or not.
     """
     living = [pod for pod in members if not pod.gone]
-    if not all(marks.RAY_GROUP in pod.labels and _may_part(pod) for pod in living):
-        return None
-    if any(names.MIN_MEMBER in pod.annotations for pod in living):
+    if not _is_of_ray(living):
         return None
     # A group that an autoscaler has added since the start is not needed.
     started = any(pod.released for pod in living)
@@ -295,29 +296,49 @@ def of_ray(members: Sequence[pods.Pod], least: int) -> Tasks | None:
     return Tasks("worker group", dict.fromkeys(needed, 1), _ray_group) if covered and len(workers) > 1 else None
 
 
+def _is_of_ray(living: Sequence[pods.Pod]) -> bool:
+    """Return whether pods are all of a RayCluster, and no annotation of Muster says what they need."""
+    return all(
+        marks.RAY_GROUP in pod.labels and _may_part(pod) and names.MIN_MEMBER not in pod.annotations for pod in living
+    )
+
+
+def _in_replicas(members: Sequence[pods.Pod], least: int, tasks: Tasks) -> Tasks:
+    """Return the tasks that a group names, with whole replicas in the place of the pods of those with several hosts."""
+    living = [pod for pod in members if not pod.gone]
+    if not (tasks.plain and (hosts := _ray_hosts(living)) and _is_of_ray(living)):
+        return tasks
+    replicas = of_policies(_RayCluster(least, hosts, set(), tasks), members, (), sheds=True)
+    return replace(replicas, noun="replica", nouns=dict.fromkeys(replicas.nouns, tasks.noun))
+
+
 @dataclass(frozen=True, slots=True)
 class _RayCluster:
-    """A RayCluster in the terms of Volcano: a replica with several hosts is a subgroup, and other worker groups are tasks."""
+    """A RayCluster in the terms of Volcano: a replica with several hosts is a subgroup.
+
+    The tasks are those that its group has `named`, or else the other worker groups that are `needed`.
+    """
 
     minimum: int
     hosts: Mapping[str, int]
     needed: set[str]
+    named: Tasks | None = None
 
     def least(self) -> int:
         return self.minimum
 
     def tasks(self) -> dict[str, int]:
-        return dict.fromkeys(self.needed - self.hosts.keys(), 1)
+        return dict(self.named.minimums) if self.named else dict.fromkeys(self.needed - self.hosts.keys(), 1)
 
     def policies(self) -> list[batch_pod_groups.Policy]:
         return list(map(self._policy, self.hosts))
 
     def task_of(self, pod: pods.Pod) -> str:
-        return _ray_group(pod)
+        return self.named.of(pod) if self.named else _ray_group(pod)
 
     def subgroup_of(self, pod: pods.Pod) -> tuple[str, batch_pod_groups.Policy | None]:
         group, replica = _ray_group(pod), pod.labels.get(RAY_REPLICA)
-        return (replica, self._policy(group)) if replica and group in self.hosts else (group, None)
+        return (replica, self._policy(group)) if replica and group in self.hosts else (self.task_of(pod), None)
 
     def _policy(self, group: str) -> batch_pod_groups.Policy:
         return batch_pod_groups.Policy(group, self.hosts[group], int(group in self.needed))
@@ -342,7 +363,10 @@ def settled(
     members: Sequence[pods.Pod], least: int, tasks: Tasks | None = None
 ) -> tuple[Sequence[pods.Pod], int, Tasks | None]:
     """Return the pods, the minimum and the tasks of a group's gang; a group that names no tasks has those of Ray."""
-    if tasks is None and (tasks := of_ray(members, least)):
+    if tasks is not None:
+        named, tasks = tasks.least, _in_replicas(members, least, tasks)
+        least = max(least, min(least, named) + tasks.least - named)  # pods of other gangs may count for the tasks
+    elif tasks := of_ray(members, least):
         least = max(least, tasks.least)
     return without_short(members, tasks), least, tasks
 

@@ -1,6 +1,7 @@
 """A replica of a Ray worker group with several hosts starts whole, though the PodGroup has only a sum."""
 
 import asyncio
+import json
 from pathlib import Path
 
 import pytest
@@ -8,10 +9,22 @@ import pytest
 from scheduler.apiserver.json_objects import JsonDict
 from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.gangs.owners import task_minimums
+from scheduler.model import names as keys
 from tests.kube.days import test_later_runs, towns
 from tests.kube.gangs import bodies
 from tests.kube.tracking.groups import job, running
-from tests.kube.views.test_batch_pod_groups import SIGS, STORAGE, VOLCANO, group, make, marked, needed, serve, started
+from tests.kube.views.test_batch_pod_groups import (
+    KAI,
+    SIGS,
+    STORAGE,
+    VOLCANO,
+    group,
+    make,
+    marked,
+    needed,
+    serve,
+    started,
+)
 
 
 def ray(kind: str, name: str) -> JsonDict:
@@ -40,6 +53,52 @@ def seen(kind: str, least: int, pods: str) -> observed_gangs.ObservedGang:
 def test_a_cluster_needs_whole_replicas(kind: str, least: int, pods: str, wanted: str, size: int) -> None:
     whole = seen(kind, least, pods)
     assert (needed(whole), len(whole.members)) == (wanted, size)
+
+
+def with_task(kind: str, name: str, minimums: dict[str, int]) -> JsonDict:
+    """Return the marks of a pod whose group has a minimum for each worker group; YuniKorn's has no object."""
+    labels = ray(VOLCANO, name)["labels"]
+    task = labels[marks.RAY_GROUP]
+    if kind != "YuniKorn":
+        own = marked(kind, task)
+        return own | {"labels": own["labels"] | labels}
+    listed = json.dumps([{"name": each, "minMember": least} for each, least in minimums.items()])
+    return {"labels": labels | {"applicationId": "g"}, "annotations": {keys.TASK_GROUPS: listed, keys.TASK_GROUP: task}}
+
+
+@pytest.mark.parametrize("kind", [VOLCANO, KAI, "YuniKorn"])
+@pytest.mark.parametrize(
+    ("least", "pods", "wanted"),
+    [(2, "h a0 a1 b0 b1", "aah"), (1, "h a0 a1 a2 a3", "aaaah"), (3, "h a0 a1 b0 b1 c0 c1", "aabbh")],
+)
+def test_the_minimum_of_a_task_is_made_up_of_whole_replicas(kind: str, least: int, pods: str, wanted: str) -> None:
+    minimums = {"h": 1, "big": least}
+    spec: JsonDict = {"minMember": 1 + least}
+    if kind == KAI:
+        spec["subGroups"] = [{"name": name, "minMember": count} for name, count in minimums.items()]
+    else:
+        spec["minTaskMember"] = minimums
+    cluster = bodies.Cluster() if kind == "YuniKorn" else bodies.Cluster(group(kind, spec))
+    assert (
+        needed(cluster.gang(*(bodies.pod(name, **with_task(kind, name, minimums)) for name in pods.split()))) == wanted
+    )
+
+
+def test_replicas_of_a_task_group_come_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        for name in ("h", "a0", "a1", "b0", "b1"):
+            make(town, name, with_task("YuniKorn", name, {"h": 1, "big": 2}))
+        await asyncio.sleep(40)
+        assert started(town) == "aah", "one node is free"
+        await town.restart()
+        await asyncio.sleep(40)
+        assert started(town) == "aah"
+        for name in ("a0", "a1"):
+            town.delete("pods", name)
+        await asyncio.sleep(40)
+        assert started(town) == "bbh"
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 def test_a_cluster_waits_for_the_pods_of_a_replica() -> None:
