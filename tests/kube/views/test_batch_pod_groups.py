@@ -515,6 +515,31 @@ def test_a_new_leader_starts_the_more_important_pod_group_first(
     test_later_runs.live(tmp_path, monkeypatch, play)
 
 
+@pytest.mark.parametrize(("kind", "evicted"), [(VOLCANO, 2), (KAI, 4)])
+def test_a_group_of_volcano_evicts_only_for_its_minimum(lived: Play, kind: str, evicted: int) -> None:
+    def member(town: towns.Town, name: str) -> None:
+        pod = live.pod(name)
+        pod["metadata"] |= marked(kind) | {"labels": {"gang": "g"}}
+        town.create("pods", pod | {"spec": pod["spec"] | {"priority": 100}})
+
+    async def play(town: towns.Town) -> None:
+        await serve(town, kind)
+        lows = [f"low-{number}" for number in range(4)]
+        for name in lows:
+            await job(town, name)
+        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2}})
+        for number in range(4):
+            member(town, f"a-{number}")
+        await asyncio.sleep(120)
+        assert running(town) == evicted == 4 - sum(running(town, name) for name in lows)
+        for name in lows:
+            town.end(name)
+        await asyncio.sleep(60)
+        assert running(town) == 4
+
+    lived(play, 4)
+
+
 def test_a_pod_group_that_gets_no_pods_without_volcano_is_told_so(lived: Play) -> None:
     async def play(town: towns.Town) -> None:
         def told() -> list[str]:

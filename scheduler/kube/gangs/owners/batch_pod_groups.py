@@ -528,6 +528,11 @@ def preempts(members: Iterable[pods.Pod], objects: outlines.Objects) -> bool:
     return all((_priority_class(pod, objects) or {}).get("preemptionPolicy") != "Never" for pod in members)
 
 
+def is_of_volcano(members: Iterable[pods.Pod], objects: outlines.Objects) -> bool:
+    """Return whether some pods name a PodGroup of Volcano, which preempts only until the group has its minimum."""
+    return any((group := of(pod, objects)) and group.kind == marks.VOLCANO_POD_GROUP for pod in members)
+
+
 def evicts_from(members: Iterable[pods.Pod], objects: outlines.Objects) -> float:
     """Return the time of the wall clock at which the preemption delay of some pods ends; 0 where they have none.
 

@@ -4,6 +4,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.gang import events
 from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.loop import decisions, missing_pods, patience
 from scheduler.kube.reports import annotation_advice
 from scheduler.kube.tracking import cooldowns, tracked_gangs
@@ -140,7 +141,8 @@ class RunningGangs:
         if gang.sheds(seen):
             return
         fitting = partial_growths.find(self.core.machine, gang, seen)
-        part = fitting or partial_growths.contested(self.core.machine, gang, seen, now)
+        modest = batch_pod_groups.is_of_volcano((member.pod for member in seen.members[:1]), self.core.view.object)
+        part = fitting or partial_growths.contested(self.core.machine, gang, seen, now, modest)
         self.missing.hold_only(gang, part, now, evicts=fitting is None)
 
     def _give_back_unwritten(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:

@@ -9,7 +9,7 @@ import pytest
 from scheduler.apiserver.json_objects import JsonDict
 from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.gangs.owners import task_minimums
-from scheduler.model import names as keys
+from scheduler.model.names import TASK_GROUP, TASK_GROUPS
 from tests.kube.days import test_later_runs, towns
 from tests.kube.gangs import bodies
 from tests.kube.tracking.groups import job, running
@@ -63,7 +63,7 @@ def with_task(kind: str, name: str, minimums: dict[str, int]) -> JsonDict:
         own = marked(kind, task)
         return own | {"labels": own["labels"] | labels}
     listed = json.dumps([{"name": each, "minMember": least} for each, least in minimums.items()])
-    return {"labels": labels | {"applicationId": "g"}, "annotations": {keys.TASK_GROUPS: listed, keys.TASK_GROUP: task}}
+    return {"labels": labels | {"applicationId": "g"}, "annotations": {TASK_GROUPS: listed, TASK_GROUP: task}}
 
 
 @pytest.mark.parametrize("kind", [VOLCANO, KAI, "YuniKorn"])
