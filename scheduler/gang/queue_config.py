@@ -113,7 +113,8 @@ class QueueConfig:
         - up to 18: missing pods are packed, also where their gang would be faster with other nodes or GPUs.
           Their topology spread does not count the pods of the gang together with those of others. A gang that lost
           all pods, or moves for a lost one, is placed without its spread and with roles together that have to be apart.
-          Whole GPUs are taken whether or not they are in MIG mode.
+          Whole GPUs are taken whether or not they are in MIG mode. A tenant that asks for more than all tenants have is
+          told that the others leave too little.
     """
 
     mode: Mode = "skip"

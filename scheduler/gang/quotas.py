@@ -178,7 +178,10 @@ class Ledger:
             missing = min(missing, used + need - quota.nominal * WHOLE)
         why = f" for its minimum of {reasons.counted(gang.minimum, 'pod')}" if had is None and least < whole else ""
         uses, more = f"uses {used / WHOLE:g} of {quota.nominal}+{quota.borrow} GPUs", f"{need / WHOLE:g} more{why}"
-        if self.edition > 11:
+        if self.edition > 18 and self._pool() < used + need <= ceiling:
+            own = reasons.counted(self._pool() // WHOLE, "nominal GPU")
+            detail = f"{uses} and asks for {more}; tenants lend only their own, and all of them together have {own}"
+        elif self.edition > 11:
             detail = (
                 f"{uses} and asks for {more}{'' if used + need > ceiling else '; other tenants leave too little idle'}"
             )

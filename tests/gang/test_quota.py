@@ -129,3 +129,10 @@ def test_guaranteed_gangs_together_stay_within_the_nominal_quota() -> None:
     assert quotas.allows(guaranteed(4), had=guaranteed(3)) and not quotas.allows(guaranteed(5), had=guaranteed(3))
     quotas.charge(guaranteed(3), -1)
     assert quotas.allows(guaranteed(4))
+
+
+def test_a_tenant_that_only_borrows_is_told_that_nobody_has_anything_to_lend() -> None:
+    burst = queue_config.Quota("burst", 0, 1000)
+    refused = quotas.Ledger({"burst": burst}, {}).refusal(gang("a", "burst"))
+    assert refused is not None and refused.detail.endswith("all of them together have 0 nominal GPUs")
+    assert quotas.Ledger({"burst": burst, "web": WEB}, {}).allows(gang("a", "burst"))
