@@ -286,7 +286,10 @@ class Machine(machine_state.MachineState):
         return True
 
     def _reconsider(self, name: str, yielding: tuple[str, ...], now: float) -> bool:
-        """Queue a gang again that can't use its devices yet, with those that yield to it."""
+        """Queue a gang again that can't use its devices yet, with those that yield to it.
+
+        It chooses before the queue is served. A shorter gang would else take the room for which others have left.
+        """
         if name not in self.held:
             return False
         for other in yielding:
@@ -294,6 +297,11 @@ class Machine(machine_state.MachineState):
                 self.evict(self.held[other], effects.Eviction.PREEMPTED, now)
         holding = self.release(name)
         self.enqueue(holding.gang, holding.number, now)
+        entry = self.queue.waiting[name]
+        if self.config.edition > 18 and self.ledger.allows(entry.gang):
+            answer = self.place(entry)
+            if isinstance(answer, placements.Placement):
+                self.start(entry, answer, now)
         return True
 
     def _wake(self, now: float) -> bool:

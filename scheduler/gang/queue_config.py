@@ -114,7 +114,7 @@ class QueueConfig:
           Their topology spread does not count the pods of the gang together with those of others. A gang that lost
           all pods, or moves for a lost one, is placed without its spread and with roles together that have to be apart.
           Whole GPUs are taken whether or not they are in MIG mode. A tenant that asks for more than all tenants have is
-          told that the others leave too little.
+          told that the others leave too little. A gang that is reconsidered asks in its place in the queue.
     """
 
     mode: Mode = "skip"

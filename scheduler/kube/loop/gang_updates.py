@@ -246,6 +246,8 @@ class GangUpdates:
             stands = self.core.executor.unbegun.get(gang.task)
             holders = devices_free.holders(self.core.known, gang.plan) if gang.plan else ()
             occupied = {holder.node for holder in holders}
+            if gang.plan is not None and not occupied:
+                continue  # its devices have just become free, and its plan is about to be written
             unbegun = self.core.executor.unbegun
             yielding = other_devices.find(self.core.machine, gang, stands, occupied, gangs.values(), unbegun)
             if yielding is not None:

@@ -29,6 +29,6 @@ def _lacking(driver: str, known: world.World) -> tuple[str, ...]:
     """Return the nodes that have not registered a driver; sorted. Mostly they are few, or none."""
     if driver not in known.unregistered:
         able = {name for (_, name), node in known.store["csinodes"].items() if driver in node.drivers}
-        others = (name for _, name in known.store["nodes"] if name not in able)
+        others = (name for _, name in known.store["nodes"] if name not in able and not known.live.is_absent(name))
         known.unregistered[driver] = tuple(sorted(others))
     return known.unregistered[driver]

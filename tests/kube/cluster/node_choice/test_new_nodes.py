@@ -162,6 +162,19 @@ async def test_a_node_gets_volumes_once_it_has_said_how_many_it_attaches(home: l
     assert await home.bound("w-1") == {"w-1": second}
 
 
+async def test_a_deleted_node_is_not_said_to_lack_the_storage_driver(home: live.Cluster) -> None:
+    first, second = await nodes(home)
+    await home.api.create(CSI_NODES, storage("CSINode", first, spec=registered(first)))
+    pods = await disks(home)
+    await home.start()
+    await home.api.delete(f"/api/v1/nodes/{second}")
+    await home.create(pods[0])
+    await home.bound("w-0")
+    await home.create(pods[1])
+    said = " ".join(await home.until(lambda: notes(home, "w-1")))
+    assert "1 volume" in said and "is not on the node" not in said
+
+
 async def test_no_pod_passes_the_limit_while_the_storage_driver_restarts_on_all_nodes(home: live.Cluster) -> None:
     names = await nodes(home)
     for node in names:
