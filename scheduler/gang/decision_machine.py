@@ -33,6 +33,9 @@ RETRY_S = 1.0
 
 RETRY_MAX_S = 64.0
 
+AHEAD = 8
+"""More important gangs that are tried before one that chooses again."""
+
 VICTIMS = 32
 """Gangs of which one may leave for pods that a running gang lacks, the least important first."""
 
@@ -288,7 +291,7 @@ class Machine(machine_state.MachineState):
     def _reconsider(self, name: str, yielding: tuple[str, ...], now: float) -> bool:
         """Queue a gang again that can't use its devices yet, with those that yield to it.
 
-        It chooses before the queue is served. A shorter gang would else take the room for which others have left.
+        It chooses first, unless a more important gang fits. A shorter one would else take the room for which others left.
         """
         if name not in self.held:
             return False
@@ -298,9 +301,11 @@ class Machine(machine_state.MachineState):
         holding = self.release(name)
         self.enqueue(holding.gang, holding.number, now)
         entry = self.queue.waiting[name]
-        if self.config.edition > 18 and self.ledger.allows(entry.gang):
-            answer = self.place(entry)
-            if isinstance(answer, placements.Placement):
+        answer = self.place(entry) if self.config.edition > 18 and self.ledger.allows(entry.gang) else None
+        if isinstance(answer, placements.Placement):
+            ahead = (other for other in self.queue.in_order() if other.gang.priority > entry.gang.priority)
+            able = itertools.islice((other for other in ahead if self.ledger.allows(other.gang)), AHEAD)
+            if not any(isinstance(self.place(other), placements.Placement) for other in able):
                 self.start(entry, answer, now)
         return True
 
@@ -478,7 +483,7 @@ class Machine(machine_state.MachineState):
             room = self.open_to(asks.gang, leaves.placement.grants)
             asked = self.asked(asks.gang, gone=(leaves.gang.name,))
             kept = asks.running(stays.placement.grants)
-            if isinstance(self._fill_in(room, asked, kept), placements.Placement):
+            if isinstance(self._fill_in(room, asked, kept, gone=(leaves.gang.name,)), placements.Placement):
                 self.evict(leaves, effects.Eviction.MEMBER_LOST, now)
                 return True
         return False
@@ -560,7 +565,7 @@ class Machine(machine_state.MachineState):
                 holding = self.held[victim.gang.name]
                 gone = (victim.gang.name,) if self.config.edition > 2 and holding.gang.preemptible else ()
                 room, asked = self.open_to(event.gang, victim.grants), self.asked(event.gang, gone=gone)
-                answer = self._fill_in(room, asked, kept)
+                answer = self._fill_in(room, asked, kept, gone=gone)
                 if isinstance(answer, placements.Placement):
                     if pods := self._may_keep(victim, event.gang, kept, now):
                         self.shrink(holding, pods, reason, now)
@@ -619,10 +624,15 @@ class Machine(machine_state.MachineState):
             wishing = wished_nodes.beside_own(gang, kept, self.scoring.topology, roles)
             for wished in wished_nodes.kept_off(asked, wishing, others, self.scoring.topology, self.config.edition):
                 better = self._fill_in(room, wished, kept, chosen)
-                if isinstance(better, placements.Placement) and len(better.grants) == len(answer.grants):
+                if not isinstance(better, placements.Placement) or len(better.grants) != len(answer.grants):
+                    continue
+                if self.config.edition <= 18 or self._is_as_even(kept, better, answer):
                     asked, answer = wished, better
                     break
         return self._improved(room, asked, kept, chosen, answer) if self.config.edition > 18 else answer
+
+    def _is_as_even(self, kept: replacements.Kept, other: placements.Placement, answer: placements.Placement) -> bool:
+        return even_successors.is_as_even(self.scoring.topology, kept, other, answer, self.held)
 
     def _improved(
         self,
@@ -635,7 +645,7 @@ class Machine(machine_state.MachineState):
         """Return an answer for missing pods, or one without GPUs in MIG mode, or one with which the gang is faster."""
         if plain := plain_gpus.kept_to(self.scoring.topology, asked, answer, kept):
             other = self._fill_in(room, plain, kept, chosen)
-            if plain_gpus.is_as_good(other, answer, self.scoring.topology):
+            if plain_gpus.is_as_good(other, answer, self.scoring.topology) and self._is_as_even(kept, other, answer):
                 asked, answer = plain, other
         if kept and len(answer.grants) == asked.size:
             for narrow, bound in faster_places.trials(self.search.on(room), asked, kept, answer):
@@ -650,8 +660,12 @@ class Machine(machine_state.MachineState):
         asked: gangs.Gang,
         kept: Mapping[int, snapshots.Grant],
         chosen: Mapping[int, int] = replacements.NO_CHOICES,
+        gone: Collection[str] = (),
     ) -> placements.Placement | reasons.Rejection:
-        """Ask the engine for missing pods; new leaders need room for their followers, as at the start of the gang."""
+        """Ask the engine for missing pods; new leaders need room for their followers, as at the start of the gang.
+
+        The gangs that are `gone` count for no spread.
+        """
         if self.config.edition > 5 and any(role.followers for role in asked.roles):
             free, own = room, self.held_by_followers(asked)
             if own:
@@ -662,8 +676,9 @@ class Machine(machine_state.MachineState):
             if isinstance(answer, reasons.Rejection):
                 return answer
             asked = answer
+        others = (holding for holding in self.held if holding.gang.name not in gone)
         if not kept and self.config.edition > 18:
-            return separate_roles.place(self.search.on(room), asked, self.held)
+            return separate_roles.place(self.search.on(room), asked, others)
         if not kept:
             return label_values.place(self.search.on(room), asked)
 
@@ -675,7 +690,7 @@ class Machine(machine_state.MachineState):
         first = fill(room, asked, kept, chosen)
         if isinstance(first, reasons.Rejection) or not asked.balances or self.config.edition <= 18:
             return first
-        return even_successors.evened(fill, room, asked, kept, first, list(self.held))
+        return even_successors.evened(fill, room, asked, kept, first, list(others))
 
     def _exchange(
         self,

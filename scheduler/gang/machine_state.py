@@ -422,12 +422,9 @@ class MachineState:
         answer = separate_roles.place(search, gang, self.held)
         if isinstance(answer, placements.Placement):
             gang, answer = wished_nodes.granted(search, gang, entry.gang, answer, self.held, self.config.edition)
-            if self.config.edition > 18 and (plain := plain_gpus.kept_to(self.scoring.topology, gang, answer)):
-                other = separate_roles.place(search, plain, self.held)
-                if plain_gpus.is_as_good(other, answer, self.scoring.topology):
-                    gang, answer = plain, other
             past = self.past_replicas.of(gang.replica, self.now) if gang.replica else ()
             answer = pool_replicas.preferred(search, gang, answer, self.held, past)
+            answer = plain_gpus.preferred(search, gang, answer, self.held) if self.config.edition > 18 else answer
         if isinstance(answer, reasons.Rejection):
             return answer
         return followed_gangs.leaders(entry.gang, answer, self.scoring, self.tiers)

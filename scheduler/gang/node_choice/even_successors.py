@@ -1,6 +1,6 @@
 """Missing pods of a gang that has to be even over domains: its own pods that run count, and those of others."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from scheduler.gang import holdings
 from scheduler.gang.node_choice import closed_domains
@@ -30,7 +30,7 @@ def evened(
 
     The placement stays as it is where that fails: kube-scheduler has the last word, and its refusal is learned.
     """
-    answer = first
+    answer, narrow = first, gang
     for _ in range(MOVES + 1):
         surplus = _surplus(room.topology, gang, kept, answer, held)
         if surplus is None:
@@ -40,11 +40,27 @@ def evened(
         left = room.copy()
         bulk.take_all(left, [grant for rank, grant in others.items() if rank not in kept])
         picks = {rank: pick for rank, pick in enumerate(answer.choices) if rank != moved}
-        other = fill(left, gangs.closed_to(gang, {domain}, role), others, picks)
+        narrow = gangs.closed_to(narrow, {domain}, role)
+        other = fill(left, narrow, others, picks)
         if isinstance(other, reasons.Rejection):
             break
         answer = other
     return first
+
+
+def is_as_even(
+    fleet: topologies.Topology,
+    kept: Kept,
+    other: placements.Placement,
+    answer: placements.Placement,
+    held: Iterable[holdings.Holding],
+) -> bool:
+    """Return whether kube-scheduler would bind the new pods of another placement, or those of an answer neither."""
+    if not (kept and answer.gang.balances):
+        return True
+    others = list(held)
+    uneven = [_surplus(fleet, answer.gang, kept, each, others) is not None for each in (other, answer)]
+    return uneven != [True, False]
 
 
 def _surplus(

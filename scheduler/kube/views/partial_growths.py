@@ -6,7 +6,7 @@ their devices and wait. A gang of which no pod is left starts as a new one does.
 
 from collections.abc import Iterator
 
-from scheduler.gang import decision_machine, effects, replacements
+from scheduler.gang import decision_machine, replacements
 from scheduler.gang.node_choice import growing_gangs
 from scheduler.kube.gangs import marks, observed_gangs, roles
 from scheduler.kube.gangs.owners import pod_groups
@@ -54,7 +54,7 @@ def contested(
 ) -> observed_gangs.ObservedGang | None:
     """Return the gang with those of its new pods for which others would leave; None for none, and while pods end that suffice.
 
-    A `modest` gang takes back its tenant's quota, but has nobody leave by priority for pods above its minimum.
+    Nobody leaves for the pods above the minimum of a `modest` gang.
     """
     if not machine.config.preempt or gang.plan is None or not gang.settled or seen.gang is None:
         return None
@@ -62,7 +62,7 @@ def contested(
     if gang.key not in machine.held or had.isdisjoint(member.pod.uid for member in seen.members):
         return None
     least = seen.gang.min_member or min(seen.gang.size, len(gang.ranked))
-    needed = seen.gang.minimum
+    most = seen.gang.minimum if modest else len(seen.members)
     choices = [] if _is_grouped(seen) else list(_choices(seen, had, least))
 
     def growth(part: observed_gangs.ObservedGang) -> growing_gangs.Growth:
@@ -70,9 +70,7 @@ def contested(
         return growing_gangs.Growth(machine, part.gang, gang.stays(tuple(member.pod.uid for member in part.members)))
 
     def clears(part: observed_gangs.ObservedGang) -> bool:
-        leaving = growth(part).leaving(now)
-        spare = modest and len(part.members) > needed
-        return bool(leaving) and not (spare and any(each.reason is effects.Eviction.PREEMPTED for each in leaving))
+        return len(part.members) <= most and bool(growth(part).leaving(now))
 
     for sizes in choices or [[seen.members]]:
         *larger, smallest = (running_parts.some(seen, members) if choices else seen for members in sizes)

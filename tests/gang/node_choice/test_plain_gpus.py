@@ -7,6 +7,7 @@ import pytest
 from scheduler.gang import decision_machine, events, queue_config
 from scheduler.model import gangs, node_admission, requests
 from scheduler.model.machine_models import catalog
+from scheduler.snapshot import snapshots
 from tests.placement import fleets
 
 
@@ -55,3 +56,20 @@ def test_the_wish_of_a_pod_goes_first() -> None:
     there = node_admission.Requirement(node_admission.NAME, "In", ("n0",), field=True)
     submit(core, "whole", 1, requests.PodRequest(gpus=1, nodes=node_admission.Admission(preferred=((1, (there,)),))))
     assert in_mig_mode(core, "whole")
+
+
+def test_replicas_of_a_pool_stay_apart() -> None:
+    core, roles = machine(8, 0), (gangs.Role("w", 1, requests.PodRequest(gpus=1)),)
+    core.handle(events.Occupied("other", "n0", snapshots.Grant(0, 0b1111_0000, snapshots.FULL)), 0)
+    for name in "ab":
+        core.handle(events.GangSubmitted(gangs.Gang(name, roles, replica=gangs.Replica("pool"))), 0)
+    assert core.held["a"].placement.nodes != core.held["b"].placement.nodes
+
+
+def test_the_spread_of_a_successor_goes_first() -> None:
+    core, rule = machine(8, 0, 0), gangs.Balance("node", "app", skew=1)
+    gang = gangs.Gang("g", (gangs.Role("w", 4, requests.PodRequest(gpus=1, caps=(("node", 2),))),), balances=(rule,))
+    grants = tuple(snapshots.Grant(node, mask, snapshots.FULL) for node, mask in ((1, 1), (1, 2), (2, 1), (0, 1)))
+    core.handle(events.Adopted(gang, grants), 0)
+    core.handle(events.GangChanged(gang, (0, 1, 2, -1)), 1)
+    assert core.held["g"].placement.grants[3].node == 0

@@ -10,7 +10,7 @@ from scheduler.model.machine_models import catalog
 from scheduler.snapshot import snapshots
 from tests.placement import fleets
 
-TWO = requests.PodRequest(gpus=2)
+ONE, TWO, EIGHT = (requests.PodRequest(gpus=gpus) for gpus in (1, 2, 8))
 
 
 def machine(**kinds: str) -> decision_machine.Machine:
@@ -119,3 +119,47 @@ def test_a_gang_that_chooses_again_goes_before_one_that_is_due_sooner(edition: i
         core.handle(events.GangSubmitted(gang), 0)
     core.handle(events.Reconsidered("big"), 10)
     assert [holding.gang.name for holding in core.held] == ["big" if edition > 18 else "small"]
+
+
+def test_a_successor_passes_several_full_nodes_over() -> None:
+    core = machine(r0n0="hgx-h100", r0n1="hgx-h100", r0n2="hgx-h100")
+    gang = gangs.Gang("g", (gangs.Role("w", 6, ONE),), balances=(gangs.Balance("node", "app", skew=1),))
+    for node in ("r0n0", "r0n1"):
+        occupy(core, node, 0b1111_0000)
+    adopt(core, gang, (0, 1), (0, 2), (1, 1), (1, 2), (2, 1), (2, 2))
+    core.handle(events.GangChanged(gang, (0, 1, 2, 3, 4, -1)), 1)
+    assert nodes(core) == [0, 0, 1, 1, 2, 2]
+
+
+def test_a_wish_of_a_successor_breaks_no_spread() -> None:
+    core = machine(r0n0="hgx-h100", r0n1="hgx-h100")
+    there = node_admission.Requirement(node_admission.NAME, "In", ("r0n1",), field=True)
+    pod = requests.PodRequest(gpus=1, nodes=node_admission.Admission(preferred=((1, (there,)),)))
+    gang = gangs.Gang("g", (gangs.Role("w", 4, pod),), balances=(gangs.Balance("node", "app", skew=1),))
+    adopt(core, gang, (0, 1), (0, 2), (1, 1), (1, 2))
+    core.handle(events.GangChanged(gang, (0, -1, 2, 3)), 1)
+    assert nodes(core) == [0, 0, 1, 1]
+
+
+def test_a_victim_does_not_count_for_the_rule_of_the_gang_that_takes_its_place() -> None:
+    core = machine(**dict.fromkeys(("r0n0", "r0n1", "r0n2", "r0n3"), "hgx-h100"))
+    core = decision_machine.Machine(core.scoring, queue_config.QueueConfig(preempt=True))
+    rule, roles = (gangs.Balance("node", "app", most=1),), (gangs.Role("w", 2, EIGHT),)
+    gang = gangs.Gang("g", roles, priority=100, balances=rule)
+    adopt(core, gang, (0, 255), (1, 255))
+    adopt(core, gangs.Gang("low", roles, balances=rule), (2, 255), (3, 255))
+    for node in ("r0n0", "r0n1"):
+        core.handle(events.NodeCordoned(node), 1)
+    core.handle(events.GangChanged(gang, (-1, -1)), 2)
+    assert nodes(core) == [2, 3]
+
+
+def test_a_gang_that_chooses_again_stays_behind_a_more_important_one() -> None:
+    core, roles = machine(r0n0="hgx-h100", r0n1="hgx-h100", r0n2="hgx-h100"), (gangs.Role("w", 2, EIGHT),)
+    occupy(core, "r0n2", 255)
+    core.handle(events.GangSubmitted(gangs.Gang("low", roles)), 0)
+    occupy(core, "r0n0", 255)
+    core.handle(events.GangSubmitted(gangs.Gang("high", roles, priority=100)), 1)
+    core.handle(events.Vacated("on r0n2"), 2)
+    core.handle(events.Reconsidered("low"), 3)
+    assert [holding.gang.name for holding in core.held] == ["high"]

@@ -529,7 +529,7 @@ def preempts(members: Iterable[pods.Pod], objects: outlines.Objects) -> bool:
 
 
 def is_of_volcano(members: Iterable[pods.Pod], objects: outlines.Objects) -> bool:
-    """Return whether some pods name a PodGroup of Volcano, which preempts only until the group has its minimum."""
+    """Return whether some pods name a PodGroup of Volcano, which preempts and reclaims only until the group has its minimum."""
     return any((group := of(pod, objects)) and group.kind == marks.VOLCANO_POD_GROUP for pod in members)
 
 

@@ -278,7 +278,7 @@ def of_ray(members: Sequence[pods.Pod], least: int) -> Tasks | None:
     with several hosts works only whole, whether it is needed or not.
     """
     living = [pod for pod in members if not pod.gone]
-    if not _is_of_ray(living):
+    if not (all(marks.RAY_GROUP in pod.labels for pod in living) and _is_unmarked(living)):
         return None
     # A group that an autoscaler has added since the start is not needed.
     started = any(pod.released for pod in living)
@@ -296,17 +296,15 @@ def of_ray(members: Sequence[pods.Pod], least: int) -> Tasks | None:
     return Tasks("worker group", dict.fromkeys(needed, 1), _ray_group) if covered and len(workers) > 1 else None
 
 
-def _is_of_ray(living: Sequence[pods.Pod]) -> bool:
-    """Return whether pods are all of a RayCluster, and no annotation of Muster says what they need."""
-    return all(
-        marks.RAY_GROUP in pod.labels and _may_part(pod) and names.MIN_MEMBER not in pod.annotations for pod in living
-    )
+def _is_unmarked(living: Sequence[pods.Pod]) -> bool:
+    """Return whether no annotation of Muster says what some pods need."""
+    return all(_may_part(pod) and names.MIN_MEMBER not in pod.annotations for pod in living)
 
 
 def _in_replicas(members: Sequence[pods.Pod], least: int, tasks: Tasks) -> Tasks:
     """Return the tasks that a group names, with whole replicas in the place of the pods of those with several hosts."""
     living = [pod for pod in members if not pod.gone]
-    if not (tasks.plain and (hosts := _ray_hosts(living)) and _is_of_ray(living)):
+    if not (tasks.plain and (hosts := _ray_hosts(living)) and _is_unmarked(living)):
         return tasks
     replicas = of_policies(_RayCluster(least, hosts, set(), tasks), members, (), sheds=True)
     return replace(replicas, noun="replica", nouns=dict.fromkeys(replicas.nouns, tasks.noun))

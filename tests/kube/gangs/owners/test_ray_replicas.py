@@ -84,6 +84,14 @@ def test_the_minimum_of_a_task_is_made_up_of_whole_replicas(kind: str, least: in
     )
 
 
+def test_the_submitter_of_a_ray_job_leaves_replicas_whole() -> None:
+    minimums = {"h": 1, "big": 1, "submitter": 0}
+    own = with_task("YuniKorn", "h", minimums)
+    submitter = {"labels": {"applicationId": "g"}, "annotations": own["annotations"] | {TASK_GROUP: "submitter"}}
+    members = [bodies.pod(name, **with_task("YuniKorn", name, minimums)) for name in ("h", "a0", "a1")]
+    assert needed(bodies.Cluster().gang(*members, bodies.pod("x", **submitter))) == "aah"
+
+
 def test_replicas_of_a_task_group_come_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def play(town: towns.Town) -> None:
         for name in ("h", "a0", "a1", "b0", "b1"):
