@@ -203,9 +203,7 @@ class TrackedGang:
 
     @property
     def bare(self) -> bool:
-        """Return whether no controller makes its pods anew; where none is left, the last one tells."""
-        if not self.workload.members:
-            return self.last_pod is not None and not self.last_pod.owner.uid
+        """Return whether no controller makes its pods anew."""
         return any(not member.pod.owner.uid for member in self.workload.members)
 
     @property

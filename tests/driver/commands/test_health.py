@@ -265,8 +265,11 @@ async def test_a_running_driver_takes_it_and_says_so(short_folder: Path, starter
         with victim(short_folder / "n", server.kubeconfig, starter) as driver:
             assert await driver.come_up()
             folder = driver.plugins / "gpu.muster.dev"
-            machine.xid(driver.state, 2, 79)
             async with asyncio.timeout(UP_S):
+                while not await published(server, "gpu-3"):  # an XID before the driver follows events is not seen
+                    machine.xid(driver.state, 3, 79)
+                    await asyncio.sleep(0.1)
+                machine.xid(driver.state, 2, 79)
                 while not await published(server, "gpu-2"):
                     await asyncio.sleep(0.02)
             options = (f"--plugins={driver.plugins}", f"--root={driver.root}")
@@ -288,7 +291,7 @@ async def test_a_running_driver_takes_it_and_says_so(short_folder: Path, starter
             assert (
                 event["message"] == "gpu-2 (GPU-real-0-2): an operator cleared its faults: XID 79 on GPU GPU-real-0-2"
             )
-            assert json.loads((folder / "faults.json").read_bytes())["faults"] == {}
+            assert list(json.loads((folder / "faults.json").read_bytes())["faults"]) == ["GPU-real-0-3"]
             again = await asyncio.to_thread(command, "clear", "gpu-2")
             assert again.stdout == "gpu-2 (GPU-real-0-2): there was no fault to be cleared\n"
             driver.stop()

@@ -48,7 +48,8 @@ class GangEnds:
         """End a gang without pods, unless they are about to come or to be recreated."""
         if gang.reserver and gang.plan is None:
             return
-        if gang.evicted_at is not None and gang.plan is None and not gang.renamed and not gang.bare:
+        bare = gang.bare if gang.workload.members else gang.last_pod is not None and not gang.last_pod.owner.uid
+        if gang.evicted_at is not None and gang.plan is None and not gang.renamed and not bare:
             kept_until = gang.evicted_at + self.missing.patience.respawn_s
             left = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
             comes = self._comes_back(gang, now)
