@@ -537,8 +537,8 @@ class Machine(machine_state.MachineState):
     ) -> placements.Placement | None:
         """Find devices that no pod has any more, for pods whose predecessors are still ending.
 
-        None where the gang would lie farther apart, or be faster with its old devices: then it waits for these, unless
-        they are overdue.
+        None where the gang would lie farther apart: then it waits for its old devices, unless they are overdue. Where it
+        would only be slower, the place that it can have once these pods are gone is returned if that is faster.
         """
         busy = [before.grants[rank] for rank in event.ending if rank < len(before.grants)]
         room = self.open_to(event.gang).copy() if busy else self.snapshot
@@ -551,7 +551,8 @@ class Machine(machine_state.MachineState):
         near = event.overdue or levels.index(answer.level) >= levels.index(before.level)
         if near and not event.overdue and answer.bandwidth_mb_s < before.bandwidth_mb_s and self.config.edition > 18:
             later = self._fill(event.gang, kept, replacements.choices(before, kept))
-            near = isinstance(later, reasons.Rejection) or later.bandwidth_mb_s <= answer.bandwidth_mb_s
+            if isinstance(later, placements.Placement) and later.bandwidth_mb_s > answer.bandwidth_mb_s:
+                return later
         return replace(answer, gang=event.gang) if near else None
 
     def _make_room(self, event: events.GangChanged, kept: Mapping[int, snapshots.Grant], now: float) -> bool:

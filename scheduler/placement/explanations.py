@@ -67,15 +67,10 @@ def explain(
     decision = engine.place(snapshot, gang, score, tiers)
     compared: tuple[placements.Candidate, ...] = ()
     if isinstance(decision, placements.Placement):
-        compared = tuple(_nodes(snapshot, gang, score)) if engine.lone(gang) else _domains(decision)
+        compared = tuple(_nodes(snapshot, gang, score)) if engine.lone(gang) else decision.compared
     known = set(engine.levels(gang)) <= set(snapshot.topology.tree.levels)
     passed = tuple(_passed_over(snapshot, gang, score, compared, most)) if known else ()
     return Explanation(gang.name, score.policy.metadata.name, decision, compared, passed)
-
-
-def _domains(decision: placements.Placement) -> tuple[placements.Candidate, ...]:
-    """Return the domains that were compared for a gang."""
-    return placements.Candidate(decision.domain, decision.level, decision.terms), *decision.rivals
 
 
 def _nodes(snapshot: snapshots.Snapshot, gang: gangs.Gang, score: scorings.Scoring) -> Iterator[placements.Candidate]:

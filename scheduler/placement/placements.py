@@ -69,6 +69,11 @@ class Placement:
         return self.runners_up if len(self.gang.roles) == 1 else ()
 
     @property
+    def compared(self) -> tuple[Candidate, ...]:
+        """Return the chosen domain, and then its `rivals`."""
+        return Candidate(self.domain, self.level, self.terms), *self.rivals
+
+    @property
     def where(self) -> str:
         """Return what a sentence calls the tightest domain."""
         return called(self.level, self.domain)

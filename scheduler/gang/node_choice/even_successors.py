@@ -2,16 +2,13 @@
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from scheduler.gang import holdings
-from scheduler.gang.node_choice import closed_domains
+from scheduler.gang import holdings, replacements
+from scheduler.gang.node_choice import closed_domains, label_values
 from scheduler.model import gangs, reasons
 from scheduler.placement import placements
 from scheduler.snapshot import bulk, snapshots, topologies
 
-Kept = Mapping[int, snapshots.Grant]
-Answer = placements.Placement | reasons.Rejection
-
-Fill = Callable[[snapshots.Snapshot, gangs.Gang, Kept, Mapping[int, int]], Answer]
+Fill = Callable[[snapshots.Snapshot, gangs.Gang, replacements.Kept, Mapping[int, int]], label_values.Answer]
 """Finds the missing pods of a gang, given the grants of the others and which of their requests these have."""
 
 MOVES = 16
@@ -22,7 +19,7 @@ def evened(
     fill: Fill,
     room: snapshots.Snapshot,
     gang: gangs.Gang,
-    kept: Kept,
+    kept: replacements.Kept,
     first: placements.Placement,
     held: Sequence[holdings.Holding],
 ) -> placements.Placement:
@@ -50,7 +47,7 @@ def evened(
 
 def is_as_even(
     fleet: topologies.Topology,
-    kept: Kept,
+    kept: replacements.Kept,
     other: placements.Placement,
     answer: placements.Placement,
     held: Iterable[holdings.Holding],
@@ -59,14 +56,17 @@ def is_as_even(
     if not (kept and answer.gang.balances):
         return True
     others = list(held)
-    uneven = [_surplus(fleet, answer.gang, kept, each, others) is not None for each in (other, answer)]
-    return uneven != [True, False]
+
+    def is_even(placement: placements.Placement) -> bool:
+        return _surplus(fleet, answer.gang, kept, placement, others) is None
+
+    return is_even(other) or not is_even(answer)
 
 
 def _surplus(
     fleet: topologies.Topology,
     gang: gangs.Gang,
-    kept: Kept,
+    kept: replacements.Kept,
     answer: placements.Placement,
     held: Sequence[holdings.Holding],
 ) -> tuple[int, str, str] | None:

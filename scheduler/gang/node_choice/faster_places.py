@@ -11,13 +11,12 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
+from scheduler.gang import replacements
 from scheduler.model import gangs
 from scheduler.placement import bandwidths, placements, searches
 from scheduler.placement.feasibility import node_capacity
 from scheduler.placement.packing import role_choice
 from scheduler.snapshot import shapes, snapshots, subsets
-
-Kept = Mapping[int, snapshots.Grant]
 
 Nodes = Mapping[int, int]
 """The node of each missing pod, by its rank."""
@@ -30,7 +29,7 @@ MISSING = 32
 
 
 def trials(
-    search: searches.Search, gang: gangs.Gang, kept: Kept, answer: placements.Placement
+    search: searches.Search, gang: gangs.Gang, kept: replacements.Kept, answer: placements.Placement
 ) -> Iterator[tuple[snapshots.Snapshot, gangs.Gang]]:
     """Yield a room and a gang that leave the search no choice but one that may beat its answer, the fastest first.
 
@@ -54,7 +53,9 @@ def trials(
         yield _only(room, {node: masks[node] for node in nodes.values()}), _bound(room, gang, answer, nodes)
 
 
-def _even(search: searches.Search, gang: gangs.Gang, kept: Kept, answer: placements.Placement, skip: int) -> Nodes:
+def _even(
+    search: searches.Search, gang: gangs.Gang, kept: replacements.Kept, answer: placements.Placement, skip: int
+) -> Nodes:
     """Deal the missing pods out, each to the node on which the gang has the fewest GPUs; empty if one finds no room so.
 
     The first one passes `skip` nodes over: on some, four GPUs are faster than two or six.
@@ -87,7 +88,7 @@ def _even(search: searches.Search, gang: gangs.Gang, kept: Kept, answer: placeme
 
 
 def _masks(
-    search: searches.Search, gang: gangs.Gang, kept: Kept, answer: placements.Placement, nodes: Nodes
+    search: searches.Search, gang: gangs.Gang, kept: replacements.Kept, answer: placements.Placement, nodes: Nodes
 ) -> dict[int, int]:
     """Return the GPUs of the whole gang on each node, with the best ones for the missing pods."""
     masks: Counter[int] = Counter()

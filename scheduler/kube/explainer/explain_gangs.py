@@ -255,7 +255,7 @@ class Explain:
     def line(self, tracked: tracked_gangs.TrackedGang) -> answer_types.GangLine:
         """Return a gang as it is listed."""
         workload, gang = tracked.workload, tracked.workload.gang
-        identity, place = workload.identity, tracked.placement
+        identity, place, answered = workload.identity, tracked.placement, self._answered(tracked)
         nodes = {pod.node for pod in tracked.plan.pods} if tracked.plan else set(place.nodes if place else ())
         if self._is_hidden(tracked):
             nodes = {member.pod.node for member in workload.members}
@@ -266,7 +266,7 @@ class Explain:
             owner=identity.owner,
             tenant=gang.tenant if gang else self._known.tenant(identity.namespace),
             priority=gang.priority if gang else 0,
-            state=self._state(self._answered(tracked)),
+            state=self._state(answered),
             pods=sum(not member.pod.gone for member in workload.members),
             wanted=gang.size if gang else len(workload.members) + workload.missing,
             gpus=_gpus(tracked),
@@ -274,7 +274,7 @@ class Explain:
             level=place.level if place else "",
             domain=place.domain if place else "",
             bandwidth_mb_s=place.bandwidth_mb_s if place else 0,
-            why=_why(self._answered(tracked)),
+            why=_why(answered),
             since=self._since(tracked),
             starts=expected_starts.of(tracked.key, self.loop, self.clock().timestamp() - self.loop.clock()),
             pool=gang.replica.pool if gang and gang.replica else "",
@@ -367,8 +367,7 @@ class Explain:
 
 def _rules_out(pod: pods.Pod, name: str, node: nodes.Node) -> bool:
     """Return whether a pod does not select a node, or does not tolerate its taints."""
-    terms = tuple((*pod.nodes.selector, *term) for term in pod.nodes.terms or ((),))
-    selected = not any(terms) or node_selection.selects(terms, name, dict(node.labels))
+    selected = node_selection.selects(node_selection.asked_by(pod.nodes), name, dict(node.labels))
     return not (selected and pod.nodes.tolerates(nodes.barring(node)))
 
 
@@ -465,11 +464,7 @@ def _terms(terms: placements.Terms) -> list[answer_types.Term]:
 
 def _compared(gang: tracked_gangs.TrackedGang) -> list[answer_types.Candidate]:
     """Return the chosen domain and the runners-up, as they were when it was decided."""
-    placement = gang.placement
-    if placement is None:
-        return []
-    chosen = placements.Candidate(placement.domain, placement.level, placement.terms)
-    return [candidate(each) for each in (chosen, *placement.rivals)]
+    return [candidate(each) for each in gang.placement.compared] if gang.placement is not None else []
 
 
 def _named(

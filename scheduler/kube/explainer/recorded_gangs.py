@@ -122,10 +122,7 @@ def _members(record: gang_records.GangRecord, folder: Path) -> Iterator[answer_t
 
 
 def _compared(placement: placements.Placement | None) -> list[answer_types.Candidate]:
-    if placement is None:
-        return []
-    chosen = placements.Candidate(placement.domain, placement.level, placement.terms)
-    return [explain_gangs.candidate(each) for each in (chosen, *placement.rivals)]
+    return [explain_gangs.candidate(each) for each in placement.compared] if placement is not None else []
 
 
 def _entries(step: gang_records.Step) -> Iterator[answer_types.Told]:

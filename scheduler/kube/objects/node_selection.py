@@ -46,6 +46,12 @@ def terms(node_selector: JsonObject | None) -> Terms:
     return tuple(sorted(tuple(_term(term, False)) for term in (node_selector or {}).get("nodeSelectorTerms") or ()))
 
 
+def asked_by(nodes: node_admission.Admission) -> Terms:
+    """Return the selector and the terms of an admission as terms alone; () where it asks for nothing."""
+    several = tuple((*nodes.selector, *term) for term in nodes.terms or ((),))
+    return several if any(several) else ()
+
+
 def selects(several: Terms, name: str, labels: Mapping[str, str]) -> bool:
     """Return whether a node is among those of some `terms`."""
     return not several or any(

@@ -108,9 +108,7 @@ def _names_node(term: Iterable[node_admission.Requirement]) -> bool:
 
 def _usable(pod: pods.Pod, places: volumes.Terms) -> volumes.Terms:
     """Return what a pod and its volumes ask of nodes; () for nothing."""
-    both = volumes.joined(pod.nodes, [places])
-    terms = tuple((*both.selector, *term) for term in both.terms or ((),))
-    return terms if any(terms) else ()
+    return node_selection.asked_by(volumes.joined(pod.nodes, [places]))
 
 
 def _may_come(usable: volumes.Terms, own: volumes.Terms) -> bool:

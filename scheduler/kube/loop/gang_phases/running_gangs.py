@@ -140,9 +140,10 @@ class RunningGangs:
         """Let those new pods join for which there is room, or others make some; the next come when these are written."""
         if gang.sheds(seen):
             return
-        fitting = partial_growths.find(self.core.machine, gang, seen)
-        modest = batch_pod_groups.is_of_volcano((member.pod for member in seen.members[:1]), self.core.view.object)
-        part = fitting or partial_growths.contested(self.core.machine, gang, seen, now, modest)
+        part = fitting = partial_growths.find(self.core.machine, gang, seen)
+        if fitting is None:
+            modest = batch_pod_groups.is_of_volcano((member.pod for member in seen.members[:1]), self.core.view.object)
+            part = partial_growths.contested(self.core.machine, gang, seen, now, modest)
         self.missing.hold_only(gang, part, now, evicts=fitting is None)
 
     def _give_back_unwritten(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
