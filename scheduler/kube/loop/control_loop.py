@@ -382,6 +382,7 @@ class ControlLoop:
         for key in [key for key in self.executor.kept_until if not self.core.keeps_for_kueue(key)]:
             del self.executor.kept_until[key]
             self._holders_changed = True
+        self._holders_changed |= self.core.update_idle()
         if compiled is not before or self._holders_changed:  # nodes and claims change words where no room changes
             self._told_of, self._holders_changed = compiled, False
             self.rooms.forget()

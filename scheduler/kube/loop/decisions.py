@@ -30,6 +30,7 @@ from scheduler.kube.views import gang_views, node_demand, plan_builder, remade_g
 from scheduler.kube.writer import pins
 from scheduler.model import names, reasons
 from scheduler.record import journals
+from scheduler.snapshot import snapshots
 
 RETRY_S = 2.0
 """Gangs that could not grow or be written ask again after this, doubled with each failure up to `RETRY_MAX_S`."""
@@ -73,6 +74,8 @@ class Decisions:
         Pods of gangs that have to leave, since disruption budgets were last looked at.
     victims : set of str
         UIDs of such pods, from the decision until they are gone. The API shows an eviction only some writes later.
+    idle : dict of gang key to tuple of Grant
+        What gangs keep for pods that they lack, as of `update_idle`.
     overdue : OverduePods
     places : QueuePlaces
     """
@@ -89,6 +92,7 @@ class Decisions:
     room_appeared: bool = False
     evicted: list[pods.Pod] = field(default_factory=list)
     victims: set[str] = field(default_factory=set, init=False)
+    idle: dict[str, tuple[snapshots.Grant, ...]] = field(default_factory=dict, init=False)
     overdue: overdue_pods.OverduePods = field(init=False)
     places: queue_places.QueuePlaces = field(default_factory=queue_places.QueuePlaces, init=False)
     _pins: pins.Pins = field(init=False)
@@ -209,6 +213,7 @@ class Decisions:
             holding = self.holding(gang)
             if holding is not None and gang.placement is not None:
                 gang.holds(holding.placement)
+        self.update_idle()
 
     def _note_leaving(self, gang: tracked_gangs.TrackedGang, follows: Iterable[effects.Effect]) -> None:
         """Note for whom the pods of a gang leave: for the gang that starts next."""
@@ -311,6 +316,7 @@ class Decisions:
             if not true_reasons.says_soon(refusal.detail):
                 kept_until = {key: at for key, at in self.executor.kept_until.items() if self.keeps_for_kueue(key)}
                 holders += device_holders.kept_text(self.machine, asked, kept_until)
+                holders += device_holders.idle_text(self.machine, asked, self.idle)
         holders += device_holders.drivers_text(self.known, self.compiled.topology, gang.workload, refusal)
         if asked and not gang.avoided:  # nodes that refused its pods are closed to it too, for a while
             holders += device_holders.too_few(self.machine, asked)
@@ -321,6 +327,13 @@ class Decisions:
         kept = true_reasons.kept_nodes(self.machine, refusal) + true_reasons.kept_for_followers(self.machine, refusal)
         staying = eviction_advice.text(self.machine, gang.workload, refusal, self.view.object, self._cooldown_end)
         return f"{holders}{empty}{kept}{staying}{closed}{overdue}{self._advice(gang, refusal)}"
+
+    def update_idle(self) -> bool:
+        """Take note of what gangs keep for pods that they lack; return whether that has changed."""
+        before, lacking = self.idle, filter(None, map(self.registry.gangs.get, self.executor.lacking))
+        self.idle = {gang.key: grants for gang in lacking if (grants := gang.idle(self.running(gang)))}
+        self.executor.lacking = set(self.idle)
+        return self.idle != before
 
     def _cooldown_end(self, key: str) -> float:
         gang = self.registry.gangs.get(key)

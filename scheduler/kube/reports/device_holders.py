@@ -1,9 +1,11 @@
 """Who has the room that a gang lacks, where no list of gangs shows it: a claim may ask for one GPU, or have no gang."""
 
-from collections.abc import Mapping
+import itertools
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
+from numpy.typing import NDArray
 
 from scheduler.apiserver import timestamps
 from scheduler.gang import decision_machine
@@ -14,7 +16,9 @@ from scheduler.kube.reports import true_reasons
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import alternatives
 from scheduler.placement.feasibility import node_capacity, refusals
-from scheduler.snapshot import admissions, topologies
+from scheduler.snapshot import admissions, snapshots, topologies
+
+Grants = Sequence[snapshots.Grant]
 
 FEW = 4
 """So many are named; a gang for which more GPUs suit waits for any of them."""
@@ -81,8 +85,7 @@ def claims_text(known: world.World, machine: decision_machine.Machine, gang: gan
         if claim.uid == uid
     }
     fleet, said = machine.snapshot.topology, list[str]()
-    asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
-    suiting = np.bitwise_or.reduce([machine.scoring.demand(each).eligible for each in asked])
+    suiting = _suiting(machine, gang)
     for key, claim in sorted((known.standalone | late).items()):
         pools = {row.pool for row in claim.rows or () if known.options.plans(row)}
         if any(pool in fleet.row and suiting[fleet.row[pool]] for pool in pools):
@@ -94,19 +97,35 @@ def claims_text(known: world.World, machine: decision_machine.Machine, gang: gan
 
 def kept_text(machine: decision_machine.Machine, gang: gangs.Gang, kept_until: Mapping[str, float]) -> str:
     """Name the gangs without pods that have GPUs which suit a gang, those first that give them back first; "" for none."""
-    others = sorted((at_s, key) for key, at_s in kept_until.items() if key != gang.name)
-    if not others:
-        return ""
-    asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
-    suiting, said = np.bitwise_or.reduce([machine.scoring.demand(each).eligible for each in asked]), []
-    for at_s, key in others:
-        own = (grant for grant in machine.held[key].placement.grants if grant.mask & int(suiting[grant.node]))
+    held = {key: machine.held[key].placement.grants for _, key in sorted((at, key) for key, at in kept_until.items())}
+    return "".join(
+        f"; {kept}, which loses them unless its pods start by {timestamps.timestamp(kept_until[key])}"
+        for key, kept in itertools.islice(_kept(machine, gang, held), FEW)
+    )
+
+
+def idle_text(machine: decision_machine.Machine, gang: gangs.Gang, idle: Mapping[str, Grants]) -> str:
+    """Name the gangs that keep GPUs which suit a gang for pods that they lack; "" for none."""
+    held = {key: idle[key] for key in sorted(idle) if key in machine.held}
+    return "".join(f"; {kept}, which lacks pods" for _, kept in itertools.islice(_kept(machine, gang, held), FEW))
+
+
+def _kept(machine: decision_machine.Machine, gang: gangs.Gang, held: Mapping[str, Grants]) -> Iterator[tuple[str, str]]:
+    """Yield the other gangs that keep GPUs which suit a gang, each with words for how many."""
+    if not held:
+        return
+    suiting = _suiting(machine, gang)
+    for key, grants in held.items():
+        own = (grant for grant in grants if key != gang.name and grant.mask & int(suiting[grant.node]))
         if count := len({(grant.node, gpu) for grant in own for gpu in grant.gpus}):
-            kept = f"{reasons.counted(count, 'GPU')} {'is' if count == 1 else 'are'} kept for gang {key}"
-            said.append(f"; {kept}, which loses them unless its pods start by {timestamps.timestamp(at_s)}")
-        if len(said) == FEW:
-            break
-    return "".join(said)
+            yield key, f"{reasons.counted(count, 'GPU')} {'is' if count == 1 else 'are'} kept for gang {key}"
+
+
+def _suiting(machine: decision_machine.Machine, gang: gangs.Gang) -> NDArray[np.uint32]:
+    """Return by node the GPUs that some pod of a gang could have."""
+    asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
+    suiting: NDArray[np.uint32] = np.bitwise_or.reduce([machine.scoring.demand(each).eligible for each in asked])
+    return suiting
 
 
 def drivers_text(

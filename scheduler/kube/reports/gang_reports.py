@@ -53,6 +53,8 @@ class GangReports:
     ----------
     retold : set of key
         Gangs of which something else is said than before: the conditions of their pods may have to follow.
+    lacking : set of key
+        Gangs of which was said that they lack pods, or keep devices; the reader removes those that keep none.
     _quiet : dict of (key, word) to (TrackedGang, Reason, str) or None
         Gangs that had such an Event within `QUIET_S`, with what only their status has said since.
     _missed : dict of key to dict of UID to list of str
@@ -63,6 +65,7 @@ class GangReports:
     writer: plan_writer.PlanWriter
     recorder: event_recorder.EventRecorder
     retold: set[str] = field(default_factory=set, kw_only=True)
+    lacking: set[str] = field(default_factory=set, kw_only=True)
     _quiet: dict[tuple[str, str], tuple[tracked_gangs.TrackedGang, kubernetes_events.Reason, str] | None] = field(
         default_factory=dict, kw_only=True
     )
@@ -235,6 +238,7 @@ class GangReports:
 
     def say_short(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
         """The gang lacks some of its pods. Its status follows at once, its Events after `QUIET_S`."""
+        self.lacking.add(gang.key)
         self._say_seldom(gang, kubernetes_events.Reason.GANG_INCOMPLETE, INCOMPLETE, text)
 
     def say_not_started(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
@@ -300,6 +304,7 @@ class GangReports:
 
     def say_reserved(self, gang: tracked_gangs.TrackedGang, obstacle: str, quiet: bool = False) -> None:
         """The gang has devices that its pods can't get yet; if `quiet`, only its status says so."""
+        self.lacking.add(gang.key)
         text = f"{KEPT}{obstacle}"
         if gang.says(text):
             self._write_status(gang, "Reserved", text)

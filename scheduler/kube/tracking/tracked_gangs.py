@@ -15,6 +15,7 @@ from scheduler.kube.gangs import observed_gangs, plans
 from scheduler.kube.gangs.owners import namesakes
 from scheduler.kube.objects import pods
 from scheduler.placement import placements
+from scheduler.snapshot import snapshots
 
 
 class State(Enum):
@@ -528,6 +529,14 @@ class TrackedGang:
             for rank, uid in enumerate(self.ranked)
             if (retry and uid not in written if uid in uids else uid in alive)
         )
+
+    def idle(self, alive: Container[str]) -> tuple[snapshots.Grant, ...]:
+        """Return the grants that are kept for pods which its owner has still to make."""
+        grants = self.placement.grants if self.placement is not None and not self.reserver else ()
+        if self.plan is None:
+            return () if self.workload.complete else grants
+        lost = (grant for grant, uid in zip(grants, self.ranked, strict=False) if uid not in alive)
+        return tuple(lost) if self.lacks else ()
 
     def ranks(self, uids: tuple[str, ...]) -> None:
         """Take the ranks that the pods have in the machine's holding by now."""

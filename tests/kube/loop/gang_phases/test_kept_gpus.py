@@ -1,0 +1,36 @@
+"""A gang that waits reads who keeps GPUs on which nothing runs."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from tests.kube.days import steps, test_later_runs, towns
+from tests.kube.days.towns import Gang
+
+
+def message(town: towns.Town, name: str) -> str:
+    return next(str(item["status"]["message"]) for item in town.of(towns.RECORDS) if item["metadata"]["name"] == name)
+
+
+@pytest.mark.parametrize("lost", [1, 2])
+def test_gpus_that_are_kept_for_lost_pods_are_named_until_their_successors_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lost: int
+) -> None:
+    monkeypatch.setattr(towns, "REMAKE_S", 18.0)
+
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("first", "job", 2, 8))
+        await asyncio.sleep(60)
+        town.submit(Gang("second", "job", 2, 8))
+        await asyncio.sleep(60)
+        assert "kept" not in message(town, "job-second")
+        for which in range(lost):
+            steps.take(town, ("lose", "first", which, None))
+        await asyncio.sleep(17)
+        assert f"; {8 * lost} GPUs are kept for gang default/job-first, which lacks pods" in message(town, "job-second")
+        await asyncio.sleep(20)
+        assert test_later_runs.running(town) == {"first"}
+        assert "kept" not in message(town, "job-second")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
