@@ -663,10 +663,7 @@ class Machine(machine_state.MachineState):
         chosen: Mapping[int, int] = replacements.NO_CHOICES,
         gone: Collection[str] = (),
     ) -> placements.Placement | reasons.Rejection:
-        """Ask the engine for missing pods; new leaders need room for their followers, as at the start of the gang.
-
-        The gangs that are `gone` count for no spread.
-        """
+        """Ask the engine for missing pods; new leaders need room for their followers, as at the start of the gang."""
         if self.config.edition > 5 and any(role.followers for role in asked.roles):
             free, own = room, self.held_by_followers(asked)
             if own:
@@ -677,21 +674,7 @@ class Machine(machine_state.MachineState):
             if isinstance(answer, reasons.Rejection):
                 return answer
             asked = answer
-        others = (holding for holding in self.held if holding.gang.name not in gone)
-        if not kept and self.config.edition > 18:
-            return separate_roles.place(self.search.on(room), asked, others)
-        if not kept:
-            return label_values.place(self.search.on(room), asked)
-
-        def fill(
-            free: snapshots.Snapshot, gang: gangs.Gang, staying: replacements.Kept, picks: Mapping[int, int]
-        ) -> placements.Placement | reasons.Rejection:
-            return replacements.fill(free, gang, staying, self.scoring, self.tiers, picks)
-
-        first = fill(room, asked, kept, chosen)
-        if isinstance(first, reasons.Rejection) or not asked.balances or self.config.edition <= 18:
-            return first
-        return even_successors.evened(fill, room, asked, kept, first, list(others))
+        return self.fill(room, asked, kept, chosen, gone)
 
     def _exchange(
         self,

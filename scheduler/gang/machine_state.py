@@ -4,7 +4,7 @@ Every step keeps snapshot, holdings, ledger and queue in agreement and adds the 
 """
 
 import math
-from collections.abc import Collection, Iterable, Iterator, Sequence, Set
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, fields, replace
 from typing import Self
 
@@ -25,7 +25,9 @@ from scheduler.gang import (
 from scheduler.gang.forecasts import due_times, holding_tables, run_times
 from scheduler.gang.node_choice import (
     closed_domains,
+    even_successors,
     followed_gangs,
+    label_values,
     leaving_gangs,
     plain_gpus,
     pool_replicas,
@@ -204,6 +206,32 @@ class MachineState:
             closed.update(*(other.nodes for other in self.keeping_for_followers(gang, key)))
             closed.update(*(other.nodes for other in self.short.values() if -other.gang.priority <= key[0]))
         return gangs.closed_to(gang, closed)
+
+    def fill(
+        self,
+        room: snapshots.Snapshot,
+        asked: gangs.Gang,
+        kept: replacements.Kept,
+        chosen: Mapping[int, int] = replacements.NO_CHOICES,
+        gone: Collection[str] = (),
+    ) -> placements.Placement | reasons.Rejection:
+        """Do as `replacements.fill`, within the rules that count the pods of other gangs, but of those that are `gone`."""
+        others = (holding for holding in self.held if holding.gang.name not in gone)
+        if not kept and self.config.edition > 18:
+            return separate_roles.place(self.search.on(room), asked, others)
+        if not kept:
+            return label_values.place(self.search.on(room), asked)
+
+        def fill(
+            free: snapshots.Snapshot, gang: gangs.Gang, staying: replacements.Kept, picks: Mapping[int, int]
+        ) -> placements.Placement | reasons.Rejection:
+            return replacements.fill(free, gang, staying, self.scoring, self.tiers, picks)
+
+        first = fill(room, asked, kept, chosen)
+        if isinstance(first, reasons.Rejection) or not asked.balances or self.config.edition <= 18:
+            return first
+        even = even_successors.even if self.config.edition > 19 else even_successors.evened
+        return even(fill, room, asked, kept, first, list(others))
 
     def keeping_for_followers(self, gang: gangs.Gang, key: queues.Key) -> list[short_gangs.ShortGang]:
         """Return the leaders whose nodes for their followers are closed to a gang with a place in the queue.

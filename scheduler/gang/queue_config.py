@@ -14,7 +14,7 @@ are expected to end soon, and keeps nodes for the first gang that is due.
 Way = Literal["preempt", "defragment"]
 """How room is made for a gang: others go, or others move."""
 
-EDITION = 19
+EDITION = 20
 """Of the rules that this program follows by default."""
 
 
@@ -115,6 +115,7 @@ class QueueConfig:
           all pods, or moves for a lost one, is placed without its spread and with roles together that have to be apart.
           Whole GPUs are taken whether or not they are in MIG mode. A tenant that asks for more than all tenants have is
           told that the others leave too little. A gang that is reconsidered asks in its place in the queue.
+        - up to 19: missing pods that have no place within their topology spread take one outside it.
     """
 
     mode: Mode = "skip"

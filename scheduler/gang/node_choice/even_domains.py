@@ -37,13 +37,16 @@ def place(
         second = engine.place(search.snapshot, bound, search.score, search.tiers)
         if isinstance(second, placements.Placement) and broken(fleet, gang, second, others) is None:
             return second
-    if isinstance(answer, reasons.Rejection):
-        return answer
+    return answer if isinstance(answer, reasons.Rejection) else refusal(gang, uneven, gang.minimum)
+
+
+def refusal(gang: gangs.Gang, uneven: gangs.Balance, pods: int) -> reasons.Rejection:
+    """Return the refusal of a gang that has room for so many pods only where they break a rule."""
     limit = f"maxSkew {uneven.skew}" if uneven.skew else f"at most {uneven.most}"
     detail = f"its pods have to be even over the domains, with those that run: {limit}"
     if uneven.group.startswith(gangs.DISKS):
         detail = f"the nodes that have room for its pods lack {uneven.group}"
-    return reasons.Rejection(gang.name, reasons.Reason.SPREAD, uneven.level, missing=gang.minimum, detail=detail)
+    return reasons.Rejection(gang.name, reasons.Reason.SPREAD, uneven.level, missing=pods, detail=detail)
 
 
 def broken(

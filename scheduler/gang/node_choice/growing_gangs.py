@@ -119,7 +119,10 @@ class Growth:
     def _fill(self, room: snapshots.Snapshot, gone: Collection[str] = ()) -> placements.Placement | None:
         state = self.state
         asked = state.asked(self.gang, gone=gone)
-        answer = replacements.fill(room, asked, self._kept(), state.scoring, state.tiers)
+        if state.config.edition > 19:
+            answer = state.fill(room, asked, self._kept(), gone=gone)
+        else:
+            answer = replacements.fill(room, asked, self._kept(), state.scoring, state.tiers)
         return answer if isinstance(answer, placements.Placement) else None
 
 

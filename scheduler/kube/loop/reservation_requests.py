@@ -317,9 +317,7 @@ class ReservationRequests:
         before = machine.held[gang.key].placement
         kept = dict(enumerate(before.grants))
         chosen = replacements.choices(before, kept)
-        answer = replacements.fill(
-            machine.open_to(asked), machine.asked(asked), kept, machine.scoring, machine.tiers, chosen
-        )
+        answer = machine.fill(machine.open_to(asked), machine.asked(asked), kept, chosen)
         if not isinstance(answer, reasons.Rejection):
             return None
         if machine.foreign.ending and growing_gangs.Growth(machine, asked, tuple(kept)).is_possible_soon():

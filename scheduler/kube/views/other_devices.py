@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Collection, Iterator, Mapping
 
-from scheduler.gang import decision_machine, replacements, room_search
+from scheduler.gang import decision_machine, room_search
 from scheduler.kube.gangs import plans
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.placement import placements
@@ -53,7 +53,7 @@ def find(
     widest = levels.index(planned.level) if gang.stays_near else 0
 
     def fits(room: snapshots.Snapshot) -> bool:
-        answer = replacements.fill(room, machine.asked(holding.gang), kept, machine.scoring, machine.tiers)
+        answer = machine.fill(room, machine.asked(holding.gang), kept)
         return isinstance(answer, placements.Placement) and levels.index(answer.level) >= widest
 
     if fits(room):

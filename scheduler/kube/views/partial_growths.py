@@ -6,7 +6,7 @@ their devices and wait. A gang of which no pod is left starts as a new one does.
 
 from collections.abc import Iterator
 
-from scheduler.gang import decision_machine, replacements
+from scheduler.gang import decision_machine
 from scheduler.gang.node_choice import growing_gangs
 from scheduler.kube.gangs import marks, observed_gangs, roles
 from scheduler.kube.gangs.owners import pod_groups
@@ -108,7 +108,7 @@ def _fits(
     kept = {rank: held[old] for rank, old in enumerate(stays) if 0 <= old < len(held)}
     room = machine.open_to(asked).copy()
     bulk.release_all(room, [grant for old, grant in enumerate(held) if old not in stays])
-    answer = replacements.fill(room, machine.asked(asked), kept, machine.scoring, machine.tiers)
+    answer = machine.fill(room, machine.asked(asked), kept)
     return isinstance(answer, placements.Placement)
 
 

@@ -1,11 +1,12 @@
 """Missing pods go where their whole gang is fastest, within all that it asks for."""
 
 import itertools
+import random
 
 import pytest
 
 from scheduler.gang import decision_machine, effects, events, queue_config
-from scheduler.model import gangs, node_admission, requests
+from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.model.machine_models import catalog
 from scheduler.snapshot import snapshots
 from tests.placement import fleets
@@ -163,3 +164,50 @@ def test_a_gang_that_chooses_again_stays_behind_a_more_important_one() -> None:
     core.handle(events.Vacated("on r0n2"), 2)
     core.handle(events.Reconsidered("low"), 3)
     assert [holding.gang.name for holding in core.held] == ["high"]
+
+
+def test_a_successor_waits_rather_than_break_its_spread() -> None:
+    """kube-scheduler would bind it: it compares only the node to which a pod is pinned."""
+    core = machine(r0n0="hgx-h100", r0n1="hgx-h100")
+    gang = gangs.Gang("g", (gangs.Role("w", 4, TWO),), balances=(gangs.Balance("node", "app", skew=1),))
+    adopt(core, gang, (0, 0b11), (0, 0b1100), (1, 0b11), (1, 0b1100))
+    core.handle(events.NodeCordoned("r0n1"), 1)
+    [waits] = core.handle(events.GangChanged(gang, (0, 1, 2, -1)), 2)
+    assert isinstance(waits, effects.Wait) and waits.rejection.reason is reasons.Reason.SPREAD
+    core.handle(events.NodeUncordoned("r0n1"), 3)
+    core.handle(events.GangChanged(gang, (0, 1, 2, -1)), 4)
+    assert nodes(core) == [0, 0, 1, 1]
+
+
+def test_a_lost_segment_moves_whole_for_its_spread() -> None:
+    core = machine(r0n0="hgx-h100", r1n0="hgx-h100")
+    role = gangs.Role("w", 4, ONE, segment=gangs.Segment(2, "node"))
+    gang = gangs.Gang("g", (role,), balances=(gangs.Balance("rack", "app", skew=2),))
+    adopt(core, gang, (0, 1), (0, 2), (1, 1), (1, 2))
+    core.handle(events.GangChanged(gang, (0, 1, -1, -1)), 1)
+    assert nodes(core) == [0, 0, 1, 1]
+
+
+@pytest.mark.parametrize("seed", range(300))
+def test_new_pods_get_places_exactly_if_some_keep_their_spread(seed: int) -> None:
+    """The model tries every way to share the new pods out."""
+    dice, names = random.Random(seed), ["r0n0", "r0n1", "r1n0", "r1n1"]
+    core, skew, new = machine(**dict.fromkeys(names, "hgx-h100")), dice.randint(1, 2), dice.randint(1, 9)
+    own, free, others = ([dice.randint(least, most) for _ in names] for least, most in ((0, 2), (0, 5), (0, 3)))
+    own[0] = max(1, own[0])
+    rule = gangs.Balance("node", "app", skew=skew, there=tuple(zip(names, others, strict=True)))
+    for name, taken, left in zip(names, own, free, strict=True):
+        occupy(core, name, 255 & ~((1 << taken + left) - 1))
+
+    def gang(size: int) -> gangs.Gang:
+        return gangs.Gang("g", (gangs.Role("w", size, ONE),), balances=(rule,), waits_in_place=True)
+
+    def is_even(added: tuple[int, ...]) -> bool:
+        counts = [sum(each) for each in zip(own, others, added, strict=True)]
+        return all(count - min(counts) <= skew for count, more in zip(counts, added, strict=True) if more)
+
+    adopt(core, gang(sum(own)), *((node, 1 << gpu) for node, count in enumerate(own) for gpu in range(count)))
+    core.handle(events.GangChanged(gang(sum(own) + new), (*range(sum(own)), *[-1] * new)), 1)
+    added = tuple(nodes(core)[sum(own) :].count(node) for node in range(len(names)))
+    ways = (way for way in itertools.product(*(range(left + 1) for left in free)) if sum(way) == new)
+    assert sum(added) == (new if any(map(is_even, ways)) else 0) and is_even(added)

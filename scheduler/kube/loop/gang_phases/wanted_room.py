@@ -42,7 +42,7 @@ def needed_nodes(
     def nodes(gang: gangs.Gang, kept: replacements.Kept, freed: Sequence[snapshots.Grant]) -> set[int]:
         entry = machine.queue.waiting.get(gang.name)
         asked = machine.asked_whole(entry) if entry else machine.asked(gang)
-        answer = replacements.fill(machine.open_soon(gang, freed), asked, kept, machine.scoring, machine.tiers)
+        answer = machine.fill(machine.open_soon(gang, freed), asked, kept)
         grants = answer.grants if isinstance(answer, placements.Placement) else ()
         return {grant.node for rank, grant in enumerate(grants) if rank not in kept}
 
