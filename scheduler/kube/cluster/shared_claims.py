@@ -151,6 +151,12 @@ def followers(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
     return [user for user, first in holders if first is not None and first.uid == pod.uid]
 
 
+def all_followers(seen: observed_gangs.ObservedGang, known: world.World) -> list[pods.Pod]:
+    """Return the `followers` of all members of a gang: they are no members themselves."""
+    naming = (each.pod for each in seen.members if each.pod.group or not all(ref.template for ref in each.pod.claims))
+    return [follower for pod in naming for follower in followers(pod, known)]
+
+
 def together(pod: pods.Pod, others: Iterable[pods.Pod]) -> pods.Pod:
     """Return a pod that asks of its node what several ask of theirs."""
     for other in others:

@@ -143,17 +143,20 @@ def _choices(name: str, request: claims.Request, classes: Classes, catalog: devi
     if not request.alternatives:
         return exact_choices(name, request, classes, catalog)
     possible: list[Need] = []
+    lacking: list[str] = []
     for alternative in request.alternatives:
         try:
             choices = exact_choices(name, alternative, classes, catalog)
         except RequestError as error:
             if not (error.passing or possible):
                 raise
+            lacking.append(f"; {str(error).removeprefix(place(name, ''))}")
             continue
         possible += [need for need in choices if catalog.match(need.wanted).most >= need.count]
     if not possible:
         tried = ", ".join(alternative.name for alternative in request.alternatives)
-        raise RequestError(place(name, request.name), f"no node of the cluster can serve any of {tried}", passing=True)
+        problem = f"no node of the cluster can serve any of {tried}{''.join(lacking)}"
+        raise RequestError(place(name, request.name), problem, passing=True)
     return tuple(possible)
 
 

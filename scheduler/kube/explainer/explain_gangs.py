@@ -13,7 +13,7 @@ import msgspec
 from scheduler.apiserver import readable_namespaces
 from scheduler.apiserver.timestamps import timestamp
 from scheduler.gang import replacements
-from scheduler.kube.cluster import ownership, world
+from scheduler.kube.cluster import ownership, shared_claims, world
 from scheduler.kube.device_requests import needs
 from scheduler.kube.explainer import answer_types, expected_starts, kept_nodes
 from scheduler.kube.gangs import observed_gangs, outlines, plans
@@ -259,6 +259,7 @@ class Explain:
         nodes = {pod.node for pod in tracked.plan.pods} if tracked.plan else set(place.nodes if place else ())
         if self._is_hidden(tracked):
             nodes = {member.pod.node for member in workload.members}
+        sharing = len(shared_claims.all_followers(workload, self._known))
         return answer_types.GangLine(
             namespace=identity.namespace,
             kind=identity.kind,
@@ -267,8 +268,8 @@ class Explain:
             tenant=gang.tenant if gang else self._known.tenant(identity.namespace),
             priority=gang.priority if gang else 0,
             state=self._state(answered),
-            pods=sum(not member.pod.gone for member in workload.members),
-            wanted=gang.size if gang else len(workload.members) + workload.missing,
+            pods=sum(not member.pod.gone for member in workload.members) + sharing,
+            wanted=(gang.size if gang else len(workload.members) + workload.missing) + sharing,
             gpus=_gpus(tracked),
             nodes=len(nodes),
             level=place.level if place else "",
@@ -492,7 +493,9 @@ def _why(gang: tracked_gangs.TrackedGang) -> str:
         return messages.planned(gang)
     if workload.problem or gang.said:
         return workload.problem or gang.said
-    return messages.incomplete(gang) if not workload.complete and not gang.reserver else ""
+    if not workload.complete and not gang.reserver:
+        return messages.incomplete(gang)
+    return f"devices are kept for it: {messages.promised(gang)}" if gang.placement is not None else ""
 
 
 def _has(gang: tracked_gangs.TrackedGang, pod: pods.Pod) -> bool:

@@ -190,7 +190,7 @@ class Executor(gang_reports.GangReports):
         if gang.promised:
             self.reword(gang.promised, messages.promised(gang))
         if gang.announces():
-            sharing = sum(len(shared_claims.followers(member.pod, self.known)) for member in gang.workload.members)
+            sharing = len(shared_claims.all_followers(gang.workload, self.known))
             self._record(gang, kubernetes_events.Reason.GANG_PLANNED, messages.where(gang, sharing))
             self._advise(gang)
 

@@ -15,7 +15,7 @@ from scheduler.apiserver import errors, timestamps
 from scheduler.apiserver.json_objects import JsonDict
 from scheduler.gang import room_search
 from scheduler.gang.forecasts import start_times
-from scheduler.kube.cluster import world
+from scheduler.kube.cluster import shared_claims, world
 from scheduler.kube.reports import annotation_advice, gang_statuses, inference_pools, level_advice
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.writer import event_recorder, fenced_client, gang_placement, kubernetes_events, plan_writer
@@ -428,6 +428,7 @@ class GangReports:
             gang.has_told_of_wait()
         workload = gang.workload
         members = [member.pod for member in workload.members]
+        members += shared_claims.all_followers(workload, self.known) if len(members) < PODS_WITH_EVENTS else ()
         if workload.owner.uid and workload.owner.uid not in {pod.uid for pod in members}:  # a lone pod owns itself
             owner = kubernetes_events.Subject.owner(workload.identity.namespace, workload.owner)
             self.recorder.record(owner, reason, text)

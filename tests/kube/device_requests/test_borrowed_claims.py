@@ -167,3 +167,21 @@ def test_the_pods_of_a_job_share_a_claim_beside_their_own(tmp_path: Path, monkey
 
     monkeypatch.setattr(towns.Town, "create", sharing)
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+def test_a_pod_that_shares_the_devices_of_its_gang_gets_its_events(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        town.submit(towns.Gang("full", "bare", 1, 8))
+        await asyncio.sleep(5)
+        _share(town)
+        for rank in range(2):
+            town.create("pods", _pod(f"p{rank}", "x", "pair", 2))
+        await asyncio.sleep(5)
+        town.end("full")
+        await asyncio.sleep(30)
+        events = {event["reason"] for event in town.of("events") if event["involvedObject"]["name"] == "p1"}
+        assert events == {"GangWaiting", "GangPlanned"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play)

@@ -283,7 +283,12 @@ REFUSALS: list[tuple[Spec, str, bool]] = [
     (spec(exactly("a", GPU), exactly("b", GPU, adminAccess=True)), "claim c0: mixes admin access", False),
     (
         spec({"name": "g", "firstAvailable": [exactly("x", GPU, 9)["exactly"] | {"name": "b"}]}),
-        "request g: no node .* any of g/b",
+        "request g: no node .* any of g/b$",
+        True,
+    ),
+    (
+        spec({"name": "g", "firstAvailable": [exactly("x", "gpu.misspelt")["exactly"] | {"name": "b"}]}),
+        "any of g/b; g/b: there is no DeviceClass gpu.misspelt",
         True,
     ),
     (

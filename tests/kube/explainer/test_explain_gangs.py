@@ -130,3 +130,12 @@ async def test_admin_access_needs_a_toleration_of_the_ownership_taint(
         return any("adminAccess has no effect" in event["note"] for event in events)
 
     await home.until(warned)
+
+
+async def test_pods_that_share_a_claim_are_all_counted(home: live.Cluster, asker: questions.Asker) -> None:
+    claim = live.template("common", 1)
+    await home.create(claim | {"kind": "ResourceClaim", "spec": claim["spec"]["spec"]})
+    for pod in (live.pod(f"w-{i}", "pair", 2) for i in range(2)):
+        pod["spec"]["resourceClaims"] = [{"name": "devices", "resourceClaimName": "common"}]
+        await home.create(pod)
+    await home.until(line(asker, "gang-pair", state="Running", pods=2, wanted=2, gpus=1))

@@ -16,6 +16,7 @@ from scheduler.kube.reports import reservation_answer
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.model import names
 from tests.kube import live
+from tests.kube.explainer import questions
 from tests.kube.gangs import bodies
 from tests.kube.gangs.test_unranked_pods import indexed
 from tests.kube.kueue_admission.test_kueue_whole import (
@@ -362,3 +363,13 @@ async def test_devices_go_back_at_the_time_that_others_were_told(
     assert await says(home, "ring", "pods") == "Ready"
     await asyncio.sleep(6)
     assert "default/job-ring" not in shell(home).machine.held
+
+
+async def test_a_reservation_says_at_once_where_it_is(home: live.Cluster) -> None:
+    asker = questions.Asker(questions.free_port())
+    await home.start(port=asker.port)
+    await job(home, "ring", 3)
+    await admit(home, "ring", 3)
+    await state(home, "ring", "Ready")
+    [listed] = (await asker.ask("/explain/gangs"))["gangs"]
+    assert listed["why"].startswith("devices are kept for it: 3 pods on 3 nodes")
