@@ -109,7 +109,7 @@ class Requirement:
             case "In" if len(self.values) == 1:
                 return f"{self.key}={self.values[0]}"
             case "Exists":
-                return self.key
+                return f"the label {self.key}"
             case "DoesNotExist":
                 return f"no {self.key}"
             case "Gt" | "Lt":

@@ -69,7 +69,7 @@ def test_keys_words_and_what_is_left_out() -> None:
     assert admission.keys == {"pool", "zone", "rack", "gpus"}
     assert str(admission) == "pool=a, zone=z, rack not in (r1, r2) and gpus > 4 or the name n"
     assert admission.without({"zone"}).keys == {"pool", "rack", "gpus"} and admission.without({"none"}) is admission
-    assert str(Admission((Requirement("a", "Exists"), Requirement("b", "DoesNotExist")))) == "a, no b"
+    assert str(Admission((Requirement("a", "Exists"), Requirement("b", "DoesNotExist")))) == "the label a, no b"
     assert (
         node_admission.spelled(TAINT) == "dedicated=ml:NoSchedule" and node_admission.spelled(("k", "", "x")) == "k:x"
     )

@@ -6,13 +6,14 @@ From then on pods that are there do not wait for missing ones: an autoscaler may
 from dataclasses import dataclass, replace
 
 from scheduler.gang import events
-from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs, outlines, recognition
+from scheduler.kube.gangs import identities, kueue_domains, marks, model_gangs, observed_gangs, outlines, recognition
 from scheduler.kube.gangs.owners import jobsets, marked_groups, pod_groups
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import kueue, pods
 from scheduler.kube.tracking import group_minimums, messages, tracked_gangs
 from scheduler.kube.views import remade_gangs, used_quotas
 from scheduler.model import reasons
+from scheduler.model.levels import HOSTNAME
 
 
 @dataclass(slots=True, eq=False)
@@ -64,7 +65,8 @@ class MissingPods:
             if ends:
                 self.say_end(gang, overdue)
             else:
-                text = messages.short(gang, lost, kept_s, self._nodeless(gang), self.former_pods(gang))
+                held_up = self.former_pods(gang) or self._vain_successors(gang, lost)
+                text = messages.short(gang, lost, kept_s, self._nodeless(gang), held_up)
                 full = "" if gang.growth else used_quotas.shortage(self.core.view, gang.workload).text
                 small = full and used_quotas.too_small(self.core.view, gang.workload)
                 quota = full and f"; {small or f'{full}; raise it, or wait until others end'}"
@@ -102,6 +104,19 @@ class MissingPods:
         everyone = self.core.known.gangs.members(identity.key)
         former = jobsets.former(everyone, item["metadata"].get("uid", "")) if item else []
         return messages.former_pods(former) + self.core.overdue.text(former)
+
+    def _vain_successors(self, gang: tracked_gangs.TrackedGang, lost: list[str]) -> str:
+        """Say that the next pods can't have what is kept for them, and which have failed while they waited; "" for neither."""
+        if gang.plan is None or gang.placement is None or gang.last_pod is None or not (lost and gang.workload.missing):
+            return ""
+        compiled, gone = self.core.compiled, set(lost) - self._nodeless(gang)
+        asked = {role.name: role.request.nodes for role in gang.placement.gang.roles}
+        places = ((pod.node, asked[pod.role]) for pod in gang.plan.pods if pod.name in gone and pod.role in asked)
+        closed = {node: compiled.closed[node] for node, wanted in places if compiled.closes(node, wanted)}
+        everyone = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
+        failed = [pod for pod in everyone if pod.phase == "Failed" and not (pod.node or pod.released or pod.deleting)]
+        assigned = kueue_domains.levels_of(gang.last_pod, self.core.view.object)
+        return messages.vain_successors(closed, failed, by_kueue=HOSTNAME in assigned)
 
     def blocked_names(self, gang: tracked_gangs.TrackedGang) -> str:
         """Say after a semicolon which ended pods keep the names that missing ones need; "" for none."""

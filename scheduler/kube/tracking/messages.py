@@ -1,7 +1,7 @@
 """What users read about a gang, in plain sentences."""
 
 from collections import Counter
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 
 from scheduler.gang import effects, room_search
 from scheduler.kube.cluster import fleet
@@ -354,6 +354,19 @@ def unmade(gang: tracked_gangs.TrackedGang) -> str:
     of_jobs = " or JobCreationFailed" if gang.workload.identity.kind == marks.JOBSET else ""
     pause = "a Job pauses after a lost pod; " if gang.workload.identity.kind in ("Job", marks.JOBSET) else ""
     return f"{pause}if no more pods come, look for Events FailedCreate{of_jobs} in the namespace"
+
+
+def vain_successors(closed: Mapping[str, str], failed: Sequence[pods.Pod], by_kueue: bool) -> str:
+    """Say which nodes of lost pods are `closed` and why, and which pods have `failed` without a node; "" for neither."""
+    said = []
+    if closed:
+        named = _some([f"{node} ({reason})" for node, reason in closed.items()])
+        remedy = ", where Kueue sends the next ones: open the node, or have the Workload admitted anew"
+        said.append(f"no new pod can start on {named}{remedy if by_kueue else ''}")
+    if failed:
+        newest = max(failed, key=lambda pod: pod.created)
+        said.append(f"{reasons.counted(len(failed), 'pod')} failed without a node: see the conditions of {newest.name}")
+    return "; ".join(said)
 
 
 def former_pods(former: list[pods.Pod]) -> str:

@@ -98,7 +98,7 @@ class GangEnds:
         machine, tree = self.core.machine, self.core.compiled.topology.tree
         leaders = next((machine.held[key] for key in _before(gang) if key in machine.held), None)
         if leaders is None or gang.placement is None:
-            return patience.REMAKE_S
+            return 0.0 if self._leaders_wait(gang) else patience.REMAKE_S
         for (_, role, _), leader in zip(leaders.gang.ranks(), leaders.placement.grants, strict=False):
             if role.followers is None:
                 continue
@@ -112,9 +112,14 @@ class GangEnds:
 
     def _comes_later(self, gang: tracked_gangs.TrackedGang) -> bool:
         """Return whether an evicted gang would wait in vain: its owner has no use for it, or its leaders wait themselves."""
-        identity, waiting = gang.workload.identity, self.core.machine.queue.waiting
+        identity = gang.workload.identity
         if identity.kind in model_gangs.REMADE and not remade_gangs.comes_back(self.core.view, identity):
             return True
+        return self._leaders_wait(gang)
+
+    def _leaders_wait(self, gang: tracked_gangs.TrackedGang) -> bool:
+        """Return whether the leaders of a stage wait for room, which they need for the pods of that stage too."""
+        waiting = self.core.machine.queue.waiting
         return any(role.followers for key in _before(gang) if key in waiting for role in waiting[key].gang.roles)
 
     def _failed_early(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from scheduler.apiserver import paths
 from scheduler.gang.node_choice import short_gangs
 from scheduler.kube.gangs import marks
 from scheduler.kube.gangs.owners import leader_worker_sets
@@ -93,3 +94,16 @@ async def test_two_leaders_that_keep_the_last_node_do_not_block_each_other(home:
     await home.start()
     await home.create(pod(owner, 1, 1))
     assert await home.bound("first-1-1") == {"first-1-1": max(free)}
+
+
+async def test_nothing_is_kept_for_workers_whose_new_leader_needs_their_node(home: live.Cluster) -> None:
+    owner = await with_leaders(home)
+    await home.create(pod(owner, 0, 1), pod(owner, 1, 1))
+    await home.bound("first-0-1", "first-1-1")
+    await home.api.delete(paths.of("v1", "pods", "default", "first-1-0"), grace_s=0)
+    await asyncio.sleep(30)
+    await home.create(pod(owner, 1, 0))
+    await asyncio.sleep(1)
+    await home.api.delete(paths.of("v1", "pods", "default", "first-1-1"), grace_s=0)
+    await asyncio.sleep(5)
+    assert (await home.pods())["first-1-0"]["spec"].get("nodeName")

@@ -34,3 +34,24 @@ def test_gpus_that_are_kept_for_lost_pods_are_named_until_their_successors_run(
         assert "kept" not in message(town, "job-second")
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_a_gang_says_why_successors_do_not_get_what_is_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Kueue fails a pod that it would have to send to a tainted node."""
+    monkeypatch.setattr(towns, "REMAKE_S", 40.0)
+
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("first", "job", 2, 8))
+        await asyncio.sleep(60)
+        node = town.pods("first")[0]["spec"]["nodeName"]
+        steps.take(town, ("taint", node, True))
+        steps.take(town, ("lose", "first", 0, None))
+        await asyncio.sleep(50)
+        [successor] = (pod["metadata"]["name"] for pod in town.pods() if not pod["spec"].get("nodeName"))
+        town.patch("pods", successor, {"status": {"phase": "Failed"}}, "status")
+        await asyncio.sleep(20)
+        said = message(town, "job-first")
+        assert f"no new pod can start on {node} (has taint ops.example/service" in said and "FailedCreate" not in said
+        assert said.endswith(f"1 pod failed without a node: see the conditions of {successor}")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
