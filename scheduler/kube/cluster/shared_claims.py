@@ -34,11 +34,7 @@ def problem(members: Iterable[pods.Pod], known: world.World) -> str:
 
 def _keep_apart(users: Sequence[pods.Pod], known: world.World) -> bool:
     """Return whether any of some pods may not share a domain with another of them."""
-    return any(
-        term.apart and pod_affinity.selected(term, other, known)
-        for pod, other in itertools.permutations(users, 2)
-        for term in pod.affinity
-    )
+    return any(pod_affinity.are_apart(pod, other, known) for pod, other in itertools.combinations(users, 2))
 
 
 def holder(pod: pods.Pod, known: world.World) -> pods.Pod | None:

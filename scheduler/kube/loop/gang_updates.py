@@ -355,7 +355,7 @@ class GangUpdates:
             )
         workload = closed_queues.awaited(self.core, gang, drawn_pods.beside_volumes(self.core, gang, workload, now))
         workload = self._fellows.awaited(gang, unplaced_members.awaited(self.core, gang, workload, now), now)
-        workload = stale_gangs.graced(self.core, gang, workload, now)
+        workload = stale_gangs.anchored(self.core, gang, stale_gangs.graced(self.core, gang, workload, now))
         renewed = renewed or _outlives_owner(gang, workload)
         gang.see(workload)
         self.adoptions.adopt_returned(gang, now)

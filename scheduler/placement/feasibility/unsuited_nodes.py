@@ -73,8 +73,16 @@ def _closed(fleet: topologies.Topology, pod: demands.Demand, able: admissions.Ma
     vertices, first, last = trees.vertices(fleet.tree), fleet.tree.first_node, fleet.tree.last_node
     there = ((name, vertices[name]) for name in pod.request.nodes.closed if name in vertices)
     names = [name for name, vertex in there if able[first[vertex] : last[vertex]].any()]
-    others = dict.fromkeys(filter(None, (requirement.passing for requirement in pod.request.nodes.selector)))
-    return blocks.join(*names[:NAMED], f"and {len(names) - NAMED} more" if len(names) > NAMED else "", *others)
+    rules = (_with_nodes(fleet, each, able) for each in pod.request.nodes.selector if each.passing)
+    domains = blocks.join(*names[:NAMED], f"and {len(names) - NAMED} more" if len(names) > NAMED else "")
+    return " as well as ".join(filter(None, (domains, blocks.join(*dict.fromkeys(rules)))))
+
+
+def _with_nodes(fleet: topologies.Topology, rule: node_admission.Requirement, able: admissions.Mask) -> str:
+    """Say why a rule closes nodes, and which of some it names."""
+    named = rule.values if rule.field and rule.operator == "NotIn" else ()
+    nodes = reasons.first([name for name in named if name in fleet.row and able[fleet.row[name]]], NAMED)
+    return f"{rule.passing} [{nodes}]" if nodes else rule.passing
 
 
 def crowded(tree: trees.CompiledTree, gang: gangs.Gang, pod: demands.Demand) -> str:

@@ -136,6 +136,12 @@ def beside(pod: pods.Pod, other: pods.Pod, known: world.World) -> bool:
     return bool(terms) and all(selected(term, other, known) for term in terms)
 
 
+def are_apart(pod: pods.Pod, other: pods.Pod, known: world.World) -> bool:
+    """Return whether the anti-affinity of either of two pods selects the other."""
+    ways = (pod, other), (other, pod)
+    return any(term.apart and selected(term, meant, known) for own, meant in ways for term in own.affinity)
+
+
 def is_drawn(pod: pods.Pod, known: world.World) -> bool:
     """Return whether pods of other gangs run beside which a pod may run."""
     return bool(drawn_to(pod, known))

@@ -1,14 +1,22 @@
-"""Ends the grace period for which a gang that has lost pods stays where it is. A new leader begins the period anew."""
+"""For how long a gang that has lost pods stays where it is: for its grace period, and while a move would not help.
 
+A new leader begins the period anew.
+"""
+
+import itertools
 import math
 from dataclasses import dataclass, field, replace
 
+from scheduler.kube.cluster import world
+from scheduler.kube.cluster.node_choice import pod_affinity
+from scheduler.kube.cluster.storage import volume_nodes
 from scheduler.kube.gangs import identities, marks, observed_gangs
 from scheduler.kube.gangs.owners import batch_pod_groups, group_rules, task_minimums
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.loop.gang_phases import wanted_room
-from scheduler.kube.objects import pods
+from scheduler.kube.objects import pods, volumes
 from scheduler.kube.tracking import tracked_gangs
+from scheduler.model import gangs, node_admission, requests
 from scheduler.snapshot import snapshots
 
 SUBGROUP_GRACE_S = 120.0
@@ -99,6 +107,66 @@ def graced(
         core.registry.look_at(gang, gang.grace_until)
         return workload
     return replace(workload, gang=replace(asked, waits_in_place=False))
+
+
+def anchored(
+    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang
+) -> observed_gangs.ObservedGang:
+    """Return a gang with new pods as one that waits in place, unless a start anew would bring these their nodes."""
+    asked, had = workload.gang, set(gang.ranked)
+    if asked is None or asked.waits_in_place or gang.plan is None or gang.key not in core.machine.held:
+        return workload
+    new = [member.pod for member in workload.members if member.pod.uid not in had]
+    if not 0 < len(new) < len(workload.members):
+        return workload
+    stays = _yields_soon(core, gang, new)
+    if not stays and (anew := _made_anew(workload, asked, core.known)) is not None:
+        stays = not core.machine.fits_without(pod_affinity.undrawn(anew), (), (gang.key,))
+    return replace(workload, gang=replace(asked, waits_in_place=True)) if stays else workload
+
+
+def _yields_soon(core: decisions.Decisions, gang: tracked_gangs.TrackedGang, new: list[pods.Pod]) -> bool:
+    """Return whether a pod of a gang is about to end, and to leave an open node to a new pod that may not run beside it."""
+    everyone = core.known.gangs.members(identities.base(gang.workload.identity).key)
+    ending = (pod for pod in everyone if pod.node and pod.deleting and not (pod.finished or core.overdue.text((pod,))))
+    return any(
+        pod_affinity.are_apart(old, pod, core.known) and not core.compiled.closes(old.node, pod.nodes)
+        for old in ending
+        for pod in new
+    )
+
+
+def _made_anew(workload: observed_gangs.ObservedGang, asked: gangs.Gang, known: world.World) -> gangs.Gang | None:
+    """Return a gang with what volumes and other pods would ask of the successors of its running pods; None for nothing.
+
+    Pods that run are read without that, so the machine would move them to nodes that they can't use. A role whose pods
+    differ is parted and loses its own topology: the answer may have room where the gang has none, but not the other way.
+    """
+    with known.unchanged():
+        ties = {member.rank: _ties(member.pod, known) for member in workload.members if member.pod.node}
+    if not any(any(each) for each in ties.values()):
+        return None
+    roles, ranks = [], itertools.count()
+    for role in asked.roles:
+        runs = [
+            (tie, len(list(same))) for tie, same in itertools.groupby(ties.get(next(ranks)) for _ in range(role.count))
+        ]
+        for number, (tie, count) in enumerate(runs):
+            request = _tied(role.request, *tie) if tie else role.request
+            part = gangs.Role(f"{role.name}/{number}" if number else role.name, count, request)
+            roles.append(part if len(runs) > 1 else replace(role, request=request))
+    return replace(asked, roles=tuple(roles))
+
+
+def _ties(pod: pods.Pod, known: world.World) -> tuple[volumes.Terms, tuple[node_admission.Requirement, ...]]:
+    """Return where the volumes of a pod are, and what other pods leave of the nodes."""
+    return volume_nodes.bound(pod, known), pod_affinity.requirements(pod, known)
+
+
+def _tied(
+    request: requests.PodRequest, places: volumes.Terms, beside: tuple[node_admission.Requirement, ...]
+) -> requests.PodRequest:
+    return request.with_nodes(lambda nodes: volumes.joined(nodes, [places, (beside,)]))
 
 
 def _is_stale(core: decisions.Decisions, workload: observed_gangs.ObservedGang, minimum: int) -> bool:

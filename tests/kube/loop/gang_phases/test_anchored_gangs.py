@@ -1,0 +1,92 @@
+"""A gang that has lost a pod is not evicted for a place that it could not use, or does not need."""
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.model import levels
+from tests.kube import live
+from tests.kube.days import test_later_runs, towns, truths
+from tests.kube.loop.gang_phases.test_fellow_volumes import disk, node_of, zones
+
+APART = {"labelSelector": {"matchLabels": {"gang": "web"}}, "topologyKey": levels.HOSTNAME}
+ONE_PER_NODE = {"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [APART]}}}
+
+
+def make(town: towns.Town, name: str, size: int, gpus: int, spec: dict[str, Any], **notes: str) -> None:
+    pod = live.pod(name, "web", size, f"gpus-{gpus}", **notes)
+    made = town.store.get("configmaps", "default", "web") or town.create("configmaps", {"metadata": {"name": "web"}})
+    owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "web", "uid": made["metadata"]["uid"], "controller": True}
+    pod["metadata"] |= {"labels": {"gang": "web"}, "ownerReferences": [owner]}
+    pod["spec"] |= spec
+    town.create("pods", pod)
+
+
+def running(town: towns.Town) -> set[str]:
+    return {pod["metadata"]["name"] for pod in town.pods("web") if truths.alive(pod) and pod["spec"].get("nodeName")}
+
+
+@pytest.mark.parametrize("ends_s", [40, 400])
+def test_a_successor_waits_for_the_pod_beside_which_it_may_not_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ends_s: float
+) -> None:
+    """The longer time is past the pod's grace period."""
+    monkeypatch.setattr(towns, "END_S", ends_s)
+
+    async def play(town: towns.Town) -> None:
+        for name in "abc":
+            make(town, name, 3, 1, ONE_PER_NODE)
+        await asyncio.sleep(10)
+        town.delete("pods", "a")
+        make(town, "next", 3, 1, ONE_PER_NODE)
+        await asyncio.sleep(ends_s - 5)
+        assert running(town) == {"b", "c"}
+        await asyncio.sleep(15)
+        assert running(town) == {"next", "b", "c"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+@pytest.mark.parametrize("cordoned", [False, True])
+def test_a_gang_moves_to_a_free_rack_only_if_the_node_of_its_ending_pod_is_closed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cordoned: bool
+) -> None:
+    monkeypatch.setattr(towns, "END_S", 25.0)
+
+    async def play(town: towns.Town) -> None:
+        for number, name in enumerate(sorted(node["metadata"]["name"] for node in town.of("nodes"))):
+            town.patch("nodes", name, {"metadata": {"labels": {"muster.dev/rack": f"r{number // 2}"}}})
+        await asyncio.sleep(5)
+        for name in "ab":
+            make(town, name, 2, 1, ONE_PER_NODE, required_level="rack")
+        await asyncio.sleep(10)
+        town.taint(node_of(town, "a"), towns.CORDONED, cordoned)
+        town.delete("pods", "a")
+        make(town, "next", 2, 1, ONE_PER_NODE, required_level="rack")
+        await asyncio.sleep(15)
+        assert running(town) == (set() if cordoned else {"b"})
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+@pytest.mark.parametrize("places", ["a", "ac"])
+def test_a_running_pod_makes_room_only_if_its_volume_can_be_used_elsewhere(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, places: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        *_, spare = await zones(town, "aac")
+        town.taint(spare, towns.CORDONED, True)
+        disks = await disk(town, "first", "a"), await disk(town, "second", *places)
+        for name, own in zip(("a", "b"), disks, strict=True):
+            make(town, name, 2, 8, own)
+        await asyncio.sleep(10)
+        town.taint(spare, towns.CORDONED, False)
+        town.taint(node_of(town, "a"), towns.CORDONED, True)
+        town.delete("pods", "a", 0)
+        make(town, "next", 2, 8, disks[0])
+        await asyncio.sleep(30)
+        assert running(town) == ({"b"} if places == "a" else set())
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
