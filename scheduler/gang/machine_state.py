@@ -167,7 +167,8 @@ class MachineState:
     @property
     def search(self) -> searches.Search:
         """Return what the engine needs to look for places now."""
-        return searches.Search(self.snapshot, self.scoring, self.tiers, thorough=self.config.edition > 17)
+        edition = self.config.edition
+        return searches.Search(self.snapshot, self.scoring, self.tiers, thorough=edition > 17, backtracks=edition > 19)
 
     def asked(
         self,

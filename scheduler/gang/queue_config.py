@@ -116,6 +116,7 @@ class QueueConfig:
           Whole GPUs are taken whether or not they are in MIG mode. A tenant that asks for more than all tenants have is
           told that the others leave too little. A gang that is reconsidered asks in its place in the queue.
         - up to 19: missing pods that have no place within their topology spread take one outside it.
+          Pods of different sizes wait where they fit only if they are not placed role by role.
     """
 
     mode: Mode = "skip"

@@ -23,6 +23,8 @@ class Search:
         Vertex of the domain to which the search is confined.
     thorough : bool
         Whether roles change places to keep a rule over a label.
+    backtracks : bool
+        Whether pods of different sizes are also packed node by node.
     """
 
     snapshot: snapshots.Snapshot
@@ -30,6 +32,7 @@ class Search:
     tiers: bandwidths.Tiers = bandwidths.DEFAULT
     within: int = ROOT
     thorough: bool = False
+    backtracks: bool = False
 
     @property
     def tree(self) -> trees.CompiledTree:

@@ -15,7 +15,7 @@ from scheduler.gang.node_choice import closed_domains, even_shares
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.feasibility import domain_capacity, refusals
-from scheduler.placement.packing import role_choice
+from scheduler.placement.packing import exact_packs, role_choice
 from scheduler.snapshot import bulk, topologies, trees
 
 Counted = Sequence[tuple[gangs.Balance, even_shares.Rule]]
@@ -26,7 +26,7 @@ def place(
     search: searches.Search, gang: gangs.Gang, held: Iterable[holdings.Holding]
 ) -> placements.Placement | reasons.Rejection:
     """Place a gang as the engine does, and where that is uneven, by the number of pods that each domain may get."""
-    answer = engine.place(search.snapshot, gang, search.score, search.tiers)
+    answer = _packed(search, gang)
     if not _rules(gang) or (isinstance(answer, reasons.Rejection) and answer.permanent):
         return answer
     fleet, others = search.snapshot.topology, list(held)
@@ -38,6 +38,17 @@ def place(
         if isinstance(second, placements.Placement) and broken(fleet, gang, second, others) is None:
             return second
     return answer if isinstance(answer, reasons.Rejection) else refusal(gang, uneven, gang.minimum)
+
+
+def _packed(search: searches.Search, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
+    """Ask the engine, and where it can't tell whether there is room, have it check the nodes that a packing names."""
+    answer = engine.place(search.snapshot, gang, search.score, search.tiers)
+    if search.backtracks and isinstance(answer, reasons.Rejection) and answer.reason is reasons.Reason.SEARCH_LIMIT:
+        for bound in itertools.islice(exact_packs.ways(search, gang), engine.TRIES):
+            packed = engine.place(search.snapshot, bound, search.score, search.tiers)
+            if isinstance(packed, placements.Placement):
+                return replace(packed, gang=gang)
+    return answer
 
 
 def refusal(gang: gangs.Gang, uneven: gangs.Balance, pods: int) -> reasons.Rejection:

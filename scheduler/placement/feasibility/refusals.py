@@ -174,7 +174,8 @@ def _common_block(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], counts: Sequence[int], within: int
 ) -> Block | None:
     """Return what keeps all roles out of one domain together that have room there one by one."""
-    return _alike_block(snapshot, gang, wanted, counts, within) or _sum_block(snapshot, gang, wanted, counts, within)
+    alike, summed = (block(snapshot, gang, wanted, counts, within) for block in (_alike_block, _sum_block))
+    return summed if alike is None or (summed and _is_worse(summed, alike)) else alike
 
 
 def _alike_block(
