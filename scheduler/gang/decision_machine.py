@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.gang import effects, events, holdings, machine_state, replacements, room_search, serving
 from scheduler.gang.node_choice import (
+    even_domains,
     even_successors,
     faster_places,
     followed_gangs,
@@ -503,6 +504,8 @@ class Machine(machine_state.MachineState):
             self.snapshot.release(grant)
         self.settle(gone)  # a device that was tainted meanwhile must not go to the replacement
         answer = self._fill_beside(before, event, kept) or self._fill(gang, kept, replacements.choices(before, kept))
+        if isinstance(answer, reasons.Rejection) and self.config.edition > 19:
+            answer = self._fill_as_before(before, gang, kept, gone) or answer
         stands = isinstance(answer, reasons.Rejection) and len(kept) < gang.minimum
         if stands and not self._moves(gang, kept) and self._make_room(event, kept, now):
             answer = self._fill(gang, kept, replacements.choices(before, kept))
@@ -525,9 +528,21 @@ class Machine(machine_state.MachineState):
         self._out.append(effects.Wait(gang, answer, self._because))
         return False
 
+    def _fill_as_before(
+        self, before: placements.Placement, gang: gangs.Gang, kept: replacements.Kept, gone: Sequence[snapshots.Grant]
+    ) -> placements.Placement | None:
+        """Put new pods on the nodes of as many lost ones: the search goes role by role, and may miss a tight fit."""
+        if not kept or len(kept) + len(gone) != gang.size or any(role.places or role.followers for role in gang.roles):
+            return None
+        lost = iter(gone)
+        former = replace(before, grants=tuple(kept[rank] if rank in kept else next(lost) for rank in range(gang.size)))
+        bound = even_domains.bound_to(self.scoring.topology, self.asked(gang), former)
+        answer = self.fill(self.open_to(gang), bound, kept, replacements.choices(before, kept))
+        return replace(answer, gang=gang) if isinstance(answer, placements.Placement) else None
+
     def _moves(self, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant]) -> bool:
         """Return whether a gang that lacks pods is to start anew in another place. One without pods loses nothing by that."""
-        return not (kept and self._waits_in_place(gang)) and self._fits_elsewhere(gang, kept)
+        return not (kept and (gang.anchored or self._waits_in_place(gang))) and self._fits_elsewhere(gang, kept)
 
     def _waits_in_place(self, gang: gangs.Gang) -> bool:
         return self.config.edition > 13 and gang.waits_in_place
@@ -595,7 +610,8 @@ class Machine(machine_state.MachineState):
         bulk.release_all(room, tuple(kept.values()))
         if self.config.edition > 5:
             asked = followed_gangs.beside_leaders(asked, self.scoring.topology)
-        if (asked.balances or asked.roles_apart) and self.config.edition > 18:
+        packs = len(asked.roles) > 1 and self.search.backtracks
+        if packs or ((asked.balances or asked.roles_apart) and self.config.edition > 18):
             return isinstance(separate_roles.place(self.search.on(room), asked, self.held), placements.Placement)
         if asked.label_rules:
             return isinstance(label_values.place(self.search.on(room), asked), placements.Placement)

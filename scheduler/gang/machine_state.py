@@ -222,17 +222,12 @@ class MachineState:
             return separate_roles.place(self.search.on(room), asked, others)
         if not kept:
             return label_values.place(self.search.on(room), asked)
-
-        def fill(
-            free: snapshots.Snapshot, gang: gangs.Gang, staying: replacements.Kept, picks: Mapping[int, int]
-        ) -> placements.Placement | reasons.Rejection:
-            return replacements.fill(free, gang, staying, self.scoring, self.tiers, picks)
-
-        first = fill(room, asked, kept, chosen)
+        first = replacements.fill(room, asked, kept, self.scoring, self.tiers, chosen)
         if isinstance(first, reasons.Rejection) or not asked.balances or self.config.edition <= 18:
             return first
-        even = even_successors.even if self.config.edition > 19 else even_successors.evened
-        return even(fill, room, asked, kept, first, list(others))
+        if self.config.edition > 19:
+            return even_successors.even(self.search.on(room), asked, kept, first, list(others))
+        return even_successors.evened(even_successors.filling(self.search), room, asked, kept, first, list(others))
 
     def keeping_for_followers(self, gang: gangs.Gang, key: queues.Key) -> list[short_gangs.ShortGang]:
         """Return the leaders whose nodes for their followers are closed to a gang with a place in the queue.
@@ -344,7 +339,8 @@ class MachineState:
         """Keep the nodes where pods that running gangs lack would fit now."""
         short = sorted(self.short.items(), key=lambda item: (-item[1].gang.priority, self.held[item[0]].number))
         kept = [(self.asked(other.gang), other.running(self.held[name].placement.grants)) for name, other in short]
-        for (name, other), nodes in zip(short, short_gangs.rooms(self.search, kept), strict=True):
+        rooms = short_gangs.rooms(self.search, kept, self.fill if self.config.edition > 19 else None)
+        for (name, other), nodes in zip(short, rooms, strict=True):
             until = min(other.until, now + short_gangs.KEPT_S) if nodes else math.inf
             self.short[name] = replace(other, nodes=nodes, until=until)
 

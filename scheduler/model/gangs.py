@@ -269,6 +269,9 @@ class Gang:
         Other gangs beside which it may not be.
     waits_in_place : bool
         It is not evicted now because it has lost pods: it has a grace period, or its controller decides whether it starts anew.
+    anchored : bool
+        A start anew would not give it the pods that it lacks, whatever its requests say: those of running pods leave out
+        their volumes and the anti-affinity of others.
     protected_pods : int
         Of a gang that is not `preemptible` only so many first pods have to stay, beside its minimum; 0 means all.
     preempts : bool
@@ -328,6 +331,7 @@ class Gang:
     guaranteed: bool = False
     waits_in_place: bool = False
     protected_pods: int = 0
+    anchored: bool = False
 
     def __post_init__(self) -> None:
         for problem in _problems(self):

@@ -44,6 +44,7 @@ ADDED: dict[type, tuple[str, ...]] = {
         "guaranteed",
         "waits_in_place",
         "protected_pods",
+        "anchored",
     ),
     gangs.Balance: ("counted", "wanted", "for_roles"),
     gangs.TopologyConstraint: ("together",),

@@ -33,7 +33,7 @@ def place(
     uneven = broken(fleet, gang, answer, others)
     if uneven is None:
         return answer
-    for bound in _ways(search, gang, others):
+    for bound in ways(search, gang, others):
         second = engine.place(search.snapshot, bound, search.score, search.tiers)
         if isinstance(second, placements.Placement) and broken(fleet, gang, second, others) is None:
             return second
@@ -111,7 +111,7 @@ def _is_even(
     return not (rule.skew and fullest - min(counts.values()) > rule.skew) and not (most and fullest > most)
 
 
-def _ways(search: searches.Search, gang: gangs.Gang, held: Sequence[holdings.Holding]) -> Iterator[gangs.Gang]:
+def ways(search: searches.Search, gang: gangs.Gang, held: Sequence[holdings.Holding]) -> Iterator[gangs.Gang]:
     """Yield the pods of a gang bound to domains in which they are even: all of them, or else as many as can be."""
     rules = _counted(search, gang, held)
     if not rules:

@@ -1,68 +1,110 @@
 """Missing pods of a gang that has to be even over domains: its own pods that run count, and those of others."""
 
+import itertools
 import sys
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler.gang import holdings, replacements
 from scheduler.gang.node_choice import closed_domains, even_domains, label_values
 from scheduler.model import gangs, reasons
-from scheduler.placement import placements
+from scheduler.placement import placements, searches
 from scheduler.snapshot import bulk, snapshots, topologies
 
 Fill = Callable[[snapshots.Snapshot, gangs.Gang, replacements.Kept, Mapping[int, int]], label_values.Answer]
 """Finds the missing pods of a gang, given the grants of the others and which of their requests these have."""
 
 MOVES = 16
-"""Pods that `evened` moves at most; each is one more search."""
+"""Pods that are moved at most; each is one more search."""
 
 
 def even(
-    fill: Fill,
-    room: snapshots.Snapshot,
+    search: searches.Search,
     gang: gangs.Gang,
     kept: replacements.Kept,
     first: placements.Placement,
     held: Sequence[holdings.Holding],
 ) -> placements.Placement | reasons.Rejection:
-    """Move the new pods of a placement from domains with too many pods to those that can take one more.
+    """Move a few new pods of a placement to domains that can take one more, or else share all of them out anew.
 
-    Without room there the pods have to wait: kube-scheduler compares only the node to which a pod is pinned, and would
-    bind them. It does check the other rules itself, and their counts may be too high, so these refuse nothing here.
+    Pods that stay uneven have to wait. kube-scheduler would bind them: by default it compares only the node to which a pod
+    is pinned. It does check the other rules itself, and their counts may be too high, so these refuse nothing here.
     """
-    spreads = tuple(rule for rule in gang.balances if rule.skew)
-    answer = _levelled(fill, room, gang, kept, first, held)
-    if spreads != gang.balances:
-        answer = _levelled(fill, room, replace(gang, balances=spreads), kept, answer, held)
-    for rule in spreads:
-        if _surplus(room.topology, replace(gang, balances=(rule,)), kept, answer, held) is not None:
-            return even_domains.refusal(gang, rule, len(first.grants) - len(kept))
-    return replace(answer, gang=gang)
+    fleet, fill = search.snapshot.topology, filling(search)
+    answer = _levelled(search, gang, kept, first, held)
+    spread = replace(gang, balances=tuple(rule for rule in gang.balances if rule.skew))
+    if spread != gang:
+        answer = _levelled(search, spread, kept, answer, held)
+    chosen = {rank: pick for rank, pick in enumerate(first.choices) if rank in kept}
+    others = (fill(search.snapshot, way, kept, chosen) for way in _shared_out(search, spread, kept, held))
+    for other in itertools.chain((answer,), itertools.islice(others, MOVES)):
+        if isinstance(other, placements.Placement) and _surplus(fleet, spread, kept, other, held) is None:
+            return replace(other, gang=gang)
+    broken = (rule for rule in spread.balances if _surplus(fleet, replace(gang, balances=(rule,)), kept, answer, held))
+    return even_domains.refusal(gang, next(broken), len(first.grants) - len(kept))
+
+
+def filling(search: searches.Search) -> Fill:
+    """Return `replacements.fill` with the policy of a search."""
+
+    def fill(
+        room: snapshots.Snapshot, gang: gangs.Gang, kept: replacements.Kept, chosen: Mapping[int, int]
+    ) -> label_values.Answer:
+        return replacements.fill(room, gang, kept, search.score, search.tiers, chosen)
+
+    return fill
 
 
 def _levelled(
-    fill: Fill,
-    room: snapshots.Snapshot,
+    search: searches.Search,
     gang: gangs.Gang,
     kept: replacements.Kept,
     answer: placements.Placement,
     held: Sequence[holdings.Holding],
 ) -> placements.Placement:
-    """Move new pods until one can't be. None has to move twice, since the emptiest domain gets no emptier."""
-    for _move in range(len(answer.grants) - len(kept)):
+    """Move new pods until one can't be. They stay nearer to the others than where they are shared out."""
+    room = search.snapshot
+    for _move in range(MOVES):
         surplus = _surplus(room.topology, gang, kept, answer, held)
         if surplus is None:
             break
         rank, role, _ = surplus
         for moved in _units(gang, kept, rank):
             full = _full(room.topology, gang, role, _without(answer, moved), held)
-            other = _moved(fill, room, gangs.closed_to(gang, full, role), kept, answer, moved)
+            other = _moved(filling(search), room, gangs.closed_to(gang, full, role), kept, answer, moved)
             if isinstance(other, placements.Placement):
                 answer = other
                 break
         else:
             break
     return answer
+
+
+def _shared_out(
+    search: searches.Search, gang: gangs.Gang, kept: replacements.Kept, held: Sequence[holdings.Holding]
+) -> Iterator[gangs.Gang]:
+    """Yield a gang whose new pods are bound to domains as those of a gang of their own, for which the others are there."""
+    fleet, tree = search.snapshot.topology, search.tree
+    rules = (
+        replace(rule, there=(*rule.there, *((tree.names[vertex], 1) for vertex in own.values())))
+        for rule, _, own in _counts(fleet, gang, kept, held)
+    )
+    missing = Counter(role.name for rank, role, _ in gang.ranks() if rank not in kept)
+    roles = tuple(gangs.Role(role.name, missing[role.name], role.request) for role in gang.roles if missing[role.name])
+    new = gangs.Gang(gang.name, roles, balances=tuple(rules))
+    level = tree.level_index(gang.constraint.required) or 0
+    around = max(searches.ROOT, int(tree.ancestor[level][kept[min(kept)].node]))
+    for way in even_domains.ways(search.inside(around), new, held):
+        bound, whole = {role.name: role for role in way.roles if role.places}, []
+        for role in gang.roles:
+            if role.name in bound and not role.places:
+                domains = (place.domain for place in bound[role.name].places for _ in range(place.count))
+                ranks = (rank for rank, other, _ in gang.ranks() if other is role)
+                places = (fleet.nodes[kept[rank].node].name if rank in kept else next(domains) for rank in ranks)
+                role = replace(role, request=bound[role.name].request, places=gangs.in_runs(places))
+            whole.append(role)
+        yield replace(gang, roles=tuple(whole), min_member=0)
 
 
 def evened(

@@ -1,13 +1,16 @@
 """Running gangs that lack pods: nodes where these fit are kept for them, and new work of the same priority waits."""
 
+import functools
 import math
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from scheduler.gang import replacements
-from scheduler.model import gangs
+from scheduler.model import gangs, reasons
 from scheduler.placement import placements, searches, transactions
 from scheduler.snapshot import snapshots
+
+Fill = Callable[[snapshots.Snapshot, gangs.Gang, replacements.Kept], placements.Placement | reasons.Rejection]
 
 KEPT_S = 30.0
 """Nodes are kept so long for a gang that does not ask for them."""
@@ -43,7 +46,7 @@ class ShortGang:
 
 
 def rooms(
-    search: searches.Search, short: Iterable[tuple[gangs.Gang, dict[int, snapshots.Grant]]]
+    search: searches.Search, short: Iterable[tuple[gangs.Gang, dict[int, snapshots.Grant]]], fill: Fill | None = None
 ) -> list[frozenset[str]]:
     """Return for each gang the nodes where its other pods fit, beside those of the gangs before it.
 
@@ -51,11 +54,14 @@ def rooms(
     ----------
     short : iterable of (Gang, dict)
         Gangs with the grants that they keep, by rank.
+    fill : callable, optional
+        Takes the place of `replacements.fill`.
     """
+    fill = fill or functools.partial(replacements.fill, score=search.score, tiers=search.tiers)
     trial, names = transactions.Plan(search.snapshot), []
     try:
         for gang, kept in short:
-            answer = replacements.fill(search.snapshot, gang, kept, search.score, search.tiers)
+            answer = fill(search.snapshot, gang, kept)
             new: list[snapshots.Grant] = []
             if isinstance(answer, placements.Placement):
                 new = [grant for rank, grant in enumerate(answer.grants) if rank not in kept]

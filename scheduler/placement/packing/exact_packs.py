@@ -13,8 +13,8 @@ from scheduler.placement.feasibility import node_capacity, refusals
 PODS = 64
 """Of the largest gang that is searched for."""
 
-STEPS = 20_000
-"""Parts of a node's filling that are tried for one gang, which takes some tens of milliseconds."""
+STEPS = 10_000
+"""Parts of a node's filling that are tried for one gang: the control loop stands still meanwhile."""
 
 Counts = tuple[int, ...]
 """Pods by role."""

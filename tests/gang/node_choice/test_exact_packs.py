@@ -54,3 +54,11 @@ def test_a_gang_on_full_nodes_lacks_the_gpus_of_all_its_pods(sizes: list[int]) -
         occupy(core, name, 255)
     [waits] = core.handle(events.GangSubmitted(gang(sizes)), 0)
     assert isinstance(waits, effects.Wait) and (waits.rejection.missing, waits.rejection.resource) == (16, "GPUs")
+
+
+@pytest.mark.parametrize("stays", range(6))
+def test_a_packed_gang_gets_the_places_of_its_lost_pods_back(stays: int) -> None:
+    core, tasks = machine(r0n0="hgx-h100", r0n1="hgx-h100"), gang([2, 3, 3, 4, 2, 2])
+    core.handle(events.GangSubmitted(tasks), 0)
+    done = core.handle(events.GangChanged(tasks, tuple(rank if rank == stays else -1 for rank in range(6))), 1)
+    assert [type(effect) for effect in done] == [effects.Refill]

@@ -211,3 +211,27 @@ def test_new_pods_get_places_exactly_if_some_keep_their_spread(seed: int) -> Non
     added = tuple(nodes(core)[sum(own) :].count(node) for node in range(len(names)))
     ways = (way for way in itertools.product(*(range(left + 1) for left in free)) if sum(way) == new)
     assert sum(added) == (new if any(map(is_even, ways)) else 0) and is_even(added)
+
+
+@pytest.mark.parametrize("seed", range(100))
+def test_successors_find_places_where_nothing_else_has_changed(seed: int) -> None:
+    dice, names = random.Random(seed), ["r0n0", "r0n1", "r1n0", "r1n1", "r2n0"]
+    core, sizes = machine(**dict.fromkeys(names, "hgx-h100")), dice.sample([ONE, TWO], dice.randint(1, 2))
+    roles = tuple(gangs.Role(f"of-{pod.gpus}", dice.randint(2, 8 // len(sizes)), pod) for pod in sizes)
+    rules = tuple(gangs.Balance(level, "app", skew=1) for level in ("node", "rack")[: 3 - len(sizes)])
+    gang = gangs.Gang("g", roles, balances=rules)
+    for name in dice.sample(names, 2):
+        occupy(core, name, 0b1111_0000)
+    core.handle(events.GangSubmitted(gang), 0)
+    lost = dice.sample(range(gang.size), dice.randint(1, gang.size - 1))
+    done = core.handle(events.GangChanged(gang, tuple(-1 if rank in lost else rank for rank in range(gang.size))), 1)
+    assert [type(effect) for effect in done] == [effects.Refill] * ("g" in core.held)
+
+
+def test_many_new_pods_are_shared_out_evenly() -> None:
+    names = [f"r{rack}n{node}" for rack in range(2) for node in range(8)]
+    core, rule = machine(**dict.fromkeys(names, "hgx-h100")), gangs.Balance("rack", "app", skew=1)
+    small, large = (gangs.Gang("g", (gangs.Role("w", size, ONE),), balances=(rule,)) for size in (2, 62))
+    adopt(core, small, (0, 1), (8, 1))
+    core.handle(events.GangChanged(large, (0, 1, *[-1] * 60)), 1)
+    assert sum(node < 8 for node in nodes(core)) == 31 and len(nodes(core)) == 62

@@ -49,7 +49,7 @@ def untie(core: decisions.Decisions, gang: tracked_gangs.TrackedGang, now: float
     So the followers of an exclusive Job tie its next leader. The machine takes that rule for one that would stay.
     """
     machine, asked = core.machine, gang.workload.gang
-    if asked is None or asked.waits_in_place or not gang.settled:
+    if asked is None or asked.waits_in_place or asked.anchored or not gang.settled:
         return
     if not (gang.key in machine.short or gang.key in machine.queue.waiting):
         return

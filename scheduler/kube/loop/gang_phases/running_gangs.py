@@ -6,6 +6,7 @@ from scheduler.gang import events
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.loop import decisions, missing_pods, patience
+from scheduler.kube.loop.gang_phases import stale_gangs
 from scheduler.kube.reports import annotation_advice
 from scheduler.kube.tracking import cooldowns, tracked_gangs
 from scheduler.kube.views import (
@@ -33,7 +34,8 @@ class RunningGangs:
         held = self.core.machine.held[gang.key]
         if self.missing.keeps_lost(gang, now):
             return
-        asked = replace(asked, preempts=False) if self._may_stay_short(gang) else asked
+        if self._may_stay_short(gang) or stale_gangs.yields_soon(self.core, gang, gang.workload):
+            asked = replace(asked, preempts=False)
         uids, regained = gang.uids, gang.regained()
         if held.gang == asked and set(uids) <= set(gang.ranked) and not gang.unwritten:
             if regained or gang.key in self.core.registry.short:

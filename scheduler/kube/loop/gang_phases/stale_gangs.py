@@ -112,21 +112,28 @@ def graced(
 def anchored(
     core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang
 ) -> observed_gangs.ObservedGang:
-    """Return a gang with new pods as one that waits in place, unless a start anew would bring these their nodes."""
+    """Return a gang with new pods as one that stays where it is, unless a start anew would bring these their nodes."""
     asked, had = workload.gang, set(gang.ranked)
     if asked is None or asked.waits_in_place or gang.plan is None or gang.key not in core.machine.held:
         return workload
-    new = [member.pod for member in workload.members if member.pod.uid not in had]
-    if not 0 < len(new) < len(workload.members):
+    if not 0 < sum(member.pod.uid in had for member in workload.members) < len(workload.members):
         return workload
-    stays = _yields_soon(core, gang, new)
-    if not stays and (anew := _made_anew(workload, asked, core.known)) is not None:
-        stays = not core.machine.fits_without(pod_affinity.undrawn(anew), (), (gang.key,))
-    return replace(workload, gang=replace(asked, waits_in_place=True)) if stays else workload
+    if yields_soon(core, gang, workload):
+        return replace(workload, gang=replace(asked, waits_in_place=True))
+    anew = _made_anew(workload, asked, core.known)
+    if anew is None or core.machine.fits_without(pod_affinity.undrawn(anew), (), (gang.key,)):
+        return workload
+    return replace(workload, gang=replace(asked, anchored=True))
 
 
-def _yields_soon(core: decisions.Decisions, gang: tracked_gangs.TrackedGang, new: list[pods.Pod]) -> bool:
+def yields_soon(
+    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang
+) -> bool:
     """Return whether a pod of a gang is about to end, and to leave an open node to a new pod that may not run beside it."""
+    had = set(gang.ranked)
+    new = [member.pod for member in workload.members if member.pod.uid not in had]
+    if not new:
+        return False
     everyone = core.known.gangs.members(identities.base(gang.workload.identity).key)
     ending = (pod for pod in everyone if pod.node and pod.deleting and not (pod.finished or core.overdue.text((pod,))))
     return any(
@@ -159,8 +166,9 @@ def _made_anew(workload: observed_gangs.ObservedGang, asked: gangs.Gang, known: 
 
 
 def _ties(pod: pods.Pod, known: world.World) -> tuple[volumes.Terms, tuple[node_admission.Requirement, ...]]:
-    """Return where the volumes of a pod are, and what other pods leave of the nodes."""
-    return volume_nodes.bound(pod, known), pod_affinity.requirements(pod, known)
+    """Return where the volumes are that outlast a pod, and what other pods leave of the nodes."""
+    lasting = replace(pod, volumes=tuple(volume for volume in pod.volumes if volume.coming is None))
+    return volume_nodes.bound(lasting, known), pod_affinity.requirements(pod, known)
 
 
 def _tied(

@@ -16,16 +16,24 @@ ONE_PER_NODE = {"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnore
 
 
 def make(town: towns.Town, name: str, size: int, gpus: int, spec: dict[str, Any], **notes: str) -> None:
-    pod = live.pod(name, "web", size, f"gpus-{gpus}", **notes)
-    made = town.store.get("configmaps", "default", "web") or town.create("configmaps", {"metadata": {"name": "web"}})
-    owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "web", "uid": made["metadata"]["uid"], "controller": True}
-    pod["metadata"] |= {"labels": {"gang": "web"}, "ownerReferences": [owner]}
+    """Make a pod of the gang web, or of the one that stands before a hyphen in its name."""
+    gang = name.rpartition("-")[0] or "web"
+    pod = live.pod(name, gang, size, f"gpus-{gpus}", **notes)
+    made = town.store.get("configmaps", "default", gang) or town.create("configmaps", {"metadata": {"name": gang}})
+    owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": gang, "uid": made["metadata"]["uid"], "controller": True}
+    pod["metadata"] |= {"labels": {"gang": gang}, "ownerReferences": [owner]}
     pod["spec"] |= spec
     town.create("pods", pod)
 
 
 def running(town: towns.Town) -> set[str]:
-    return {pod["metadata"]["name"] for pod in town.pods("web") if truths.alive(pod) and pod["spec"].get("nodeName")}
+    return {pod["metadata"]["name"] for pod in town.pods() if truths.alive(pod) and pod["spec"].get("nodeName")}
+
+
+async def in_racks_of_two(town: towns.Town) -> None:
+    for number, name in enumerate(sorted(node["metadata"]["name"] for node in town.of("nodes"))):
+        town.patch("nodes", name, {"metadata": {"labels": {"muster.dev/rack": f"r{number // 2}"}}})
+    await asyncio.sleep(5)
 
 
 @pytest.mark.parametrize("ends_s", [40, 400])
@@ -56,9 +64,7 @@ def test_a_gang_moves_to_a_free_rack_only_if_the_node_of_its_ending_pod_is_close
     monkeypatch.setattr(towns, "END_S", 25.0)
 
     async def play(town: towns.Town) -> None:
-        for number, name in enumerate(sorted(node["metadata"]["name"] for node in town.of("nodes"))):
-            town.patch("nodes", name, {"metadata": {"labels": {"muster.dev/rack": f"r{number // 2}"}}})
-        await asyncio.sleep(5)
+        await in_racks_of_two(town)
         for name in "ab":
             make(town, name, 2, 1, ONE_PER_NODE, required_level="rack")
         await asyncio.sleep(10)
@@ -90,3 +96,66 @@ def test_a_running_pod_makes_room_only_if_its_volume_can_be_used_elsewhere(
         assert running(town) == ({"b"} if places == "a" else set())
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+def test_nobody_is_evicted_for_a_successor_whose_node_is_about_to_be_free(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(towns, "END_S", 25.0)
+
+    async def play(town: towns.Town) -> None:
+        important = ONE_PER_NODE | {"priority": 100}
+        for name in "ab":
+            make(town, name, 2, 1, important)
+        make(town, "low-0", 1, 8, {})
+        await asyncio.sleep(10)
+        town.delete("pods", "a")
+        make(town, "next", 2, 1, important)
+        await asyncio.sleep(100)
+        assert running(town) == {"next", "b", "low-0"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")
+
+
+def test_one_of_two_gangs_with_volumes_leaves_for_the_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        await zones(town, "aaaa")
+        disks = {name: await disk(town, name, "a") for name in ("x-0", "x-1", "y-0", "y-1")}
+        for name, own in disks.items():
+            make(town, name, 2, 8, own)
+            await asyncio.sleep(5)
+        for name in ("x-1", "y-1"):
+            town.taint(node_of(town, name), towns.CORDONED, True)
+            town.delete("pods", name, 0)
+            make(town, f"{name[0]}-next", 2, 8, disks[name])
+        await asyncio.sleep(60)
+        assert running(town) == {"x-0", "x-next"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+def test_a_volume_that_goes_with_its_pod_anchors_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    asked = {"storageClassName": "local", "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1"}}}
+    scratch = {"volumes": [{"name": "tmp", "ephemeral": {"volumeClaimTemplate": {"spec": asked}}}]}
+
+    async def play(town: towns.Town) -> None:
+        async def with_scratch(name: str, node: str) -> None:
+            make(town, name, 2, 8, scratch, required_level="rack")
+            await disk(town, f"{name}-tmp", node, key=levels.HOSTNAME)
+            uid = town.store.get("pods", "default", name)["metadata"]["uid"]
+            owner = {"apiVersion": "v1", "kind": "Pod", "name": name, "uid": uid, "controller": True}
+            town.patch("persistentvolumeclaims", f"{name}-tmp", {"metadata": {"ownerReferences": [owner]}})
+
+        await in_racks_of_two(town)
+        first, second, third, _ = sorted(node["metadata"]["name"] for node in town.of("nodes"))
+        await with_scratch("a", first)
+        await with_scratch("b", second)
+        await asyncio.sleep(10)
+        assert running(town) == {"a", "b"}
+        town.taint(first, towns.CORDONED, True)
+        town.delete("pods", "a", 0)
+        await with_scratch("next", third)
+        await asyncio.sleep(30)
+        assert "b" not in running(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
