@@ -88,6 +88,23 @@ class Adoptions:
         if running is not None and any(member.pod.uid in gang.nodeless for member in running.members):
             self.adopt(gang, now)
 
+    def recall(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Take a gang without a plan out of the queue if a pod of it runs on devices, so that it is adopted.
+
+        kube-scheduler binds a pod that has missed the gate as soon as its claim is written, also if the plan fails then.
+        """
+        workload, bound = gang.workload, (member.pod for member in gang.workload.members if member.pod.node)
+        if gang.plan is not None or gang.reserver or gang.has_old_pods or workload.evicted:
+            return
+        staying = {pod.uid for pod in bound if not (pod.gone or pod.deleting)}
+        if not (staying and gang.settled and self.core.machine.knows(gang.key)):
+            return
+        running = self.core.view.remaining(workload, self.core.compiled)
+        if running is not None and any(member.pod.uid in staying for member in running.members):
+            gang.reopen()
+            self.core.decide(events.GangCancelled(gang.key), now)
+            self.core.room_appeared = True
+
     def _note_nodeless(self, gang: tracked_gangs.TrackedGang) -> None:
         """Remember the pods whose nodes have left, until they are in the plan again or leave too.
 

@@ -26,7 +26,7 @@ from scheduler.kube.reports import (
     true_reasons,
 )
 from scheduler.kube.tracking import cooldowns, gang_registry, messages, overdue_pods, queue_places, tracked_gangs
-from scheduler.kube.views import gang_views, node_demand, plan_builder, remade_gangs
+from scheduler.kube.views import disruption_budgets, gang_views, node_demand, plan_builder, remade_gangs
 from scheduler.kube.writer import pins
 from scheduler.model import names, reasons
 from scheduler.record import journals
@@ -326,7 +326,19 @@ class Decisions:
         closed = "" if refusal.reason in NOT_FOR_ROOM else messages.closed(self.compiled, asked)
         kept = true_reasons.kept_nodes(self.machine, refusal) + true_reasons.kept_for_followers(self.machine, refusal)
         staying = eviction_advice.text(self.machine, gang.workload, refusal, self.view.object, self._cooldown_end)
+        if budgets := self.budgets_against_move(gang, gang.workload):
+            staying += (
+                f"; the gang does not start anew elsewhere while PodDisruptionBudget {budgets[0]} protects its pods"
+            )
         return f"{holders}{empty}{kept}{staying}{closed}{overdue}{self._advice(gang, refusal)}"
+
+    def budgets_against_move(self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> list[str]:
+        """Return the PodDisruptionBudgets that keep a gang from starting anew which runs below its minimum."""
+        budgets, had = self.known.store["budgets"], set(gang.ranked)
+        if not budgets or gang.plan is None or workload.gang is None:
+            return []
+        is_short = sum(member.pod.uid in had for member in workload.members) < workload.gang.minimum
+        return disruption_budgets.forbidding(budgets, self.executor.leaving_with(workload)) if is_short else []
 
     def update_idle(self) -> bool:
         """Take note of what gangs keep for pods that they lack; return whether that has changed."""

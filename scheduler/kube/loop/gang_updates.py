@@ -359,6 +359,7 @@ class GangUpdates:
         renewed = renewed or _outlives_owner(gang, workload)
         gang.see(workload)
         self.adoptions.adopt_returned(gang, now)
+        self.adoptions.recall(gang, now)
         gang.avoids(*self.refused.avoided(workload, now))
         if renewed:
             self.core.executor.record_again(gang)

@@ -18,7 +18,8 @@ def text(
 ) -> str:
     """Name the rules of a gang that its refusal comes from; "" for none."""
     ruled = (member.pod for member in workload.members if member.pod.nodes.selector or member.pod.caps)
-    rules = "".join(sorted({f"; {words}" for pod in ruled for words in _rules(fleet, pod, refusal)}))
+    runs = any(member.pod.node for member in workload.members)
+    rules = "".join(sorted({f"; {words}" for pod in ruled for words in _rules(fleet, pod, refusal, runs)}))
     advice = _one_by_one(workload, refusal)
     if advice and known is not None and _tied_by_ending_pods(workload.members[0].pod, known):
         advice = "; the pods that it has to run beside are ending, and it may go elsewhere when they are gone"
@@ -45,15 +46,17 @@ def _one_by_one(workload: observed_gangs.ObservedGang, refusal: reasons.Rejectio
     )
 
 
-def _rules(fleet: topologies.Topology, pod: pods.Pod, refusal: reasons.Rejection) -> Iterator[str]:
+def _rules(fleet: topologies.Topology, pod: pods.Pod, refusal: reasons.Rejection, runs: bool) -> Iterator[str]:
+    """Yield the rules of a pod; where its gang `runs`, the domains of the other pods count as closed."""
     spreads = (*pod.spread, *(term for _, term in pod.spreads_of_others))
     beside = (term for term in pod.affinity if not term.apart)
     for rule, terms in (("topology spread", spreads), ("podAffinity", beside)):
         for label in (term.topology for term in terms if term.topology != levels.HOSTNAME):
             if label in refusal.detail and None in admissions.labelled(fleet, label).values:
                 yield f"its {rule} takes only nodes with the label {label}, its topologyKey"
-    if refusal.reason is reasons.Reason.SPREAD:
+    if refusal.reason is reasons.Reason.SPREAD or (refusal.reason is reasons.Reason.CLOSED and runs):
+        surge = ", so a rollout needs a maxUnavailable above 0" if runs and pod.owner.kind == "ReplicaSet" else ""
         apart = {term.topology for term in pod.affinity if term.apart}
         for label, most in pod.caps:
             if label in apart and most == 1:
-                yield f"its podAntiAffinity allows one of its pods for each {label}"
+                yield f"its podAntiAffinity allows one of its pods for each {label}{surge}"

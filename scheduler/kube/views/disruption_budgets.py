@@ -3,7 +3,7 @@
 A pod that autoscalers let stay, or that YuniKorn evicts last, counts as if it had a budget of its own.
 """
 
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Mapping, Sequence
 
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import marks
@@ -14,6 +14,13 @@ def broken(budgets: Iterable[JsonObject], members: Iterable[pods.Pod]) -> int:
     """Return how many budgets of a namespace allow fewer disruptions than there are pods to go."""
     several = list(members)
     return sum(counted(budget, several) > allowed(budget) for budget in budgets) + any(map(asks_to_stay, several))
+
+
+def forbidding(budgets: Mapping[tuple[str, str], JsonObject], members: Sequence[pods.Pod]) -> list[str]:
+    """Return the names of the budgets, of all by namespace and name, that do not let the running ones of some pods go."""
+    running = [pod for pod in members if pod.node and not pod.deleting]
+    own = ((name, budget) for (space, name), budget in budgets.items() if running and space == running[0].namespace)
+    return sorted(name for name, budget in own if counted(budget, running) > allowed(budget))
 
 
 def asks_to_stay(pod: pods.Pod) -> bool:

@@ -112,13 +112,13 @@ def graced(
 def anchored(
     core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang
 ) -> observed_gangs.ObservedGang:
-    """Return a gang with new pods as one that stays where it is, unless a start anew would bring these their nodes."""
+    """Return a gang with new pods as one that stays where it is, unless it may start anew and would then get nodes."""
     asked, had = workload.gang, set(gang.ranked)
     if asked is None or asked.waits_in_place or gang.plan is None or gang.key not in core.machine.held:
         return workload
     if not 0 < sum(member.pod.uid in had for member in workload.members) < len(workload.members):
         return workload
-    if yields_soon(core, gang, workload):
+    if yields_soon(core, gang, workload) or core.budgets_against_move(gang, workload):
         return replace(workload, gang=replace(asked, waits_in_place=True))
     anew = _made_anew(workload, asked, core.known)
     if anew is None or core.machine.fits_without(pod_affinity.undrawn(anew), (), (gang.key,)):

@@ -6,11 +6,17 @@ from typing import Any
 
 import pytest
 
+from scheduler.apiserver import errors, paths
+from scheduler.kube.gangs import plans
+from scheduler.kube.writer import claim_writer
 from scheduler.model import levels
 from tests.kube import live
 from tests.kube.days import test_later_runs, towns, truths
+from tests.kube.loop import test_disruption_budgets
 from tests.kube.loop.gang_phases.test_fellow_volumes import disk, node_of, zones
+from tests.kube.loop.gang_phases.test_kept_gpus import message
 
+BUDGETS = "poddisruptionbudgets.policy"
 APART = {"labelSelector": {"matchLabels": {"gang": "web"}}, "topologyKey": levels.HOSTNAME}
 ONE_PER_NODE = {"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [APART]}}}
 
@@ -159,3 +165,66 @@ def test_a_volume_that_goes_with_its_pod_anchors_nothing(tmp_path: Path, monkeyp
         assert "b" not in running(town)
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+def test_a_gang_stays_while_its_budget_forbids_the_move(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        definitions = paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions")
+        await town.home.api.create(definitions, test_disruption_budgets.DEFINITION)
+        await town.restart()
+        await in_racks_of_two(town)
+        for name in "ab":
+            make(town, name, 2, 8, {}, required_level="rack")
+        spec = {"maxUnavailable": 1, "selector": {"matchLabels": {"gang": "web"}}}
+        town.create(BUDGETS, {"metadata": {"name": "guard"}, "spec": spec})
+        await asyncio.sleep(10)
+        town.taint(node_of(town, "a"), towns.CORDONED, True)
+        town.delete("pods", "a", 0)
+        make(town, "next", 2, 8, {}, required_level="rack")
+        await asyncio.sleep(1800)
+        assert running(town) == {"b"}
+        assert "while PodDisruptionBudget guard protects its pods" in message(town, "gang-web")
+        town.delete(BUDGETS, "guard")
+        await asyncio.sleep(30)
+        assert "b" not in running(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+def test_a_further_pod_reads_which_rule_closes_the_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        for name in "abc":
+            make(town, name, 2, 1, ONE_PER_NODE)
+            await asyncio.sleep(10)
+        assert "its podAntiAffinity allows one of its pods for each kubernetes.io/hostname" in message(town, "gang-web")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_a_pod_that_was_bound_before_its_plan_failed_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Both pods have missed the gate. One is bound as soon as its claim is written, and the other one is deleted then."""
+    allocate_all = claim_writer.ClaimWriter.allocate_all
+
+    async def play(town: towns.Town) -> None:
+        async def fail_once(writer: claim_writer.ClaimWriter, plan: plans.Plan, _: object) -> None:
+            monkeypatch.setattr(claim_writer.ClaimWriter, "allocate_all", allocate_all)
+            [planned] = (pod for pod in plan.pods if pod.name == "b")
+            await allocate_all(writer, plan, [planned])
+            binding = {"target": {"kind": "Node", "name": planned.node}}
+            if not node_of(town, "b"):
+                town.server.objects.bind(town.target("pods", "b", "binding"), binding, "kube-scheduler")
+            town.delete("pods", "a", 0)
+            make(town, "next", 2, 2, {})
+            await asyncio.sleep(1)
+            raise errors.ApiError(404, "NotFound", "the claim was deleted")
+
+        town.own_devices()
+        monkeypatch.setattr(claim_writer.ClaimWriter, "allocate_all", fail_once)
+        await asyncio.sleep(5)
+        for name in "ab":
+            make(town, name, 2, 2, {"schedulingGates": []})
+        await asyncio.sleep(60)
+        assert "GangRolledBack" in {event["reason"] for event in town.of("events")}
+        assert running(town) == {"next", "b"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
