@@ -327,9 +327,7 @@ class Decisions:
         kept = true_reasons.kept_nodes(self.machine, refusal) + true_reasons.kept_for_followers(self.machine, refusal)
         staying = eviction_advice.text(self.machine, gang.workload, refusal, self.view.object, self._cooldown_end)
         if budgets := self.budgets_against_move(gang, gang.workload):
-            staying += (
-                f"; the gang does not start anew elsewhere while PodDisruptionBudget {budgets[0]} protects its pods"
-            )
+            staying += f"; PodDisruptionBudget {budgets[0]} protects its other pods: delete them to have it start anew"
         return f"{holders}{empty}{kept}{staying}{closed}{overdue}{self._advice(gang, refusal)}"
 
     def budgets_against_move(self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> list[str]:

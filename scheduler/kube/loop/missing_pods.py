@@ -3,6 +3,7 @@
 From then on pods that are there do not wait for missing ones: an autoscaler may have made the gang smaller for good.
 """
 
+import math
 from dataclasses import dataclass, replace
 
 from scheduler.gang import events
@@ -45,7 +46,7 @@ class MissingPods:
         if now < ending_until:
             self.core.registry.look_at(gang, ending_until)
         over = barred or ends or (kept_s > 0 and (now >= kept_until or self._hangs(gang.workload)))
-        present = self._joined(gang.workload, planned, over) if waits and not barred else None
+        present = self._joined(gang.workload, planned, over or _has_stand_ins(gang)) if waits and not barred else None
         if present is not None:
             self.core.registry.short.add(gang.key)  # without room it asks again, and the machine says what it lacks
             if self.hold_only(gang, present, now):
@@ -68,6 +69,7 @@ class MissingPods:
                 held_up = self.former_pods(gang) or self._vain_successors(gang, lost)
                 text = messages.short(gang, lost, kept_s, self._nodeless(gang), held_up)
                 full = "" if gang.growth else used_quotas.shortage(self.core.view, gang.workload).text
+                self.core.registry.look_at(gang, now + patience.SAY_S if full else math.inf)
                 small = full and used_quotas.too_small(self.core.view, gang.workload)
                 quota = full and f"; {small or f'{full}; raise it, or wait until others end'}"
                 cause = quota + overdue + self.blocked_names(gang)
@@ -368,6 +370,25 @@ class MissingPods:
             (member.pod.owner.kind, member.pod.owner.api_version) == identities.BATCH_JOB for member in workload.members
         )
         return patience.OWNER_S if pauses else min(patience.OWNER_S, self.patience.missing_s or patience.OWNER_S)
+
+
+def _has_stand_ins(gang: tracked_gangs.TrackedGang) -> bool:
+    """Return whether a Job has pods that had no room, and that do as well as its lost ones: it pauses before the next come.
+
+    The first indices of an Indexed Job have no stand-ins, since the others may work for them.
+    """
+    workload, planned = gang.workload, gang.plan.pods if gang.plan else ()
+    living = {member.pod.uid: member.pod for member in workload.members if not member.pod.gone}
+    if workload.identity.kind != marks.JOB or len(planned) >= len(living) + workload.missing:
+        return False
+    if any(pod.deleting for pod in living.values()):
+        return False
+    if not any(
+        marks.COMPLETION_INDEX in pod.annotations or marks.COMPLETION_INDEX in pod.labels for pod in living.values()
+    ):
+        return True
+    least = gang.placement.gang.minimum if gang.placement else len(planned)
+    return all(pod.rank >= least for pod in planned if pod.uid not in living)
 
 
 def _lost(gang: tracked_gangs.TrackedGang) -> bool:

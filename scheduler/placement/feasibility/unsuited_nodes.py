@@ -75,7 +75,7 @@ def _closed(fleet: topologies.Topology, pod: demands.Demand, able: admissions.Ma
     names = [name for name, vertex in there if able[first[vertex] : last[vertex]].any()]
     rules = (_with_nodes(fleet, each, able) for each in pod.request.nodes.selector if each.passing)
     domains = blocks.join(*names[:NAMED], f"and {len(names) - NAMED} more" if len(names) > NAMED else "")
-    return " as well as ".join(filter(None, (domains, blocks.join(*dict.fromkeys(rules)))))
+    return "; closed too: ".join(filter(None, (domains, blocks.join(*dict.fromkeys(rules)))))
 
 
 def _with_nodes(fleet: topologies.Topology, rule: node_admission.Requirement, able: admissions.Mask) -> str:

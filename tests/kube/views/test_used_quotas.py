@@ -15,6 +15,7 @@ from scheduler.kube.views import gang_views, used_quotas
 from tests.kube import live
 from tests.kube.days import clocks, test_later_runs, towns, truths
 from tests.kube.loop import test_verifier
+from tests.kube.loop.gang_phases import test_kept_gpus
 
 POD = pods.Pod("ml", "w-0", "u", "1", {}, {}, cpu_milli=1500, memory_mib=1024, extended=(("example.com/nic", 2),))
 
@@ -240,3 +241,18 @@ def test_claims_count_under_the_implicit_resource_only_of_a_class_with_an_extend
 
     assert is_full("gpu.deviceclass.resource.k8s.io/devices")
     assert is_full("requests.deviceclass.resource.kubernetes.io/gpu") is bool(extended)
+
+
+def test_a_quota_that_has_room_again_is_named_no_more(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        quota: dict[str, Any] = {"metadata": {"name": "team"}, "status": {"hard": {"pods": "3"}, "used": {"pods": "3"}}}
+        assert town.home.scheduler and town.home.scheduler.loop
+        town.home.scheduler.loop.known.store["resourcequotas"]["default", "team"] = quota  # type: ignore[index]
+        town.create("pods", live.pod("a-0", "a", 2))
+        await asyncio.sleep(60)
+        assert "ResourceQuota team has no room" in test_kept_gpus.message(town, "gang-a")
+        quota["status"]["used"]["pods"] = "1"
+        await asyncio.sleep(15)
+        assert "ResourceQuota" not in test_kept_gpus.message(town, "gang-a")
+
+    test_later_runs.live(tmp_path, monkeypatch, play)

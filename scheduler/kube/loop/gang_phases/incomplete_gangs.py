@@ -60,18 +60,20 @@ class IncompleteGangs:
         overdue_at = min(overdue_at, max(since, _all_gated_since(gang.workload, now)) + patience.SAY_S)
         # The status of an earlier leader may name devices that only it has kept.
         if now >= overdue_at or self.core.places.is_inherited(gang.key) or (gang.left and gang.recorded):
-            self._say(gang, overdue)
+            self._say(gang, overdue, now)
             return
         if not soon:
             self.core.executor.say_incomplete(gang)
         self.core.registry.look_at(gang, overdue_at)
 
-    def _say(self, gang: tracked_gangs.TrackedGang, overdue: str) -> None:
+    def _say(self, gang: tracked_gangs.TrackedGang, overdue: str, now: float) -> None:
         """Say what a gang without a plan waits for, or that it only ends; `overdue` names its pods that hang."""
         if not gang.reserver and self.missing.is_stopped(gang.workload):
             self.missing.say_end(gang, overdue)
             return
-        why = self._lacks_quota(gang) or overdue.removeprefix("; ")
+        if quota := self._lacks_quota(gang):  # a ResourceQuota changes with each pod, and so marks no gang
+            self.core.registry.look_at(gang, now + patience.SAY_S)
+        why = quota or overdue.removeprefix("; ")
         if not why and queued_groups.is_held(gang.workload):
             self.core.executor.say_held(gang, queued_groups.why(self.core, gang))
             return

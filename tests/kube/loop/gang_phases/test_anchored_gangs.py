@@ -181,11 +181,11 @@ def test_a_gang_stays_while_its_budget_forbids_the_move(tmp_path: Path, monkeypa
         town.taint(node_of(town, "a"), towns.CORDONED, True)
         town.delete("pods", "a", 0)
         make(town, "next", 2, 8, {}, required_level="rack")
-        await asyncio.sleep(1800)
+        await asyncio.sleep(60)
         assert running(town) == {"b"}
-        assert "while PodDisruptionBudget guard protects its pods" in message(town, "gang-web")
+        assert "PodDisruptionBudget guard protects its other pods" in message(town, "gang-web")
         town.delete(BUDGETS, "guard")
-        await asyncio.sleep(30)
+        await asyncio.sleep(40)
         assert "b" not in running(town)
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")

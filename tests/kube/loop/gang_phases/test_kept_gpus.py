@@ -5,8 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from scheduler.kube.gangs import marks
 from tests.kube.days import steps, test_later_runs, towns
 from tests.kube.days.towns import Gang
+from tests.kube.loop.gang_phases import test_lone_victims
 
 
 def message(town: towns.Town, name: str) -> str:
@@ -53,5 +55,31 @@ def test_a_gang_says_why_successors_do_not_get_what_is_kept(tmp_path: Path, monk
         said = message(town, "job-first")
         assert f"no new pod can start on {node} (has taint ops.example/service" in said and "FailedCreate" not in said
         assert said.endswith(f"1 pod failed without a node: see the conditions of {successor}")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize(("indexed", "lost", "runs"), [(False, 0, 2), (True, 1, 2), (True, 0, 1)])
+def test_a_pod_that_had_no_room_takes_the_gpus_of_a_failed_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, indexed: bool, lost: int, runs: int
+) -> None:
+    monkeypatch.setattr(towns, "REMAKE_S", 300.0)
+    create = towns.Town.create
+
+    def numbered(town: towns.Town, storage: str, item: towns.Item) -> towns.Item:
+        if storage == "pods":
+            item["metadata"]["annotations"][marks.COMPLETION_INDEX] = item["metadata"]["name"].rpartition("-")[2]
+        elif storage == "jobs.batch":
+            item["spec"]["completionMode"] = "Indexed"
+        return create(town, storage, item)
+
+    async def play(town: towns.Town) -> None:
+        monkeypatch.setattr(towns.Town, "create", numbered if indexed else create)
+        town.submit(Gang("elastic", "job", 3, 8, least=1))
+        await asyncio.sleep(60)
+        assert test_lone_victims.running(town) == ["elastic-0", "elastic-1"]
+        steps.take(town, ("fail", "elastic", lost))
+        await asyncio.sleep(30)
+        assert len(test_lone_victims.running(town)) == runs
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
