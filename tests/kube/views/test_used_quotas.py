@@ -248,7 +248,9 @@ def test_a_quota_that_has_room_again_is_named_no_more(tmp_path: Path, monkeypatc
         quota: dict[str, Any] = {"metadata": {"name": "team"}, "status": {"hard": {"pods": "3"}, "used": {"pods": "3"}}}
         assert town.home.scheduler and town.home.scheduler.loop
         town.home.scheduler.loop.known.store["resourcequotas"]["default", "team"] = quota  # type: ignore[index]
-        town.create("pods", live.pod("a-0", "a", 2))
+        pod = live.pod("a-0", "a", 2)
+        pod["metadata"]["labels"] = {}
+        town.create("pods", pod)
         await asyncio.sleep(60)
         assert "ResourceQuota team has no room" in test_kept_gpus.message(town, "gang-a")
         quota["status"]["used"]["pods"] = "1"
