@@ -30,7 +30,32 @@ def text(
     if gang is None:
         return ""
     cooling = _cooling(machine, gang, ends_at) if refusal.reason in LACKS_ROOM and not _has_room(machine, gang) else ""
-    return (_less_important(machine, workload, refusal, objects) or _borrowers(machine, gang, refusal)) + cooling
+    staying = _less_important(machine, workload, refusal, objects) or _borrowers(machine, gang, refusal)
+    return staying + cooling + _above_minimum(machine, workload, refusal, objects)
+
+
+def _above_minimum(
+    machine: decision_machine.Machine,
+    workload: observed_gangs.ObservedGang,
+    refusal: reasons.Rejection,
+    objects: outlines.Objects,
+) -> str:
+    """Say why the next pod of an elastic gang waits where the refusal is of all that wait; "" for another gang."""
+    gang, lacks_quota = workload.gang, refusal.reason is reasons.Reason.QUOTA
+    if gang is None or gang.name not in machine.held or not (lacks_quota or refusal.reason in LACKS_ROOM):
+        return ""
+    runs = len(machine.held[gang.name].placement.grants)
+    if not gang.minimum <= runs < gang.size:
+        return ""
+    ledger, said = machine.ledger, ""
+    more = ledger.need(gangs.first(gang, runs + 1)) - ledger.need(gangs.first(gang, runs))
+    if lacks_quota and not any(role.segment for role in gang.roles) and ledger.allows_more(gang.tenant, more):
+        said = "; that is for all pods that wait: the next one has quota, and lacks room"
+    elif lacks_quota:
+        return ""
+    if machine.config.preempt and batch_pod_groups.is_of_volcano((each.pod for each in workload.members[:1]), objects):
+        said += "; above its minimum a PodGroup of Volcano evicts nobody, not even a borrower"
+    return said
 
 
 def _less_important(

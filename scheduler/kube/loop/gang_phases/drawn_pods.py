@@ -49,12 +49,12 @@ def untie(core: decisions.Decisions, gang: tracked_gangs.TrackedGang, now: float
     So the followers of an exclusive Job tie its next leader. The machine takes that rule for one that would stay.
     """
     machine, asked = core.machine, gang.workload.gang
-    if asked is None or asked.waits_in_place or asked.anchored or not gang.settled:
+    if asked is None or asked.waits_in_place or not gang.settled:
         return
     if not (gang.key in machine.short or gang.key in machine.queue.waiting):
         return
     tying = _tying(core, gang, asked)
-    if not tying:
+    if not tying or (asked.anchored and gang in tying):
         return
     core.registry.look_at(gang, now + decisions.RENEW_S)  # room may appear elsewhere
     refusal = true_reasons.why(machine, gang.key) if gang.key in machine.queue.waiting else None

@@ -83,3 +83,16 @@ def test_a_pod_that_had_no_room_takes_the_gpus_of_a_failed_one(
         assert len(test_lone_victims.running(town)) == runs
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_an_elastic_gang_says_that_its_next_pod_lacks_room_and_no_quota(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("other", "job", 1, 8, tenant="b"))
+        town.submit(Gang("elastic", "job", 5, 8, tenant="a", least=1))
+        await asyncio.sleep(90)
+        said = message(town, "job-elastic")
+        assert "the quota of tenant a lacks" in said and "the next one has quota, and lacks room" in said
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", quotas=True)
