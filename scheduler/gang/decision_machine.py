@@ -534,6 +534,8 @@ class Machine(machine_state.MachineState):
         """Put new pods on the nodes of as many lost ones: the search goes role by role, and may miss a tight fit."""
         if not kept or len(kept) + len(gone) != gang.size or any(role.places or role.followers for role in gang.roles):
             return None
+        if {role.request.caps for role in gang.roles} != {role.request.caps for role in before.gang.roles}:
+            return None  # given places go before caps
         lost = iter(gone)
         former = replace(before, grants=tuple(kept[rank] if rank in kept else next(lost) for rank in range(gang.size)))
         bound = even_domains.bound_to(self.scoring.topology, self.asked(gang), former)

@@ -115,7 +115,8 @@ class QueueConfig:
           all pods, or moves for a lost one, is placed without its spread and with roles together that have to be apart.
           Whole GPUs are taken whether or not they are in MIG mode. A tenant that asks for more than all tenants have is
           told that the others leave too little. A gang that is reconsidered asks in its place in the queue.
-        - up to 19: missing pods that have no place within their topology spread take one outside it.
+        - up to 19: missing pods that have no place within their topology spread take one outside it. They do not try the
+          nodes of lost pods where the search role by role fails.
           Pods of different sizes wait where they fit only if they are not placed role by role.
     """
 
