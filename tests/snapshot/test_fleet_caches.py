@@ -12,7 +12,8 @@ GENERATIONS = 60
 def test_former_fleets_are_not_kept() -> None:
     def alive() -> int:
         gc.collect()
-        return sum(isinstance(each, topologies.Topology) for each in gc.get_objects())
+        # `isinstance` raises for a dead weak proxy, which an earlier test may have left.
+        return sum(type(each) is topologies.Topology for each in gc.get_objects())
 
     before = alive()
     for _ in range(GENERATIONS):
