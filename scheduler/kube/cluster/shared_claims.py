@@ -66,7 +66,7 @@ def _lent(pod: pods.Pod, known: world.World) -> list[claims.Claim]:
 
     A plan in force stays as it is when the pod has ended that got them, until its gang is adopted anew as the `heir`.
     """
-    if not pod.group and all(ref.template for ref in pod.claims):
+    if not _may_share(pod):
         return []
 
     def is_lent(claim: claims.Claim) -> bool:
@@ -79,6 +79,11 @@ def _lent(pod: pods.Pod, known: world.World) -> list[claims.Claim]:
 
     named = (_common(pod, ref, known) for ref in ownership.planned_claims(pod, known))
     return [claim for claim in named if claim is not None and is_lent(claim)]
+
+
+def _may_share(pod: pods.Pod) -> bool:
+    """Return whether others can name a claim of a pod: one from a template is for one pod, or for a PodGroup."""
+    return bool(pod.group) or not all(ref.template for ref in pod.claims)
 
 
 def stays(pod: pods.Pod) -> bool:
@@ -149,8 +154,7 @@ def followers(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
 
 def all_followers(seen: observed_gangs.ObservedGang, known: world.World) -> list[pods.Pod]:
     """Return the `followers` of all members of a gang: they are no members themselves."""
-    naming = (each.pod for each in seen.members if each.pod.group or not all(ref.template for ref in each.pod.claims))
-    return [follower for pod in naming for follower in followers(pod, known)]
+    return [follower for each in seen.members if _may_share(each.pod) for follower in followers(each.pod, known)]
 
 
 def together(pod: pods.Pod, others: Iterable[pods.Pod]) -> pods.Pod:

@@ -101,9 +101,7 @@ class Adoptions:
             return
         running = self.core.view.remaining(workload, self.core.compiled)
         if running is not None and any(member.pod.uid in staying for member in running.members):
-            gang.reopen()
-            self.core.decide(events.GangCancelled(gang.key), now)
-            self.core.room_appeared = True
+            self.core.withdraw(gang, now)
 
     def _note_nodeless(self, gang: tracked_gangs.TrackedGang) -> None:
         """Remember the pods whose nodes have left, until they are in the plan again or leave too.

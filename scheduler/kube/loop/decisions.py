@@ -138,6 +138,12 @@ class Decisions:
         if waited_s and self._lacks_its_nodes(workload.identity.key):
             self.decide(events.QueueAged(), now)
 
+    def withdraw(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Have the machine forget a gang without a plan, which may then be submitted or adopted anew."""
+        gang.reopen()
+        self.decide(events.GangCancelled(gang.key), now)
+        self.room_appeared = True
+
     def expected_s(self, workload: observed_gangs.ObservedGang, now: float) -> float | None:
         """Return the run time by which a gang will be due that takes its place; None where the queue does not ask."""
         if self.machine.config.mode != "quick" or workload.gang is None:
@@ -332,10 +338,10 @@ class Decisions:
 
     def budgets_against_move(self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> list[str]:
         """Return the PodDisruptionBudgets that keep a gang from starting anew which runs below its minimum."""
-        budgets, had = self.known.store["budgets"], set(gang.ranked)
+        budgets = self.known.store["budgets"]
         if not budgets or gang.plan is None or workload.gang is None:
             return []
-        is_short = sum(member.pod.uid in had for member in workload.members) < workload.gang.minimum
+        is_short = gang.count_ranked(workload) < workload.gang.minimum
         return disruption_budgets.forbidding(budgets, self.executor.leaving_with(workload)) if is_short else []
 
     def update_idle(self) -> bool:

@@ -402,9 +402,7 @@ class GangUpdates:
         if gang.plan is not None or gang.reserver or not self.core.machine.knows(gang.key):
             return
         if any(shared_claims.awaited(member.pod, self.core.known) for member in gang.workload.members):
-            gang.reopen()
-            self.core.decide(events.GangCancelled(gang.key), now)
-            self.core.room_appeared = True
+            self.core.withdraw(gang, now)
 
     def _take_over(self, workload: observed_gangs.ObservedGang, now: float) -> None:
         """Forget the gangs that had pods of this one: a Job was deleted without its pods, or a label was changed.
@@ -459,9 +457,7 @@ class GangUpdates:
         self.core.decide(events.GangChanged(asked), now)
         holding = self.core.holding(gang)
         if gang.plan is None and holding is not None and holding.gang != asked:
-            gang.reopen()
-            self.core.decide(events.GangCancelled(gang.key), now)
-            self.core.room_appeared = True
+            self.core.withdraw(gang, now)
             self._submit(gang, now)
 
 

@@ -530,6 +530,11 @@ class TrackedGang:
             if (retry and uid not in written if uid in uids else uid in alive)
         )
 
+    def count_ranked(self, workload: observed_gangs.ObservedGang) -> int:
+        """Return how many members of what is seen have ranks in the machine's holding."""
+        ranked = set(self.ranked)
+        return sum(member.pod.uid in ranked for member in workload.members)
+
     def idle(self, alive: Container[str]) -> tuple[snapshots.Grant, ...]:
         """Return the grants that are kept for pods which its owner has still to make."""
         grants = self.placement.grants if self.placement is not None and not self.reserver else ()

@@ -113,10 +113,10 @@ def anchored(
     core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang
 ) -> observed_gangs.ObservedGang:
     """Return a gang below its minimum as one that stays where it is, unless it may start anew and would then get nodes."""
-    asked, had = workload.gang, set(gang.ranked)
+    asked = workload.gang
     if asked is None or asked.waits_in_place or gang.plan is None or gang.key not in core.machine.held:
         return workload
-    if not 0 < sum(member.pod.uid in had for member in workload.members) < asked.minimum:
+    if not 0 < gang.count_ranked(workload) < asked.minimum:
         return workload
     if yields_soon(core, gang, workload) or core.budgets_against_move(gang, workload):
         return replace(workload, gang=replace(asked, waits_in_place=True))
