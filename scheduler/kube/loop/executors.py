@@ -538,7 +538,8 @@ class Executor(gang_reports.GangReports):
                     self.retold.add(gang.key)
                     self.known.wake.set()
 
-            self.late.add(gang.key)
+            if devices_free.holders(self.known, new):  # other devices do not help against the rules of victims
+                self.late.add(gang.key)
             self.retold.add(gang.key)
             self.known.wake.set()
             try:

@@ -234,6 +234,9 @@ class UsageUpdates:
                 self.next_due = min(self.next_due, now + left_s)
             else:
                 late.append(holder)
+        for uid in (uid for holder in late for uid in self.foreign.users_of(holder)):
+            if (successor := self.known.leaving.pop(uid, None)) is not None:  # its rules count for that gang again
+                self.known.gangs.mark(successor.key)
         follows = list(self.foreign.not_ending(late))
         self.known.unreleased = self.foreign.unreleased()
         for event in follows:

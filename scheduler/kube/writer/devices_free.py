@@ -1,7 +1,8 @@
 """Waits until no other claim has the devices of a plan: what a gang gave back is still allocated for a moment.
 
 The machine frees a gang's devices when it decides, the API when the last pod is gone. A claim is written only after that,
-so that no device is ever in two claims.
+so that no device is ever in two claims. Victims that keep a pod off its node in other ways are waited for too: the rest of the
+gang would run without that pod meanwhile.
 """
 
 import asyncio
@@ -12,6 +13,7 @@ from typing import NamedTuple
 
 from scheduler.apiserver import timestamps
 from scheduler.kube.cluster import mirror, world
+from scheduler.kube.cluster.node_choice import pod_affinity
 from scheduler.kube.gangs import plans
 from scheduler.kube.objects import pods
 from scheduler.kube.objects.claims import Claim
@@ -42,7 +44,7 @@ async def wait(
     timeout_s: float | None = None,
     late: Callable[[list[pods.Pod]], Awaitable[None]] | None = None,
 ) -> None:
-    """Return when no other claim has a device of the plan.
+    """Return when no other claim has a device of the plan, and no victim is in its way.
 
     Parameters
     ----------
@@ -59,7 +61,8 @@ async def wait(
     loop = asyncio.get_running_loop()
     end = loop.time() + (WAIT_S if timeout_s is None else timeout_s)
     tell_at = loop.time()
-    while holding := holders(known, new):  # all are looked at again once each of these has changed
+    # All are looked at again once each of these has changed.
+    while holding := holders(known, new) or _in_the_way(known, new):
         while holding := [
             holder for holder in holding if known.on_pool.get(holder.node, {}).get(holder.key) is holder.claim
         ]:
@@ -70,11 +73,30 @@ async def wait(
             ):
                 named = sorted({name for holder in holding for name in _holders_of(known, holder)})
                 what = "it has waited too long for its devices, which" if timeout_s is None else "its devices"
-                raise TimeoutError(f"{what} are given back when these have ended: {', '.join(named[:3])}")
+                what = f"{what} are given back" if holders(known, new) else "its pods can run on their nodes"
+                raise TimeoutError(f"{what} when these have ended: {', '.join(named[:3])}")
             if late is not None and (over or loop.time() >= tell_at):
                 tell_at = loop.time() + LATE_POLL_S
                 await late(_users(known, holding))
             await asyncio.sleep(LATE_POLL_S if over else POLL_S)
+
+
+def _in_the_way(known: world.World, new: plans.Plan) -> list[Holder]:
+    """Return the claims of the pods that leave for a gang, and run on its nodes or may not run beside its pods."""
+    if not known.leaving:
+        return []
+    places = [(pod, each.node) for each in new.pods if (pod := known.pod_of(each.uid)) is not None and not pod.node]
+    gang = known.gangs.gang_of((places[0][0].namespace, places[0][0].name)) if places else None
+    leaving = (known.pod_of(uid) for uid, successor in known.leaving.items() if successor == gang)
+    victims, wanted = [pod for pod in leaving if pod and pod.node and not pod.finished], {node for _, node in places}
+    apart = {pod.uid for pod in pod_affinity.keeping_off(victims, places, known)}
+    return [
+        Holder(pod.node, key, claim)
+        for pod in victims
+        if pod.node in wanted or pod.uid in apart
+        for key in ((pod.namespace, ref.claim) for ref in pod.claims)
+        if (claim := known.on_pool.get(pod.node, {}).get(key)) is not None and claim.uid not in known.holders
+    ]
 
 
 def holders(known: world.World, new: plans.Plan) -> list[Holder]:

@@ -4,9 +4,10 @@ kube-scheduler compares a pod with all others, and asks the others' anti-affinit
 exclusive placement of such terms. Pods that are pinned count as if they ran on their node.
 """
 
+import functools
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler.kube.cluster import mirror, world
@@ -142,6 +143,25 @@ def are_apart(pod: pods.Pod, other: pods.Pod, known: world.World) -> bool:
     return any(term.apart and selected(term, meant, known) for own, meant in ways for term in own.affinity)
 
 
+def keeping_off(
+    others: Iterable[pods.Pod], places: Sequence[tuple[pods.Pod, str]], known: world.World
+) -> Iterator[pods.Pod]:
+    """Yield those of some bound pods that keep others from their nodes, by the anti-affinity of either."""
+
+    @functools.cache
+    def meant(term: Term) -> set[str | None]:
+        return {_value(term.topology, node, known) for pod, node in places if selected(term, pod, known)} - {None}
+
+    own: dict[Term, set[str | None]] = defaultdict(set)
+    for term, node in ((term, node) for pod, node in places for term in pod.affinity if term.apart):
+        own[term] |= {_value(term.topology, node, known)} - {None}
+    for other in others:
+        rules = [(term, values) for term, values in own.items() if selected(term, other, known)]
+        rules += ((term, meant(term)) for term in other.affinity if term.apart)
+        if any(_value(term.topology, other.node, known) in values for term, values in rules):
+            yield other
+
+
 def is_drawn(pod: pods.Pod, known: world.World) -> bool:
     """Return whether pods of other gangs run beside which a pod may run."""
     return bool(drawn_to(pod, known))
@@ -259,7 +279,7 @@ def _meant(terms: tuple[Term, ...], gang: Gang, known: world.World) -> list[pods
 def _placed(others: Iterable[pods.Pod], gang: Gang, known: world.World) -> Iterator[pods.Pod]:
     """Yield those of some pods that have a node and are of another gang than `gang`, or were of that one and still end.
 
-    Pods that leave for `gang` are left out: kube-scheduler binds its pods when they are gone. So are the pods of a deleted
+    Pods that leave for `gang` are left out: its plan is written when they are gone. So are the pods of a deleted
     Node, which kube-scheduler forgets with it.
     """
     for other in others:

@@ -1,0 +1,82 @@
+"""No pod of a gang starts while victims keep another one off its node, though its devices are free."""
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.model import levels
+from tests.kube.days import test_later_runs, towns
+from tests.kube.loop.gang_phases.test_anchored_gangs import in_racks_of_two, make, running
+from tests.kube.loop.gang_phases.test_kept_gpus import message
+
+RACK = "muster.dev/rack"
+
+
+def apart(*gangs: str, over: str = levels.HOSTNAME) -> dict[str, Any]:
+    selector = {"matchExpressions": [{"key": "gang", "operator": "In", "values": list(gangs)}]}
+    terms = [{"labelSelector": selector, "topologyKey": over}]
+    return {"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}}
+
+
+def cpus(count: int) -> dict[str, Any]:
+    return {"containers": [{"name": "main", "image": "test", "resources": {"requests": {"cpu": str(count)}}}]}
+
+
+@pytest.mark.parametrize(
+    ("nodes", "victim", "own"),
+    [
+        (2, {}, apart("old", "web")),
+        (2, apart("web"), apart("web")),
+        (2, cpus(150), cpus(150)),
+        (4, {}, apart("old", "web", over=RACK)),
+        (4, apart("web", over=RACK), apart("web", over=RACK)),
+    ],
+)
+def test_a_gang_starts_whole_when_its_victim_has_ended(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, nodes: int, victim: dict[str, Any], own: dict[str, Any]
+) -> None:
+    """In racks, the gang can't have the node of its victim."""
+    monkeypatch.setattr(towns, "END_S", 25.0)
+
+    async def play(town: towns.Town) -> None:
+        await in_racks_of_two(town)
+        for name, spec in (("gap-a", {}), ("old-a", victim)):
+            make(town, name, 1, 1, spec)
+            await asyncio.sleep(5)
+        town.delete("pods", "gap-a", 0)  # the gang gets this GPU, and none of its victim
+        await asyncio.sleep(5)
+        town.taint(town.pods("old")[0]["spec"]["nodeName"], towns.SERVICE, nodes > 2)
+        for name in "ab":
+            make(town, name, 2, 1, own | {"priority": 100})
+        await asyncio.sleep(20)
+        assert town.pods("old")[0]["metadata"]["deletionTimestamp"]
+        assert all(pod["spec"]["schedulingGates"] for pod in town.pods("web"))
+        assert message(town, "gang-web") == "waiting: its pods can run on their nodes when these have ended: pod old-a"
+        await asyncio.sleep(10)
+        assert running(town) == {"a", "b"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")
+
+
+def test_a_victim_that_hangs_keeps_a_gang_off_its_node_only(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(towns, "END_S", 9000.0)
+
+    async def play(town: towns.Town) -> None:
+        spare = min(node["metadata"]["name"] for node in town.of("nodes"))
+        town.taint(spare, towns.SERVICE, True)
+        await asyncio.sleep(5)
+        make(town, "old-a", 1, 1, {})
+        await asyncio.sleep(10)
+        for name in "ab":
+            make(town, name, 2, 1, apart("old", "web") | {"priority": 100})
+        await asyncio.sleep(1800)
+        assert all(pod["spec"]["schedulingGates"] for pod in town.pods("web"))
+        assert "podAntiAffinity" in message(town, "gang-web")
+        town.taint(spare, towns.SERVICE, False)
+        await asyncio.sleep(15)
+        assert running(town) == {"a", "b"}
+        assert town.pods("old")[0]["spec"]["nodeName"] not in {pod["spec"]["nodeName"] for pod in town.pods("web")}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")
