@@ -471,11 +471,18 @@ class Machine(machine_state.MachineState):
     def _end_standstill(self, name: str, now: float) -> bool:
         """Evict one of two gangs that lack pods if the other then has room for all of its; return whether one had to leave.
 
-        Neither would give its devices back by itself. The more important gang stays, or the one that was submitted first.
+        Neither would give its devices back by itself. The more important gang stays, or the one that a budget keeps in
+        place, or the one that was submitted first.
         """
+
+        def order(holding: holdings.Holding) -> tuple[int, bool, int]:
+            key = holding.gang.name
+            guarded = self.config.edition > 20 and key in self.budgets and self.short[key].gang.waits_in_place
+            return -holding.gang.priority, not guarded, holding.number
+
         for other in [other for other in self.short if other != name]:
             both = self.held[name], self.held[other]
-            stays, leaves = sorted(both, key=lambda holding: (-holding.gang.priority, holding.number))
+            stays, leaves = sorted(both, key=order)
             # What a short gang holds has the wishes of the time when it last had room.
             wishes = self.short[leaves.gang.name].gang
             if not (leaves.gang.movable and leaves.may_leave) or self._waits_in_place(wishes):
@@ -830,8 +837,9 @@ class Machine(machine_state.MachineState):
             if isinstance(answer, placements.Placement):
                 self._exchange(holding, replace(answer, gang=holding.gang), kept, now)
                 return
-            enough = len(kept) >= gang.minimum
-            if self.config.edition > 4 and (enough or not self._fits_elsewhere(gang, kept)):
+            # Whether a budget lets the rest go is known when the successors are asked for.
+            stays = len(kept) >= gang.minimum or (self.config.edition > 20 and gang.name in self.budgets)
+            if self.config.edition > 4 and (stays or not self._fits_elsewhere(gang, kept)):
                 self._run_on(holding, kept, now)
                 return
         self.give_back(tuple(kept.values()))

@@ -14,7 +14,7 @@ are expected to end soon, and keeps nodes for the first gang that is due.
 Way = Literal["preempt", "defragment"]
 """How room is made for a gang: others go, or others move."""
 
-EDITION = 20
+EDITION = 21
 """Of the rules that this program follows by default."""
 
 

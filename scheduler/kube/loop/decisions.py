@@ -332,17 +332,21 @@ class Decisions:
         closed = "" if refusal.reason in NOT_FOR_ROOM else messages.closed(self.compiled, asked)
         kept = true_reasons.kept_nodes(self.machine, refusal) + true_reasons.kept_for_followers(self.machine, refusal)
         staying = eviction_advice.text(self.machine, gang.workload, refusal, self.view.object, self._cooldown_end)
-        if budgets := self.budgets_against_move(gang, gang.workload):
+        budgets = self.budgets_against_move(gang, gang.workload)
+        if budgets and asked and self.machine.fits_without(asked, (), (gang.key,)):
             staying += f"; PodDisruptionBudget {budgets[0]} protects its other pods: delete them to have it start anew"
         return f"{holders}{empty}{kept}{staying}{closed}{overdue}{self._advice(gang, refusal)}"
 
     def budgets_against_move(self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> list[str]:
         """Return the PodDisruptionBudgets that keep a gang from starting anew which runs below its minimum."""
-        budgets = self.known.store["budgets"]
-        if not budgets or gang.plan is None or workload.gang is None:
+        if gang.plan is None or workload.gang is None or gang.count_ranked(workload) >= workload.gang.minimum:
             return []
-        is_short = gang.count_ranked(workload) < workload.gang.minimum
-        return disruption_budgets.forbidding(budgets, self.executor.leaving_with(workload)) if is_short else []
+        space = workload.identity.namespace
+        budgets = {key: budget for key, budget in self.known.store["budgets"].items() if key[0] == space}
+        if budgets and self.victims:  # their controller may not have counted these yet
+            there = self.known.indexed.in_namespace(space)
+            budgets = {key: disruption_budgets.corrected(each, there, self.victims) for key, each in budgets.items()}
+        return disruption_budgets.forbidding(budgets, self.executor.leaving_with(workload)) if budgets else []
 
     def update_idle(self) -> bool:
         """Take note of what gangs keep for pods that they lack; return whether that has changed."""

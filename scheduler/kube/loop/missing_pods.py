@@ -12,7 +12,7 @@ from scheduler.kube.gangs.owners import jobsets, marked_groups, pod_groups
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import kueue, pods
 from scheduler.kube.tracking import group_minimums, messages, tracked_gangs
-from scheduler.kube.views import remade_gangs, used_quotas
+from scheduler.kube.views import partial_growths, remade_gangs, running_parts, used_quotas
 from scheduler.model import reasons
 from scheduler.model.levels import HOSTNAME
 
@@ -46,7 +46,9 @@ class MissingPods:
         if now < ending_until:
             self.core.registry.look_at(gang, ending_until)
         over = barred or ends or (kept_s > 0 and (now >= kept_until or self._hangs(gang.workload)))
-        present = self._joined(gang.workload, planned, over or _has_stand_ins(gang)) if waits and not barred else None
+        present = self._joined(gang.workload, planned, over) if waits and not barred else None
+        if present is None and waits and not barred and self.hold_only(gang, self._with_stand_ins(gang, len(lost)), now):
+            return
         if present is not None:
             self.core.registry.short.add(gang.key)  # without room it asks again, and the machine says what it lacks
             if self.hold_only(gang, present, now):
@@ -316,6 +318,18 @@ class MissingPods:
         held = not workload.missing and any(recognition.strange_gate(member.pod) for member in workload.members)
         part = self.core.view.present(workload, self.core.compiled) if over or held else None
         return part if part and any(member.pod.uid not in planned for member in part.members) else None
+
+    def _with_stand_ins(self, gang: tracked_gangs.TrackedGang, lost: int) -> observed_gangs.ObservedGang | None:
+        """Return what runs of a Job with pods that fit in place of lost ones; None unless it then has its minimum."""
+        if not (lost and gang.placement and _has_stand_ins(gang)):
+            return None
+        if (present := self.core.view.present(gang.workload, self.core.compiled)) is None:
+            return None
+        had = set(gang.ranked)
+        beyond = [member.pod.uid for member in present.members if member.pod.uid not in had][lost:]
+        asked = running_parts.some(present, [member for member in present.members if member.pod.uid not in beyond])
+        part = partial_growths.find(self.core.machine, gang, asked)
+        return part if part and len(part.members) >= gang.placement.gang.minimum else None
 
     def _give_back(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Let a gang hold nothing of which no pod runs: it starts anew when it is whole."""

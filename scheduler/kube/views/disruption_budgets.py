@@ -17,8 +17,11 @@ def broken(budgets: Iterable[JsonObject], members: Iterable[pods.Pod]) -> int:
 
 
 def forbidding(budgets: Mapping[tuple[str, str], JsonObject], members: Sequence[pods.Pod]) -> list[str]:
-    """Return the names of the budgets, of all by namespace and name, that do not let the running ones of some pods go."""
-    running = [pod for pod in members if pod.node and not pod.deleting]
+    """Return the names of the budgets, of all by namespace and name, that do not let the running ones of some pods go.
+
+    The Eviction API asks no budget about a pod that is Pending.
+    """
+    running = [pod for pod in members if pod.node and not pod.deleting and pod.phase != "Pending"]
     own = ((name, budget) for (space, name), budget in budgets.items() if running and space == running[0].namespace)
     return sorted(name for name, budget in own if counted(budget, running) > allowed(budget))
 

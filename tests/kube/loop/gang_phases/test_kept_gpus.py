@@ -96,3 +96,27 @@ def test_an_elastic_gang_says_that_its_next_pod_lacks_room_and_no_quota(
         assert "the quota of tenant a lacks" in said and "the next one has quota, and lacks room" in said
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", quotas=True)
+
+
+@pytest.mark.parametrize(
+    ("size", "least", "nodes", "failed", "runs"), [(8, 4, 4, 1, 4), (4, 1, 2, 1, 2), (9, 1, 4, 3, 4), (4, 3, 3, 2, 1)]
+)
+def test_only_pods_that_fit_stand_in_and_no_gpu_that_the_minimum_needs_is_lost(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int, least: int, nodes: int, failed: int, runs: int
+) -> None:
+    monkeypatch.setattr(towns, "REMAKE_S", 300.0)
+
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("elastic", "job", size, 8, least=least))
+        await asyncio.sleep(60)
+        town.submit(Gang("other", "job", 1, 8))
+        await asyncio.sleep(30)
+        for name in test_lone_victims.running(town)[-failed:]:
+            town.patch("pods", name, {"status": {"phase": "Failed"}}, "status")
+        await asyncio.sleep(30)
+        assert len(test_lone_victims.running(town)) == runs
+        assert "elastic-0" in test_lone_victims.running(town)
+        await asyncio.sleep(400)
+        assert [name.partition("-")[0] for name in test_lone_victims.running(town)] == ["elastic"] * nodes
+
+    test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={nodes}")
