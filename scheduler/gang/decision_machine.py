@@ -171,11 +171,8 @@ class Machine(machine_state.MachineState):
                 return counted
             case events.GangChanged():
                 return self._change(event, now)
-            case events.Occupied(holder, node, use, taints, waits, yields, profile):
-                room = self.foreign.put(self.snapshot, holder, node, use, taints, waits)
-                self.foreign.rank(holder, yields)
-                self.foreign.narrow(holder, profile)
-                return room
+            case events.Occupied():
+                return self._occupy(event)
             case events.Ending(holder):
                 self.foreign.end(holder)
                 return False
@@ -237,6 +234,14 @@ class Machine(machine_state.MachineState):
                 return True
             case _:
                 return self._wake(now)
+
+    def _occupy(self, event: events.Occupied) -> bool:
+        room = False
+        for holder, node in ((event.holder, event.node), *event.also_there):
+            room |= self.foreign.put(self.snapshot, holder, node, event.use, event.device_taints, event.waits)
+            self.foreign.rank(holder, event.yields)
+            self.foreign.narrow(holder, event.profile)
+        return room
 
     def _submit(self, event: events.GangSubmitted, now: float) -> bool:
         """Queue a gang unless it is known or can never run."""

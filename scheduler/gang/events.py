@@ -179,6 +179,8 @@ class Occupied:
         The priority of a pod that runs and has no devices: kube-scheduler has it leave for a more important one that lacks room.
     profile : str
         The MIG profile of a partition that taints close: partitions of other profiles may have its slices.
+    also_there : tuple of (holder, node)
+        More holders of which all that is true, each on its own node: a burst of pods is one event.
     """
 
     holder: str
@@ -188,6 +190,7 @@ class Occupied:
     waits: int | None = None
     yields: int | None = None
     profile: str = ""
+    also_there: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

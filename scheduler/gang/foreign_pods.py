@@ -321,11 +321,18 @@ class ForeignPods:
         row = snapshot.topology.row.get(pod.node)
         if row is None:
             return
-        wanted = replace(pod.wanted, node=row)
+        wanted = _on_row(pod.wanted, row)
         taken = _take(snapshot, wanted)
         self._by_holder[holder] = pod.having(taken, pod.yields)
         if taken is not wanted and taken != wanted:
             self.short.add(pod.node)
+
+
+def _on_row(grant: snapshots.Grant, row: int) -> snapshots.Grant:
+    """Return a grant on another node; `replace` is too slow for every pod of the cluster."""
+    if _is_plain(grant):
+        return snapshots.Grant(row, 0, 0, grant.cpu_milli, grant.memory_mib, pods=grant.pods)
+    return replace(grant, node=row)
 
 
 def _amounts(grant: snapshots.Grant) -> Counter[str]:

@@ -5,6 +5,7 @@ share is held once, and one whose pod is not bound yet is held all the same.
 """
 
 import functools
+import itertools
 import operator
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
@@ -283,6 +284,21 @@ class ForeignUsage:
             self.stuck.discard(holder)
             self.ending.pop(holder, None)
             yield events.Vacated(called)
+
+
+def together(follows: Iterable[events.Event]) -> Iterator[events.Event]:
+    """Yield events in their order, with one for those that follow each other and differ only in holder and node."""
+    for _, run in itertools.groupby(
+        follows, lambda event: _HELD(event) if isinstance(event, events.Occupied) else None
+    ):
+        first, *others = run
+        alike = tuple((each.holder, each.node) for each in others if isinstance(each, events.Occupied))
+        yield from (
+            (replace(first, also_there=alike),) if alike and isinstance(first, events.Occupied) else (first, *others)
+        )
+
+
+_HELD = operator.attrgetter("use", "device_taints", "waits", "yields", "profile")
 
 
 def _kind(holder: str) -> str:

@@ -53,6 +53,8 @@ class Kind:
     is_idle : callable
         Returns whether a new object that can wait may even wait for its next change, unless another one of its namespace
         can't wait.
+    twin : callable
+        Returns what `read` would make of a watch event, quicker, or None; it gets the event, its skimmed object and `read`.
     """
 
     name: str
@@ -65,6 +67,7 @@ class Kind:
     can_wait: Callable[[dict[str, Any]], bool] = lambda _: False
     skimmed: type | None = None
     is_idle: Callable[[dict[str, Any]], bool] = lambda _: False
+    twin: Callable[[bytes, dict[str, Any], Callable[[dict[str, Any]], Any]], Any] = lambda *_: None
 
 
 @dataclass(frozen=True, slots=True)
@@ -359,7 +362,7 @@ def raw(item: dict[str, Any]) -> dict[str, Any]:
 
 def _read(kind: Kind, change: watch.Changed) -> Any:
     try:
-        return kind.read(change.whole())
+        return (change.line and kind.twin(change.line, change.item, kind.read)) or kind.read(change.whole())
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         return _Unreadable(f"{type(error).__name__}: {error}")
 

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 from scheduler.apiserver import client, paths
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.cluster import fleet, gang_index, mirror, node_volumes
-from scheduler.kube.cluster.indexes import pod_sets, pod_terms
+from scheduler.kube.cluster.indexes import pod_sets, pod_terms, pod_twins
 from scheduler.kube.device_requests import claim_drivers
 from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.gangs.owners import batch_pod_groups, linked_groups
@@ -88,6 +88,7 @@ KINDS = (
         can_wait=pods.can_wait,
         skimmed=pods.Skimmed,
         is_idle=pods.is_idle,
+        twin=pod_twins.read,
     ),
     mirror.Kind("claims", (paths.of(RESOURCE, "resourceclaims"),), claims.read, required=True),
     mirror.Kind("templates", (paths.of(RESOURCE, "resourceclaimtemplates"),), read_template, required=True),

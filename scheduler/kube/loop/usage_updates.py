@@ -136,12 +136,18 @@ class UsageUpdates:
         self.update_fleet(now)
 
     def _report_bound(self, uids: Iterable[str], now: float) -> None:
+        follows: list[events.Event] = []
         for uid in uids:
             pod = self.known.moved_pods[uid]
-            if pod.node and not (pod.claims or pod.finished or self._is_ours(uid, pod)):
-                self._report(pod, False, now)
-                if not (pod.extended or pod.mounts):
-                    self._settled[uid] = pod
+            if not pod.node or pod.claims or pod.finished or self._is_ours(uid, pod):
+                continue
+            follows += self.foreign.pod(attached_volumes.counted(pod, self.known), False, self.known.live)
+            if uid in self.core.victims:  # before the next event has a gang look for victims
+                follows += self.foreign.ends((uid,), self._leaves, now)
+            if not (pod.extended or pod.mounts):
+                self._settled[uid] = pod
+        for event in foreign_usage.together(follows):
+            self.core.decide(event, now)
 
     def _is_ours(self, uid: str, pod: pods.Pod) -> bool:
         """Return whether a pod is gone, or is counted with a gang."""

@@ -23,7 +23,12 @@ async def start(town: towns.Town, gangs: str, guarded: str, allowed: int, **note
         make(town, name, 2, 8, {}, **notes)
         await asyncio.sleep(5)
     selector = {"matchExpressions": [{"key": "gang", "operator": "In", "values": list(guarded)}]}
-    status = {"observedGeneration": 1, "disruptionsAllowed": allowed, "currentHealthy": 1 + allowed, "desiredHealthy": 1}
+    status = {
+        "observedGeneration": 1,
+        "disruptionsAllowed": allowed,
+        "currentHealthy": 1 + allowed,
+        "desiredHealthy": 1,
+    }
     town.create(BUDGETS, {"metadata": {"name": "guard"}, "spec": {"selector": selector}, "status": status})
     await asyncio.sleep(5)
 
@@ -72,7 +77,9 @@ def test_a_budget_counts_when_a_node_is_deleted(tmp_path: Path, monkeypatch: pyt
 
 
 @pytest.mark.parametrize("guarded", "xy")
-def test_the_gang_without_a_budget_ends_a_standstill(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, guarded: str) -> None:
+def test_the_gang_without_a_budget_ends_a_standstill(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, guarded: str
+) -> None:
     async def play(town: towns.Town) -> None:
         await start(town, "xy", guarded, 0)
         for gang in "xy":

@@ -98,12 +98,11 @@ def test_an_elastic_gang_says_that_its_next_pod_lacks_room_and_no_quota(
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", quotas=True)
 
 
-@pytest.mark.parametrize(
-    ("size", "least", "nodes", "failed", "runs"), [(8, 4, 4, 1, 4), (4, 1, 2, 1, 2), (9, 1, 4, 3, 4), (4, 3, 3, 2, 1)]
-)
+@pytest.mark.parametrize("case", [(8, 4, 4, 1, 4), (4, 1, 2, 1, 2), (9, 1, 4, 3, 4), (4, 3, 3, 2, 1)])
 def test_only_pods_that_fit_stand_in_and_no_gpu_that_the_minimum_needs_is_lost(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int, least: int, nodes: int, failed: int, runs: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, case: tuple[int, ...]
 ) -> None:
+    size, least, nodes, failed, runs = case
     monkeypatch.setattr(towns, "REMAKE_S", 300.0)
 
     async def play(town: towns.Town) -> None:
