@@ -47,7 +47,7 @@ cluster-autoscaler keeps such nodes for as long.
 """
 
 SCALED = "the job was scaled after its admission; its GangPlacement says where it runs"
-GOES_ON = "a part of the job has completed; its GangPlacements say where the other pods run"
+GOES_ON = "a part of the job has completed; while other pods run, its GangPlacements say where"
 NO_QUOTA = "the Workload has lost its quota, and no devices are kept for it"
 NOT_STOPPED = (
     "the Workload lost its quota while its job waited to grow, and Kueue stops no pods for that, not even in a queue "

@@ -148,6 +148,28 @@ def drivers_text(
     return f"; {refusal.nearest} has {drivers}, so this wait may never end: {remedy}" if count else ""
 
 
+def rollout_text(known: world.World, workload: observed_gangs.ObservedGang) -> str:
+    """Say that older replicas of a LeaderWorkerSet have GPUs while an updated one waits; the last are updated first."""
+    own = next((member.pod for member in workload.members), None)
+    if own is None or workload.identity.kind != marks.LWS:
+        return ""
+
+    def is_older(pod: pods.Pod) -> bool:
+        runs = pod.namespace == own.namespace and pod.node and pod.claims and not (pod.gone or pod.deleting)
+        differs = pod.labels.get(marks.LWS_REVISION) != own.labels.get(marks.LWS_REVISION)
+        return bool(runs) and differs and _replica(pod) < _replica(own)
+
+    if not any(map(is_older, known.indexed.with_label(marks.LWS_NAME, workload.identity.owner))):
+        return ""
+    remedy = "if no room comes, scale the set down until all its replicas are updated"
+    return f"; replicas of an older revision keep their GPUs, also when their pods are made anew: {remedy}"
+
+
+def _replica(pod: pods.Pod) -> int:
+    number = pod.labels.get(marks.LWS_GROUP, "")
+    return int(number) if number.isdecimal() else 0
+
+
 def _is_lone_driver(known: world.World, pod: pods.Pod) -> bool:
     """Return whether a pod is a driver of Spark that stays, and no other pod of its application has a place."""
     if pod.labels.get(marks.SPARK_ROLE) != "driver" or pod.gone or pod.deleting:

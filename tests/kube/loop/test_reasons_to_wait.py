@@ -3,14 +3,17 @@
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from types import SimpleNamespace
+from typing import Any, cast
 
 import pytest
 
 from scheduler.gang import effects, events, queue_config
-from scheduler.kube.gangs import marks
+from scheduler.kube.cluster import world
+from scheduler.kube.gangs import identities, marks
 from scheduler.kube.loop import patience, room_search
-from scheduler.kube.reports import true_reasons
+from scheduler.kube.objects import pods
+from scheduler.kube.reports import device_holders, true_reasons
 from scheduler.kube.tracking import overdue_pods
 from scheduler.model import node_admission
 from tests.gang import test_machine_live
@@ -215,3 +218,19 @@ def test_a_gang_for_which_others_leave_at_once_is_told_of_no_domain_that_it_may_
     urgent = events.GangSubmitted(replace(wide, name="urgent", roles=(role,), priority=5))
     waits = true_reasons.of_effect(machine, machine.handle(urgent, 1)[0], urgent)
     assert isinstance(waits, effects.Wait) and "b0/r0" not in str(waits.rejection)
+
+
+@pytest.mark.parametrize(
+    ("waits", "revision", "node", "named"),
+    [("10", "old", "n0", True), ("10", "new", "n0", False), ("10", "old", "", False), ("1", "old", "n0", False)],
+)
+def test_an_updated_replica_names_the_older_ones(waits: str, revision: str, node: str, named: bool) -> None:
+    def pod(group: str, revision: str, node: str) -> pods.Pod:
+        labels = {marks.LWS_NAME: "w", marks.LWS_GROUP: group, marks.LWS_REVISION: revision}
+        return pods.Pod("ml", f"w-{group}", group, "1", labels, {}, node=node, claims=(pods.ClaimRef("gpu"),))
+
+    known, own = world.World(cast("Any", None)), pod(waits, "new", "")
+    for each in (pod("2", revision, node), own):
+        known.store["pods"]["ml", each.name] = each  # type: ignore[index]
+    workload = SimpleNamespace(identity=identities.lws("ml", "w", waits), members=[SimpleNamespace(pod=own)])
+    assert ("scale the set down" in device_holders.rollout_text(known, cast("Any", workload))) is named
