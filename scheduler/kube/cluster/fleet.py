@@ -341,6 +341,11 @@ class Fleet:
         """Return a node of the fleet, None for one that is unknown or left out."""
         return None if name in self._places.rejected else self._machines.get(name)
 
+    def lacks_driver(self, name: str) -> bool:
+        """Return whether a node of the fleet publishes no devices, as of the last `compile`."""
+        machine = self.machine(name)
+        return machine is not None and (not machine.driver or self._gaps.get(name) == WITHDRAWN)
+
     def binding_conditions(self, row: claims.Allocation) -> Mapping[str, Any]:
         """Return the fields of a device that say what its driver has to do before a pod can use it; none for most."""
         machine = self.machine(row.pool)

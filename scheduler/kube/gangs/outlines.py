@@ -112,6 +112,8 @@ class RoleOutline:
         So many pods of each task have to start with the gang; only where `role` is "".
     optional_tasks : frozenset of str
         Those of the tasks without which the gang may start. Each joins with its minimum, or not at all.
+    grows : bool
+        Nothing says how many pods there will be.
     """
 
     role: str
@@ -134,6 +136,7 @@ class RoleOutline:
     optional: bool = False
     task_minimums: Mapping[str, int] = field(default_factory=dict)
     optional_tasks: frozenset[str] = frozenset()
+    grows: bool = False
 
     @property
     def annotations(self) -> Mapping[str, str]:

@@ -14,7 +14,7 @@ from typing import TypeVar
 from scheduler import bad_input
 from scheduler.kube.gangs import marks, outlines
 from scheduler.kube.objects import pods
-from scheduler.model import annotations, gangs, names
+from scheduler.model import annotations, gangs, names, reasons
 
 OWN = frozenset((names.RANK, names.ROLE, names.DECISION, names.GANG_NAME, names.GANG_SIZE, names.CHECKPOINT))
 """Annotations in which the pods of one role may differ, or that were compared already."""
@@ -196,8 +196,11 @@ def _segment(
     segment = agreed(options, part.where, "segments (muster.dev/segment-size, Kueue's slices, the owner's subgroups)")
     if segment is None or not count % segment.size:
         return segment
-    if part.full != count and not part.full % segment.size:
+    if _is_past_segments(pod_notes, part, count, segment.size):
         return None
+    if part.grows:
+        lacks = reasons.counted(-count % segment.size, "more pod")
+        raise outlines.NotYet(f"{lacks}: segments of {segment.size} do not divide the {count} that ask for them")
     if part.followers and part.followers.level:
         raise bad_input.BadInput(
             "is not possible for a leader that starts before the other pods of its segment exist",
@@ -213,6 +216,17 @@ def _segment(
         value=str(segment.size),
         remedy="change the size of the segment or the number of pods",
     )
+
+
+def _is_past_segments(pod_notes: Notes, part: outlines.RoleOutline, count: int, size: int) -> bool:
+    """Return whether a role has had whole segments, and has lost pods since; `part.full` may count other roles too."""
+    if part.role:
+        return part.full != count and not part.full % size
+    role = pod_notes.get(names.ROLE)
+    own = [seat.pod for seat in part.seated if seat.pod.annotations.get(names.ROLE) == role]
+    placed = bool(own) and all(pod.gone or pod.released or pod.node for pod in own)
+    grown = part.full < len(part.slots) and not part.full % size  # as in a rolling update, pod by pod
+    return placed or grown or any(map(outlines.has_succeeded, own))
 
 
 def _slice(pod_notes: Notes, part: outlines.RoleOutline) -> gangs.Segment | None:

@@ -139,4 +139,5 @@ class ClosedNodes:
 
 def _starts_on(gang: tracked_gangs.TrackedGang, nodes: Container[str]) -> bool:
     """Return whether a pod of a gang is bound to one of some nodes and has not started: it needs the driver there."""
-    return any(member.pod.node in nodes and member.pod.phase == "Pending" for member in gang.workload.members)
+    there = (member.pod for member in gang.workload.members if member.pod.node in nodes)
+    return any(pod.phase == "Pending" or pod.unprepared for pod in there)

@@ -39,6 +39,7 @@ from scheduler.kube.views import (
     other_devices,
     refused_nodes,
     scheduler_signs,
+    used_quotas,
     workload_priorities,
 )
 from scheduler.kube.writer import devices_free, pins
@@ -165,7 +166,8 @@ class GangUpdates:
         for key, started in starting.items():
             for gang in self.core.registry.stages(key) if key not in changed else ():
                 gang.workload = gang.workload.with_progress(started)
-                if gang.follows_bound:  # a pod whose devices were prepared starts without their driver
+                # A pod whose devices were prepared starts without their driver. One that has lost its sandbox needs it again.
+                if gang.follows_bound or any(pod.unprepared and pod.phase != "Pending" for pod in started.values()):
                     self.core.registry.look_again(gang)
                 self.budgets.update_gang(gang, now)
 
@@ -340,6 +342,8 @@ class GangUpdates:
             return  # it would ask for other devices for them; it is looked at again when they are deleted
         if before is not None:
             self.refused.learn_rejected(before, now)
+        if before is None or (before.plan is None and not before.reserver):
+            workload = used_quotas.allowed_part(self.core.view, workload, self.core.compiled) or workload
         workload = self.refused.apply(self.priorities.apply(workload), now)
         workload = drawn_pods.with_room_for_fellows(self.core, workload)
         self._take_over(workload, now)

@@ -241,8 +241,9 @@ class Pod:
 
     @property
     def unprepared(self) -> bool:
-        """Return whether it is bound and still needs the drivers of its devices to start."""
-        return bool(self.node and self.claims) and self.phase == "Pending" and not (self.prepared or self.deleting)
+        """Return whether it is bound and needs the drivers of its devices to start; after a reboot its phase stays Running."""
+        starts = not self.prepared if self.phase == "Pending" else self.preparing and not self.finished
+        return bool(self.node and self.claims) and starts and not self.deleting
 
     @property
     def replaceable(self) -> bool:

@@ -130,9 +130,18 @@ class OverduePods:
         late = filter(None, map(self.known.pod, self._late))
         return self.text(pod for pod in late if pod.node not in fleet.row or chosen[fleet.row[pod.node]])
 
+    def _needs_driver(self, pod: pods.Pod) -> bool:
+        """Return whether a pod has devices that Muster plans on a node whose driver is down."""
+        own = filter(None, (self.known.claim(pod.namespace, ref.claim) for ref in pod.claims))
+        rows = (row for claim in own for row in claim.rows or ())
+        return self.known.live.lacks_driver(pod.node) and any(map(self.known.options.plans, rows))
+
     def _said(self, pod: pods.Pod) -> str:
         node = self.known.live.node(pod.node)
         keeps = f"pod {pod.key} should have ended at {pod.ends} and keeps its devices"
+        if node is not None and node.ready and self._needs_driver(pod):
+            why = f"the kubelet needs their driver to end it, and none publishes them on node {pod.node}"
+            return f"{keeps}: {why}; start the driver there, or end the pod with kubectl delete pod --force"
         if node is not None and node.ready:
             finalizers = "at its finalizers, and " if pod.retained else ""
             return f"{keeps}: look {finalizers}at what its containers do on node {pod.node}"

@@ -3,16 +3,17 @@
 Pods that wait, and their claims, use quotas up too.
 """
 
+import itertools
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 
 from scheduler.apiserver.json_objects import JsonObject
-from scheduler.kube.cluster import world
-from scheduler.kube.gangs import marks, observed_gangs
+from scheduler.kube.cluster import fleet, world
+from scheduler.kube.gangs import marks, observed_gangs, recognition
 from scheduler.kube.objects import claims, device_classes, pods
-from scheduler.kube.views import gang_views
+from scheduler.kube.views import gang_views, running_parts
 from scheduler.model import names, quantities, reasons
 from scheduler.model.claims import MAX_RESULTS
 
@@ -34,6 +35,28 @@ def shortage(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -
     if workload.missing and workload.members:
         return for_pod(quotas, workload.members[0].pod)
     return for_claims(quotas, view.unmade_claims(workload), view.classes())
+
+
+def allowed_part(
+    view: gang_views.GangView, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
+) -> observed_gangs.ObservedGang | None:
+    """Return the part of an elastic gang that may start while a quota keeps its other pods or claims from being made."""
+    if workload.complete or workload.problem or any(member.pod.place for member in workload.members):
+        return None
+    if not shortage(view, workload).text:
+        return None
+    seen = view.able(workload.identity, compiled) if any(view.unmade_claims(workload)) else workload
+    if seen is None or seen.gang is None or any(recognition.foreign_gate(each.pod) for each in workload.members):
+        return None
+    if seen.complete:
+        return seen
+    if not seen.missing or seen.within or seen.share or seen.unbindable or seen.role_is_short:
+        return None
+    there = {member.rank for member in seen.members if not member.pod.deleting}
+    first = itertools.takewhile(lambda place: place[0] in there, seen.gang.ranks())  # only the last may be left out
+    ends = (rank + 1 for rank, role, index in first if not (role.segment and (index + 1) % role.segment.size))
+    count = max(ends, default=0)
+    return running_parts.some(seen, seen.members[:count]) if count >= seen.gang.minimum else None
 
 
 def counts_in(view: gang_views.GangView, workload: observed_gangs.ObservedGang, resource: str) -> bool:

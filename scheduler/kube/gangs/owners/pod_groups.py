@@ -230,7 +230,7 @@ def rest(
 ) -> outlines.GangOutline:
     """Return the gang of a group that has `done` so many pods of its minimum."""
     seated = tuple(outlines.IndexedPod(_any_index(pod), pod, turn=group_marks.turn(pod)) for pod in members)
-    part = _mixed(where, seated, max(disruptions.places(members, least), least - done))
+    part = replace(_mixed(where, seated, max(disruptions.places(members, least), least - done)), grows=True)
     needed = max(1, least - done, min(least, disruptions.running(members)))
     return outlines.GangOutline(identity, pods.Owner(), where, (part,), min_member=needed)
 

@@ -1,0 +1,59 @@
+"""A node reboots and its driver stays away: its pod keeps the phase Running, and neither starts nor ends."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from scheduler.kube.objects import pods
+from tests.kube.days import test_later_runs, towns
+from tests.kube.days.towns import Gang
+from tests.kube.loop.gang_phases.test_fellow_volumes import node_of
+from tests.kube.loop.gang_phases.test_kept_gpus import message
+
+
+def sandbox(town: towns.Town, name: str, status: str) -> None:
+    town.patch("pods", name, {"status": {"conditions": [{"type": pods.SANDBOX, "status": status}]}}, "status")
+
+
+@pytest.mark.parametrize("order", [1, -1])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_the_driver_is_named_and_the_pod_is_evicted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, order: int, restarts: bool
+) -> None:
+    monkeypatch.setattr(towns, "END_S", 9000.0)
+
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("web", "owned", 2, 8))
+        await asyncio.sleep(300)
+        node = node_of(town, "web-0")
+        for step in (lambda: town.withdraw(node), lambda: sandbox(town, "web-0", "False"))[::order]:
+            step()
+            await asyncio.sleep(10)
+        if restarts:
+            await town.restart()
+        await asyncio.sleep(15)
+        assert ("publishes its devices" if restarts else "start the driver") in message(town, "gang-web")
+        assert node in message(town, "gang-web")
+        assert not any("deletionTimestamp" in pod["metadata"] for pod in town.pods())
+        town.submit(Gang("large", "bare", 2, 8))
+        await asyncio.sleep(600)
+        assert [pod["metadata"]["name"] for pod in town.pods() if "deletionTimestamp" in pod["metadata"]] == ["web-0"]
+        assert "the kubelet needs their driver to end it" in message(town, "gang-large")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+def test_a_pod_that_gets_its_sandbox_again_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("web", "owned", 2, 8))
+        await asyncio.sleep(300)
+        sandbox(town, "web-0", "False")
+        await asyncio.sleep(150)
+        assert "web-0" in message(town, "gang-web")
+        sandbox(town, "web-0", "True")
+        town.withdraw(node_of(town, "web-0"))
+        await asyncio.sleep(600)
+        assert (message(town, "gang-web"), len(town.pods())) == ("", 2)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")

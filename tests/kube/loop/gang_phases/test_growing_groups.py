@@ -1,0 +1,99 @@
+"""A gang of which not all pods or claims are there starts with whole segments, and with what a ResourceQuota allows."""
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.kube.gangs import marks
+from tests.kube import live
+from tests.kube.days import test_later_runs, towns
+from tests.kube.days.towns import Gang
+from tests.kube.loop.gang_phases.test_anchored_gangs import in_racks_of_two, running
+from tests.kube.loop.gang_phases.test_kept_gpus import message
+from tests.testbed.embedded import controllers
+
+CLAIMS = "count/resourceclaims.resource.k8s.io"
+
+
+def fill_quota(town: towns.Town, resource: str, count: int) -> None:
+    assert town.home.scheduler and town.home.scheduler.loop
+    quota = {"metadata": {"name": "team"}, "status": {key: {resource: str(count)} for key in ("hard", "used")}}
+    town.home.scheduler.loop.known.store["resourcequotas"]["default", "team"] = quota  # type: ignore[index]
+
+
+@pytest.mark.parametrize("kind", ["group", "job"])
+@pytest.mark.parametrize("least", [3, 6])
+def test_the_pods_that_have_claims_start_if_they_are_the_minimum(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, least: int
+) -> None:
+    refused, make_claims = {"big-0", "big-4", "big-7"}, controllers.Controllers._make_claims
+
+    def within_quota(self: controllers.Controllers, pod: Any) -> None:
+        make_claims(self, None if pod and pod["metadata"]["name"] in refused else pod)
+
+    monkeypatch.setattr(controllers.Controllers, "_make_claims", within_quota)
+
+    async def play(town: towns.Town) -> None:
+        fill_quota(town, CLAIMS, 5)
+        town.submit(Gang("big", kind, 8, 1, least=least))
+        await asyncio.sleep(60)
+        assert len(running(town)) == (5 if least == 3 else 0)
+        assert "ResourceQuota team" in message(town, f"{'job' if kind == 'job' else 'sigs-podgroup'}-big")
+        while refused:
+            town.patch("pods", refused.pop(), {"metadata": {"labels": {"tried": "again"}}})
+        await asyncio.sleep(30)
+        assert len(running(town)) == 8
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.parametrize(("least", "runs"), [(0, 0), (3, 5), (6, 0)])
+def test_a_job_starts_with_the_pods_that_its_quota_allows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, least: int, runs: int
+) -> None:
+    make, most = towns.Town._make, [5]
+    monkeypatch.setattr(towns.Town, "_make", lambda town, gang: len(town.pods()) < most[0] and make(town, gang))
+
+    async def play(town: towns.Town) -> None:
+        fill_quota(town, "pods", 5)
+        town.submit(Gang("big", "job", 8, 1, least=least))
+        await asyncio.sleep(60)
+        assert len(running(town)) == runs
+        assert "ResourceQuota team" in message(town, "job-big")
+        most[0] = 8
+        town.control()
+        await asyncio.sleep(30)
+        assert len(running(town)) == 8
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.parametrize("masters", [0, 1, 2])
+def test_a_group_waits_for_the_pod_that_makes_its_segment_whole(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, masters: int
+) -> None:
+    def make(town: towns.Town, name: str, **notes: str) -> None:
+        pod = live.pod(name, claim="gpus-4", **notes)
+        pod["metadata"]["labels"] = {marks.SIGS_GROUP: "train"}
+        town.create("pods", pod)
+
+    async def play(town: towns.Town) -> None:
+        await in_racks_of_two(town)
+        for number in range(masters):
+            make(town, f"master-{number}", role="master")
+        for number in range(5):
+            make(town, f"worker-{number}", role="worker", segment_size="2", segment_level="rack")
+        town.create("podgroups.scheduling.x-k8s.io", {"metadata": {"name": "train"}, "spec": {"minMember": 4}})
+        await asyncio.sleep(60)
+        assert not running(town)
+        assert "waiting for 1 more pod: segments of 2" in message(town, "sigs-podgroup-train")
+        make(town, "worker-5", role="worker", segment_size="2", segment_level="rack")
+        await asyncio.sleep(10)
+        assert len(running(town)) == masters + 6
+        town.delete("pods", "worker-5", 0)
+        await asyncio.sleep(300)
+        assert "segments" not in message(town, "sigs-podgroup-train")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=6")
