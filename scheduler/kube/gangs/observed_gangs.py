@@ -144,9 +144,11 @@ class ObservedGang:
     share : Share or None
         None for a gang that may start by itself.
     role_is_short : bool
-        Whether it waits for pods that a role lacks for its own minimum: no other pod may take their room.
+        Whether it waits for pods that a role lacks for its own minimum or its last segment: no other pod may take their room.
     unpublished : tuple of str
         Its `problem` is only that no node publishes a device of these classes, so it waits for them.
+    is_part : bool
+        Whether it stands for a larger gang, of which a ResourceQuota has kept pods or claims from being made.
     """
 
     identity: Identity
@@ -163,6 +165,7 @@ class ObservedGang:
     share: Share | None = None
     role_is_short: bool = False
     unpublished: tuple[str, ...] = ()
+    is_part: bool = False
 
     @property
     def lone(self) -> bool:

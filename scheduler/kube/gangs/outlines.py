@@ -31,6 +31,10 @@ class NotYet(ValueError):
     """Something has still to come before more can be said; the message names it: "claims of pod ml/w-0"."""
 
 
+class Unfilled(NotYet):
+    """The pods of a group that may still grow do not fill their last segment."""
+
+
 @dataclass(frozen=True, slots=True)
 class Neighbours:
     """Some pods of a group that have to share a domain of a level; with `nested`, those of several of its tasks."""

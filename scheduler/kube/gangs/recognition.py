@@ -217,7 +217,7 @@ def _workload(
             of_jobs=frozenset(role.name for role in gang_roles if role.of_jobs),
         )
     except outlines.NotYet as missing:
-        return replace(bare, waiting_for=str(missing))
+        return replace(bare, waiting_for=str(missing), role_is_short=isinstance(missing, outlines.Unfilled))
     except bad_input.BadInput as problem:
         held = [pod for pod in seated if marks.KUEUE_TOPOLOGY_GATE in pod.gates and not pod.gone]
         if held and any(pod.nodes != held[0].nodes for pod in seated if marks.KUEUE_TOPOLOGY_GATE not in pod.gates):

@@ -200,7 +200,7 @@ def _segment(
         return None
     if part.grows:
         lacks = reasons.counted(-count % segment.size, "more pod")
-        raise outlines.NotYet(f"{lacks}: segments of {segment.size} do not divide the {count} that ask for them")
+        raise outlines.Unfilled(f"{lacks}: segments of {segment.size} do not divide the {count} that ask for them")
     if part.followers and part.followers.level:
         raise bad_input.BadInput(
             "is not possible for a leader that starts before the other pods of its segment exist",

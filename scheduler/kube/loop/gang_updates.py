@@ -343,7 +343,8 @@ class GangUpdates:
         if before is not None:
             self.refused.learn_rejected(before, now)
         if before is None or (before.plan is None and not before.reserver):
-            workload = used_quotas.allowed_part(self.core.view, workload, self.core.compiled) or workload
+            queued = before is not None and before.workload.is_part
+            workload = used_quotas.allowed_part(self.core.view, workload, self.core.compiled, queued) or workload
         workload = self.refused.apply(self.priorities.apply(workload), now)
         workload = drawn_pods.with_room_for_fellows(self.core, workload)
         self._take_over(workload, now)

@@ -320,6 +320,8 @@ class MissingPods:
 
         Kueue lets a Job that grows have as many of its new pods as there is quota, and keeps its gate on the others.
         """
+        if workload.role_is_short and workload.gang is None:  # they would start without their segments
+            return None
         held = not workload.missing and any(recognition.strange_gate(member.pod) for member in workload.members)
         part = self.core.view.present(workload, self.core.compiled) if over or held else None
         return part if part and any(member.pod.uid not in planned for member in part.members) else None

@@ -6,7 +6,7 @@ Pods that wait, and their claims, use quotas up too.
 import itertools
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from fractions import Fraction
 
 from scheduler.apiserver.json_objects import JsonObject
@@ -38,16 +38,20 @@ def shortage(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -
 
 
 def allowed_part(
-    view: gang_views.GangView, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
+    view: gang_views.GangView, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled, queued: bool
 ) -> observed_gangs.ObservedGang | None:
-    """Return the part of an elastic gang that may start while a quota keeps its other pods or claims from being made."""
+    """Return the part of an elastic gang that may start while a quota keeps its other pods or claims from being made.
+
+    A part that is `queued` goes on when the quota has room again: controllers may take minutes to try anew.
+    """
     if workload.complete or workload.problem or any(member.pod.place for member in workload.members):
         return None
-    if not shortage(view, workload).text:
+    if not (queued or shortage(view, workload).text):
         return None
     seen = view.able(workload.identity, compiled) if any(view.unmade_claims(workload)) else workload
     if seen is None or seen.gang is None or any(recognition.foreign_gate(each.pod) for each in workload.members):
         return None
+    seen = replace(seen, is_part=True)
     if seen.complete:
         return seen
     if not seen.missing or seen.within or seen.share or seen.unbindable or seen.role_is_short:

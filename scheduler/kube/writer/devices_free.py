@@ -82,21 +82,35 @@ async def wait(
 
 
 def _in_the_way(known: world.World, new: plans.Plan) -> list[Holder]:
-    """Return the claims of the pods that leave for a gang, and run on its nodes or may not run beside its pods."""
+    """Return the claims of the pods that leave for a gang, and still have room that its pods need, or may not run beside them."""
     if not known.leaving:
         return []
     places = [(pod, each.node) for each in new.pods if (pod := known.pod_of(each.uid)) is not None and not pod.node]
     gang = known.gangs.gang_of((places[0][0].namespace, places[0][0].name)) if places else None
     leaving = (known.pod_of(uid) for uid, successor in known.leaving.items() if successor == gang)
-    victims, wanted = [pod for pod in leaving if pod and pod.node and not pod.finished], {node for _, node in places}
+    victims = [pod for pod in leaving if pod and pod.node and not pod.finished]
     apart = {pod.uid for pod in pod_affinity.keeping_off(victims, places, known)}
+    coming: dict[str, list[pods.Pod]] = {}
+    for pod, node in places:
+        coming.setdefault(node, []).append(pod)
     return [
         Holder(pod.node, key, claim)
         for pod in victims
-        if pod.node in wanted or pod.uid in apart
+        if pod.uid in apart or (pod.node in coming and _has_room_of(known, pod, coming[pod.node]))
         for key in ((pod.namespace, ref.claim) for ref in pod.claims)
         if (claim := known.on_pool.get(pod.node, {}).get(key)) is not None and claim.uid not in known.holders
     ]
+
+
+def _has_room_of(known: world.World, victim: pods.Pod, coming: list[pods.Pod]) -> bool:
+    """Return whether pods that come to the node of a victim may lack its CPU, its memory, or a port or the like that it has."""
+    node = known.live.node(victim.node)
+    there = [*(pod for pod in known.indexed.on_node(victim.node) if not pod.finished), *coming]
+    if node is None or sum(pod.cpu_milli for pod in there) > node.cpu_milli:
+        return True
+    had = {name for name, _ in (*victim.resources, *victim.extended)}
+    wanted = (name for pod in coming for name, _ in (*pod.resources, *pod.extended))
+    return sum(pod.memory_mib for pod in there) > node.memory_mib or not had.isdisjoint(wanted)
 
 
 def holders(known: world.World, new: plans.Plan) -> list[Holder]:

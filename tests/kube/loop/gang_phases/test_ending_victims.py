@@ -80,3 +80,19 @@ def test_a_victim_that_hangs_keeps_a_gang_off_its_node_only(tmp_path: Path, monk
         assert town.pods("old")[0]["spec"]["nodeName"] not in {pod["spec"]["nodeName"] for pod in town.pods("web")}
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")
+
+
+def test_a_victim_that_has_nothing_of_a_pod_is_not_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(towns, "END_S", 3500.0)
+
+    async def play(town: towns.Town) -> None:
+        make(town, "keep-a", 1, 4, {"priority": 200})
+        make(town, "old-a", 1, 4, {"terminationGracePeriodSeconds": 3600})
+        await asyncio.sleep(10)
+        make(town, "a", 1, 4, {"priority": 100})
+        await asyncio.sleep(30)
+        town.delete("pods", "keep-a", 0)
+        await asyncio.sleep(30)
+        assert running(town) == {"a"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")

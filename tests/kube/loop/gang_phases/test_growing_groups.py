@@ -70,6 +70,28 @@ def test_a_job_starts_with_the_pods_that_its_quota_allows(
     test_later_runs.live(tmp_path, monkeypatch, play)
 
 
+def test_a_part_that_waits_starts_also_if_the_quota_has_room_by_then(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    make = towns.Town._make
+    monkeypatch.setattr(towns.Town, "_make", lambda town, gang: town.made[gang.name] < 5 and make(town, gang))
+
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("first", "bare", 1, 8))
+        fill_quota(town, "pods", 6)
+        await asyncio.sleep(10)
+        town.submit(Gang("big", "job", 8, 1, least=3))
+        await asyncio.sleep(60)
+        fill_quota(town, "secrets", 6)
+        town.patch("pods", "big-1", {"metadata": {"labels": {"seen": "again"}}})
+        await asyncio.sleep(1)
+        town.delete("pods", "first-0", 0)
+        await asyncio.sleep(30)
+        assert len(running(town)) == 5
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
+
+
 @pytest.mark.parametrize("masters", [0, 1, 2])
 def test_a_group_waits_for_the_pod_that_makes_its_segment_whole(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, masters: int
@@ -92,6 +114,10 @@ def test_a_group_waits_for_the_pod_that_makes_its_segment_whole(
         make(town, "worker-5", role="worker", segment_size="2", segment_level="rack")
         await asyncio.sleep(10)
         assert len(running(town)) == masters + 6
+        make(town, "worker-6", role="worker", segment_size="2", segment_level="rack")
+        await asyncio.sleep(900)
+        assert "worker-6" not in running(town)
+        town.delete("pods", "worker-6", 0)
         town.delete("pods", "worker-5", 0)
         await asyncio.sleep(300)
         assert "segments" not in message(town, "sigs-podgroup-train")
