@@ -131,21 +131,23 @@ def _suiting(machine: decision_machine.Machine, gang: gangs.Gang) -> NDArray[np.
 def drivers_text(
     known: world.World, fleet: topologies.Topology, workload: observed_gangs.ObservedGang, refusal: reasons.Rejection
 ) -> str:
-    """Say that drivers of Spark which wait for executors have the CPU or memory that executors lack; "" else.
+    """Say that drivers of Spark which wait for executors have the CPU, memory or GPUs that executors lack; "" else.
 
-    Such drivers may be of other namespaces, so they are only counted.
+    Such drivers may be of other namespaces, so they are only counted. One with GPUs is no news: it is the gang's own.
     """
-    if refusal.permanent or refusal.reason not in (reasons.Reason.CPU, reasons.Reason.MEMORY):
+    of_gpus = refusal.reason in LACKING
+    if refusal.permanent or not (of_gpus or refusal.reason in (reasons.Reason.CPU, reasons.Reason.MEMORY)):
         return ""
     executes = any(member.pod.labels.get(marks.SPARK_ROLE) == "executor" for member in workload.members)
     if not executes or true_reasons.says_soon(refusal.detail):
         return ""
     if (there := admissions.rows_of(fleet, refusal.nearest)) is None:
         return ""
-    count = sum(_is_lone_driver(known, pod) for node in fleet.nodes[there] for pod in known.indexed.on_node(node.name))
+    running = (pod for node in fleet.nodes[there] for pod in known.indexed.on_node(node.name))
+    count = sum(_is_lone_driver(known, pod) for pod in running if pod.claims or not of_gpus)
     remedy = "delete an application, and give drivers other nodes than executors"
     drivers = f"{reasons.counted(count, 'driver')} of Spark without a running executor"
-    return f"; {refusal.nearest} has {drivers}, so this wait may never end: {remedy}" if count else ""
+    return f"; {refusal.nearest} has {drivers}, so this wait may never end: {remedy}" if count > of_gpus else ""
 
 
 def rollout_text(known: world.World, workload: observed_gangs.ObservedGang) -> str:

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from dataclasses import replace
 
 from scheduler.apiserver import timestamps
 from scheduler.gang import decision_machine
@@ -47,13 +48,17 @@ def _above_minimum(
     runs = len(machine.held[gang.name].placement.grants)
     if not gang.minimum <= runs < gang.size:
         return ""
+    if not lacks_quota and machine.never(replace(gang, min_member=0)) is not None:
+        return f"; all {gang.size} pods can never run together, even if nothing else does"
     ledger, said = machine.ledger, ""
     more = ledger.need(gangs.first(gang, runs + 1)) - ledger.need(gangs.first(gang, runs))
     if lacks_quota and not any(role.segment for role in gang.roles) and ledger.allows_more(gang.tenant, more):
         said = "; that is for all pods that wait: the next one has quota, and lacks room"
     elif lacks_quota:
         return ""
-    if machine.config.preempt and batch_pod_groups.is_of_volcano((each.pod for each in workload.members[:1]), objects):
+    weaker = ledger.quotas or any(other.gang.priority < gang.priority for other in machine.held)
+    would_evict = machine.config.preempt and weaker and any(member.pod.place for member in workload.members)
+    if would_evict and batch_pod_groups.is_of_volcano((each.pod for each in workload.members[:1]), objects):
         said += "; above its minimum a PodGroup of Volcano evicts nobody, not even a borrower"
     return said
 

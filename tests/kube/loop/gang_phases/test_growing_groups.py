@@ -123,3 +123,34 @@ def test_a_group_waits_for_the_pod_that_makes_its_segment_whole(
         assert "segments" not in message(town, "sigs-podgroup-train")
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=6")
+
+
+@pytest.mark.parametrize(("size", "never"), [(2, False), (3, True)])
+def test_a_gang_says_that_it_can_never_be_whole(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int, never: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("other", "bare", 1, 8))
+        await asyncio.sleep(10)
+        town.submit(Gang("big", "group", size, 8, least=1))
+        await asyncio.sleep(60)
+        assert message(town, "sigs-podgroup-big").startswith("1 pod runs")
+        assert ("pods can never run together" in message(town, "sigs-podgroup-big")) is never
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize("drivers", [1, 2])
+def test_executors_read_that_drivers_have_their_gpus(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, drivers: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        for index, role in enumerate([*["driver"] * drivers, "executor"]):
+            pod = live.pod(f"p-{index}", claim=f"gpus-{8 // drivers}")
+            pod["metadata"]["labels"] = {marks.SPARK_ROLE: role, marks.SPARK_APPLICATION: f"app-{index % drivers}"}
+            town.create("pods", pod)
+            await asyncio.sleep(30)
+        [waits] = (event["message"] for event in town.of("events") if event["reason"] == "GangWaiting")
+        assert ("2 drivers of Spark without a running executor" in waits, "never" in waits) == (drivers == 2,) * 2
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
