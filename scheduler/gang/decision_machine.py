@@ -493,13 +493,21 @@ class Machine(machine_state.MachineState):
             if not (leaves.gang.movable and leaves.may_leave) or self._waits_in_place(wishes):
                 continue
             asks = self.short[stays.gang.name]
+            kept = asks.running(stays.placement.grants)
+            if self.config.edition > 20 and self._has_room(stays, asks.gang, kept):
+                continue  # room has appeared, and it has not asked again yet
             room = self.open_to(asks.gang, leaves.placement.grants)
             asked = self.asked(asks.gang, gone=(leaves.gang.name,))
-            kept = asks.running(stays.placement.grants)
             if isinstance(self._fill_in(room, asked, kept, gone=(leaves.gang.name,)), placements.Placement):
                 self.evict(leaves, effects.Eviction.MEMBER_LOST, now)
                 return True
         return False
+
+    def _has_room(self, holding: holdings.Holding, gang: gangs.Gang, kept: replacements.Kept) -> bool:
+        """Return whether the pods that a gang lacks fit now, also on the devices that it keeps for lost ones."""
+        stays = {id(grant) for grant in kept.values()}
+        room = self.open_to(gang, [grant for grant in holding.placement.grants if id(grant) not in stays])
+        return isinstance(self._fill_in(room, self.asked(gang), kept), placements.Placement)
 
     def _refill(
         self, holding: holdings.Holding, event: events.GangChanged, kept: Mapping[int, snapshots.Grant], now: float

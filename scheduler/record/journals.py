@@ -70,6 +70,10 @@ class Journal:
         self._attempt(lambda: self._write(encode(self._number, now, event, name, done, self.machine)))
         return done
 
+    def begin(self) -> None:
+        """Have a log before the first event, which would else wait for it: a fleet of 5,000 nodes takes seconds to write."""
+        self._attempt(lambda: self._before(events.Tick()))
+
     def _before(self, event: events.Event) -> str:
         """Have a log, and the fleet of an event in a file; return its name."""
         if self._file is None:

@@ -58,6 +58,10 @@ class Bindings:
             self._say_bound(gang, now)
         elif self._is_displaced(gang, waiting[0], now):
             self._plan_again(gang, waiting, now)
+        elif unled := self._without_lead(gang, waiting, now):
+            problem = f"pod {unled[0].name} came without Muster's gate, and kube-scheduler has freed its claim"
+            self.core.executor.give_up(gang, unled, problem, alone=True)
+            gang.bound()
         elif lost := self._unattachable(gang, waiting, now):
             self._give_up(gang, set(lost), now, next(iter(lost.values())))
         elif self._fails_to_bind(gang, waiting[0]) and now >= self._due(gang, waiting):
@@ -107,6 +111,17 @@ class Bindings:
         assert gang.released_at is not None
         seen = now >= gang.released_at + patience.SAY_S  # by then the mirror has what was written
         return seen and gang.lone and pins.is_displaced(pod, self.core.known)
+
+    def _without_lead(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], now: float) -> list[pods.Pod]:
+        """Return the pods of a gang that could get no pin and have lost their devices, if only such pods wait.
+
+        kube-scheduler frees the claim of one that it takes before others of its spread. Their successors get gates.
+        """
+        assert gang.released_at is not None
+        if gang.lone or now < gang.released_at + patience.SAY_S:
+            return []
+        lost = all(pod.replaceable and not pod.deleting and pins.is_displaced(pod, self.core.known) for pod in waiting)
+        return waiting if lost and self.core.known.managed(gang.workload.identity.namespace) else []
 
     def _fails_to_bind(self, gang: tracked_gangs.TrackedGang, pod: pods.Pod) -> bool:
         """Return whether the node of a lone pod without a pin or a controller passes the filters, and binding it fails.

@@ -167,6 +167,8 @@ class ControlLoop:
 
     def _beginning(self, runs: tuple[run_times.KnownRuns, ...]) -> Iterator[None]:
         self._assemble()
+        if isinstance(self.journal, journals.Journal):
+            self.journal.begin()
         self.known.with_quota = frozenset(self.machine.ledger.quotas)
         now = self._aged_at = self.clock()
         if runs:

@@ -42,7 +42,9 @@ def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang
             if len(said) == NAMED:
                 break
         if said:
-            remedy = "leave such nodes out with a nodeSelector, or tainted ones with nodeTaintsPolicy: Honor"
+            remedy = (
+                "leave such nodes out with a nodeSelector and nodeAffinityPolicy: Honor, or nodeTaintsPolicy: Honor"
+            )
             return f"; its topology spread also counts {', '.join(said)}, where its pods can't run: {remedy}"
         if refusal.reason is reasons.Reason.SPREAD and (full := _full(machine, gang, counts, least)):
             names = ", ".join(fleet.tree.names[vertex] for vertex in full)

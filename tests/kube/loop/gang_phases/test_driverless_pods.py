@@ -6,8 +6,10 @@ from pathlib import Path
 import pytest
 
 from scheduler.kube.objects import pods
+from scheduler.model import names
 from tests.kube.days import test_later_runs, towns
 from tests.kube.days.towns import Gang
+from tests.kube.loop.gang_phases.test_anchored_gangs import make, running
 from tests.kube.loop.gang_phases.test_fellow_volumes import node_of
 from tests.kube.loop.gang_phases.test_kept_gpus import message
 
@@ -57,3 +59,33 @@ def test_a_pod_that_gets_its_sandbox_again_stays(tmp_path: Path, monkeypatch: py
         assert (message(town, "gang-web"), len(town.pods())) == ("", 2)
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+def test_a_pod_without_gate_whose_claim_was_freed_is_made_anew(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """kube-scheduler frees the claim of a pod that it takes before others of its spread."""
+    follow = towns.Town._follow_claim
+
+    def refuse_last(town: towns.Town, pod: towns.Item) -> None:
+        if pod["metadata"]["name"] == "a":
+            follow(town, pod)
+            return
+        for claim in town.of(towns.CLAIMS):
+            if claim["metadata"]["name"].startswith("b-") and claim.get("status", {}).get("allocation"):
+                freed = dict.fromkeys(("allocation", "reservedFor", "devices"))
+                town.patch(towns.CLAIMS, claim["metadata"]["name"], {"status": freed}, "status")
+
+    monkeypatch.setattr(towns.Town, "_follow_claim", refuse_last)
+    monkeypatch.setattr(towns, "_is_loose", lambda pod: names.PLANNED_RANK in pod["metadata"]["annotations"])
+
+    async def play(town: towns.Town) -> None:
+        town.own_devices()
+        town.patch("namespaces", "default", {"metadata": {"labels": {names.MANAGED: "true"}}})
+        for name in "ab":
+            make(town, name, 2, 8, {"schedulingGates": []})
+        await asyncio.sleep(30)
+        assert [pod["metadata"]["name"] for pod in town.pods()] == ["a"]
+        make(town, "next", 2, 8, {})
+        await asyncio.sleep(10)
+        assert running(town) == {"a", "next"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")

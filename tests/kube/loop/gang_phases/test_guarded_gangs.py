@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.apiserver import paths
+from scheduler.kube.loop import gang_updates
 from tests.kube.days import test_later_runs, towns
 from tests.kube.loop import test_disruption_budgets
 from tests.kube.loop.gang_phases.test_anchored_gangs import BUDGETS, in_racks_of_two, make, running
@@ -101,3 +102,35 @@ def test_two_gangs_do_not_spend_the_same_disruption(tmp_path: Path, monkeypatch:
         assert len(running(town)) == 1
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=8")
+
+
+def test_no_gang_leaves_for_one_that_has_room_by_now(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The less important gang asks first, as it does where only Kueue knows the priorities."""
+    monkeypatch.setattr(gang_updates, "_turn", lambda members, *_: (False, 0, members[0].priority if members else 0))
+
+    async def play(town: towns.Town) -> None:
+        for name in ("x-0", "x-1", "y-0", "y-1", "z-0"):
+            own = {"priority": 100} if name[0] == "y" else {}
+            if name[0] == "x":
+                own["nodeSelector"] = {"muster.dev/rack": "r0"}
+            await in_racks_of_two(town)
+            make(town, name, 1 if name == "z-0" else 2, 8, own)
+        await asyncio.sleep(5)
+        closed = {"matchExpressions": [{"key": "muster.dev/rack", "operator": "NotIn", "values": ["r0"]}]}
+        elsewhere = {
+            "nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [closed]}}
+        }
+        for gang, own in (
+            ("x", {"nodeSelector": {"muster.dev/rack": "r0"}}),
+            ("y", {"priority": 100, "affinity": elsewhere}),
+        ):
+            town.taint(node_of(town, f"{gang}-1"), towns.CORDONED, True)
+            town.delete("pods", f"{gang}-1", 0)
+            make(town, f"{gang}-next", 2, 8, own)
+        await asyncio.sleep(30)
+        assert running(town) == {"x-0", "y-0", "z-0"}
+        town.delete("pods", "z-0", 0)
+        await asyncio.sleep(30)
+        assert running(town) == {"x-0", "y-0", "y-next"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=5")
