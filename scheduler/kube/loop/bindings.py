@@ -118,10 +118,16 @@ class Bindings:
         kube-scheduler frees the claim of one that it takes before others of its spread. Their successors get gates.
         """
         assert gang.released_at is not None
-        if gang.lone or now < gang.released_at + patience.SAY_S:
+        known = self.core.known
+        if gang.lone or now < gang.released_at + patience.SAY_S or not known.managed(gang.workload.identity.namespace):
             return []
-        lost = all(pod.replaceable and not pod.deleting and pins.is_displaced(pod, self.core.known) for pod in waiting)
-        return waiting if lost and self.core.known.managed(gang.workload.identity.namespace) else []
+
+        def is_freed(pod: pods.Pod) -> bool:
+            own = (known.claim(pod.namespace, ref.claim) for ref in pod.claims)
+            return any(claim is not None and claim.uid in known.holders and claim.rows is None for claim in own)
+
+        lost = all(pod.replaceable and not (pod.pinned or pod.deleting) and is_freed(pod) for pod in waiting)
+        return waiting if lost else []
 
     def _fails_to_bind(self, gang: tracked_gangs.TrackedGang, pod: pods.Pod) -> bool:
         """Return whether the node of a lone pod without a pin or a controller passes the filters, and binding it fails.
