@@ -75,7 +75,7 @@ def test_a_pod_without_gate_whose_claim_was_freed_is_made_anew(tmp_path: Path, m
                 town.patch(towns.CLAIMS, claim["metadata"]["name"], {"status": freed}, "status")
 
     monkeypatch.setattr(towns.Town, "_follow_claim", refuse_last)
-    monkeypatch.setattr(towns, "_is_loose", lambda pod: names.PLANNED_RANK in pod["metadata"]["annotations"])
+    monkeypatch.setattr(towns, "_is_loose", lambda pod: "affinity" not in pod["spec"])
 
     async def play(town: towns.Town) -> None:
         town.own_devices()
