@@ -8,7 +8,7 @@ import functools
 import itertools
 import operator
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -288,17 +288,19 @@ class ForeignUsage:
 
 def together(follows: Iterable[events.Event]) -> Iterator[events.Event]:
     """Yield events in their order, with one for those that follow each other and differ only in holder and node."""
-    for _, run in itertools.groupby(
-        follows, lambda event: _HELD(event) if isinstance(event, events.Occupied) else None
-    ):
+    for _, run in itertools.groupby(follows, _what_is_held):
         first, *others = run
-        alike = tuple((each.holder, each.node) for each in others if isinstance(each, events.Occupied))
-        yield from (
-            (replace(first, also_there=alike),) if alike and isinstance(first, events.Occupied) else (first, *others)
-        )
+        if others and isinstance(first, events.Occupied):
+            places = ((each.holder, each.node) for each in others if isinstance(each, events.Occupied))
+            yield replace(first, also_there=tuple(places))
+        else:
+            yield from (first, *others)
 
 
-_HELD = operator.attrgetter("use", "device_taints", "waits", "yields", "profile")
+def _what_is_held(event: events.Event) -> Hashable:
+    if not isinstance(event, events.Occupied):
+        return None
+    return event.use, event.device_taints, event.waits, event.yields, event.profile
 
 
 def _kind(holder: str) -> str:
