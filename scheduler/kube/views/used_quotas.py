@@ -51,16 +51,16 @@ def allowed_part(
     seen = view.able(workload.identity, compiled) if any(view.unmade_claims(workload)) else workload
     if seen is None or seen.gang is None or any(recognition.foreign_gate(each.pod) for each in workload.members):
         return None
-    seen = replace(seen, is_part=True)
+    gang, seen = seen.gang, replace(seen, is_part=True)
     if seen.complete:
         return seen
     if not seen.missing or seen.within or seen.share or seen.unbindable or seen.role_is_short:
         return None
     there = {member.rank for member in seen.members if not member.pod.deleting}
-    first = itertools.takewhile(lambda place: place[0] in there, seen.gang.ranks())  # only the last may be left out
+    first = itertools.takewhile(lambda place: place[0] in there, gang.ranks())  # only the last may be left out
     ends = (rank + 1 for rank, role, index in first if not (role.segment and (index + 1) % role.segment.size))
     count = max(ends, default=0)
-    return running_parts.some(seen, seen.members[:count]) if count >= seen.gang.minimum else None
+    return running_parts.some(seen, seen.members[:count]) if count >= gang.minimum else None
 
 
 def counts_in(view: gang_views.GangView, workload: observed_gangs.ObservedGang, resource: str) -> bool:
