@@ -24,6 +24,9 @@ PROVISION_S = 600.0
 RIVALS_S = 60.0
 """How often it is asked whether other gangs wait for the node of a pod that stays refused."""
 
+SPREAD = "didn't match pod topology spread constraints"
+"""Words of a refusal of kube-scheduler."""
+
 
 @dataclass(slots=True, eq=False)
 class Bindings:
@@ -58,10 +61,6 @@ class Bindings:
             self._say_bound(gang, now)
         elif self._is_displaced(gang, waiting[0], now):
             self._plan_again(gang, waiting, now)
-        elif unled := self._without_lead(gang, waiting, now):
-            problem = f"pod {unled[0].name} came without Muster's gate, and kube-scheduler has freed its claim"
-            self.core.executor.give_up(gang, unled, problem, alone=True)
-            gang.bound()
         elif lost := self._unattachable(gang, waiting, now):
             self._give_up(gang, set(lost), now, next(iter(lost.values())))
         elif self._fails_to_bind(gang, waiting[0]) and now >= self._due(gang, waiting):
@@ -70,6 +69,8 @@ class Bindings:
             else:
                 self.core.executor.free_unreserved(gang.plan)
             self.core.registry.look_at(gang, now + patience.BEHIND_S)
+        elif self._are_freed(gang, waiting, now) and self.refused.is_first_disorder(gang, now):
+            self._give_up(gang, {pod.uid for pod in waiting}, now, blames_nodes=False)
         elif now >= self._due(gang, waiting):
             self._give_up(gang, {pod.uid for pod in waiting}, now)
         elif stranded and now >= gang.released_at + patience.SAY_S:
@@ -112,22 +113,21 @@ class Bindings:
         seen = now >= gang.released_at + patience.SAY_S  # by then the mirror has what was written
         return seen and gang.lone and pins.is_displaced(pod, self.core.known)
 
-    def _without_lead(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], now: float) -> list[pods.Pod]:
-        """Return the pods of a gang that could get no pin and have lost their devices, if only such pods wait.
+    def _are_freed(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], now: float) -> bool:
+        """Return whether the pods of a gang that wait could get no pin, and have lost their devices for good.
 
-        kube-scheduler frees the claim of one that it takes before others of its spread. Their successors get gates.
+        kube-scheduler frees the claim of one that it takes before others of its spread. Successors get gates.
         """
         assert gang.released_at is not None
-        known = self.core.known
-        if gang.lone or now < gang.released_at + patience.SAY_S or not known.managed(gang.workload.identity.namespace):
-            return []
+        asked, known = gang.workload.gang, self.core.known
+        if gang.lone or not (asked and asked.movable) or now < gang.released_at + patience.SAY_S:
+            return False
 
         def is_freed(pod: pods.Pod) -> bool:
             own = (known.claim(pod.namespace, ref.claim) for ref in pod.claims)
             return any(claim is not None and claim.uid in known.holders and claim.rows is None for claim in own)
 
-        lost = all(pod.replaceable and not (pod.pinned or pod.deleting) and is_freed(pod) for pod in waiting)
-        return waiting if lost else []
+        return all(not pod.pinned and SPREAD in pod.unbound and is_freed(pod) for pod in waiting)
 
     def _fails_to_bind(self, gang: tracked_gangs.TrackedGang, pod: pods.Pod) -> bool:
         """Return whether the node of a lone pod without a pin or a controller passes the filters, and binding it fails.
@@ -302,7 +302,7 @@ class Bindings:
             self.core.executor.let_go(pod)
         return ""
 
-    def _give_up(self, gang: tracked_gangs.TrackedGang, late: set[str], now: float, cause: str = "") -> None:
+    def _give_up(self, gang: tracked_gangs.TrackedGang, late: set[str], now: float, cause: str = "", blames_nodes: bool = True) -> None:
         """Delete pods that were not bound in time, or can't be for a known cause, if their owner recreates them."""
         assert gang.released_at is not None
         asked = gang.workload.gang
@@ -316,7 +316,7 @@ class Bindings:
             self._leave_or_delete(gang, waiting, problem, now)
             return
         gang.bound()
-        if cause or not lacks:  # no node is to blame for what a group lacks
+        if blames_nodes and (cause or not lacks):  # no node is to blame for what a group lacks
             explained = {pod.uid for pod in gated} | (set() if cause else self._shut_out(gang, waiting))
             faulty = bool(cause) or self.core.machine.never(refused_nodes.apart(asked, gang.key)) is not None
             self.refused.learn(gang, late - explained, now, faulty=faulty)

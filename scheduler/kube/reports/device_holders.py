@@ -143,7 +143,9 @@ def drivers_text(
         return ""
     if (there := admissions.rows_of(fleet, refusal.nearest)) is None:
         return ""
-    running = (pod for node in fleet.nodes[there] for pod in known.indexed.on_node(node.name))
+    running = [pod for node in fleet.nodes[there] for pod in known.indexed.on_node(node.name)]
+    if of_gpus and any(pod.claims and not (pod.finished or _is_lone_driver(known, pod)) for pod in running):
+        return ""  # that work may end, and leave enough
     count = sum(_is_lone_driver(known, pod) for pod in running if pod.claims or not of_gpus)
     remedy = "delete an application, and give drivers other nodes than executors"
     drivers = f"{reasons.counted(count, 'driver')} of Spark without a running executor"

@@ -29,6 +29,7 @@ from scheduler.kube.gangs import (
     observed_gangs,
     outlines,
     plans,
+    ranks,
     recognition,
     roles,
 )
@@ -48,6 +49,9 @@ PLURALS = {
     marks.PRIORITY_CLASS: "priorityclasses",
 }
 """Store by kind of the objects that describe gangs."""
+
+MOST_ODD = 32
+"""So many waiting pods of a group are left out, one after the other, until the rest fill whole segments."""
 
 
 @dataclass(slots=True, eq=False)
@@ -138,9 +142,12 @@ class GangView:
         first = identities.base(identity)
         waiting = [pod for pod in self.known.gangs.members(first.key) if not (pod.node or pod.gone)]
         unable = {pod.uid for pod in waiting if not self._is_plannable(pod, compiled)}
-        seen = self.see(first, compiled, unable) if unable else ()
-        able = (each for each in seen if each.gang is not None and not each.role_is_short)
-        return next((each for each in able if each.identity == identity), None)
+        rest = sorted((pod for pod in waiting if not (pod.released or pod.uid in unable)), key=_by_name)[-MOST_ODD:]
+        while True:
+            seen = next((each for each in self.see(first, compiled, unable) if each.identity == identity), None)
+            if seen is None or seen.gang is not None or not (seen.role_is_short and rest):
+                return seen if unable and seen and seen.gang and not seen.role_is_short else None
+            unable.add(rest.pop().uid)  # it fills no segment
 
     def group_problem(self, pod: pods.Pod, compiled: fleet.Compiled) -> str:
         """Say why a pod of the PodGroup of a pod can't be planned; "" where all can."""
@@ -645,6 +652,10 @@ class GangView:
             return {"metadata": {"namespace": namespace, "name": single}} if single else None
         item: Mapping[str, Any] | None = self.known.store[PLURALS[kind]].get((namespace, name))
         return item
+
+
+def _by_name(pod: pods.Pod) -> list[str | int]:
+    return ranks.by_numbers(pod.name)
 
 
 def _refused(identity: observed_gangs.Identity, members: list[pods.Pod], problem: str) -> observed_gangs.ObservedGang:

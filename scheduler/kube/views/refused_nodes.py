@@ -132,6 +132,10 @@ class RefusedNodes:
             if self._rejected_again(pod.uid, pod.node, now) > tries:
                 self.learn(gang, (pod.uid,), now)
 
+    def is_first_disorder(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
+        """Note that pods without a pin were taken out of their order; return whether that is new: successors may fare alike."""
+        return self._rejected_again(f"{_key(gang.workload)} without pins", "", now) == 1
+
     def _rejected_again(self, key: str, node: Node, now: float) -> int:
         """Return how often in a row the kubelet of a node did not admit a pod of a gang; a long rest ends the row."""
         self._rejections = {row: last for row, last in self._rejections.items() if now < last[1] + 2 * FORGET_S}

@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 from scheduler.kube.objects import pods
-from scheduler.model import names
 from tests.kube.days import test_later_runs, towns
 from tests.kube.days.towns import Gang
 from tests.kube.loop.gang_phases.test_anchored_gangs import make, running
@@ -61,7 +60,7 @@ def test_a_pod_that_gets_its_sandbox_again_stays(tmp_path: Path, monkeypatch: py
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
-def test_a_pod_without_gate_whose_claim_was_freed_is_made_anew(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_gang_without_gates_is_given_up_soon_after_a_claim_was_freed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """kube-scheduler frees the claim of a pod that it takes before others of its spread."""
     follow = towns.Town._follow_claim
 
@@ -73,19 +72,22 @@ def test_a_pod_without_gate_whose_claim_was_freed_is_made_anew(tmp_path: Path, m
             if claim["metadata"]["name"].startswith("b-") and claim.get("status", {}).get("allocation"):
                 freed = dict.fromkeys(("allocation", "reservedFor", "devices"))
                 town.patch(towns.CLAIMS, claim["metadata"]["name"], {"status": freed}, "status")
+                refusal = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
+                refusal["message"] = "0/2 nodes are available: 1 node(s) didn't match pod topology spread constraints"
+                town.patch("pods", "b", {"status": {"conditions": [refusal]}}, "status")
 
     monkeypatch.setattr(towns.Town, "_follow_claim", refuse_last)
     monkeypatch.setattr(towns, "_is_loose", lambda pod: "affinity" not in pod["spec"])
 
     async def play(town: towns.Town) -> None:
         town.own_devices()
-        town.patch("namespaces", "default", {"metadata": {"labels": {names.MANAGED: "true"}}})
         for name in "ab":
             make(town, name, 2, 8, {"schedulingGates": []})
         await asyncio.sleep(30)
-        assert [pod["metadata"]["name"] for pod in town.pods()] == ["a"]
-        make(town, "next", 2, 8, {})
-        await asyncio.sleep(10)
-        assert running(town) == {"a", "next"}
+        assert not town.pods()
+        for name in "cd":
+            make(town, name, 2, 8, {})
+        await asyncio.sleep(15)
+        assert running(town) == {"c", "d"}
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")

@@ -96,3 +96,23 @@ def test_a_victim_that_has_nothing_of_a_pod_is_not_waited_for(tmp_path: Path, mo
         assert running(town) == {"a"}
 
     test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+
+
+def test_a_gang_waits_for_the_pod_slot_of_its_victim(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(towns, "END_S", 25.0)
+
+    async def play(town: towns.Town) -> None:
+        town.patch("nodes", town.of("nodes")[0]["metadata"]["name"], {"status": {"allocatable": {"pods": "2"}}}, "status")
+        for name in ("gap-a", "old-a"):
+            make(town, name, 1, 2, {})
+            await asyncio.sleep(5)
+        town.delete("pods", "gap-a", 0)
+        await asyncio.sleep(5)
+        for name in "ab":
+            make(town, name, 2, 1, {"priority": 100})
+        await asyncio.sleep(20)
+        assert message(town, "gang-web").startswith("waiting: its pods can run on their nodes when")
+        await asyncio.sleep(10)
+        assert running(town) == {"a", "b"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")

@@ -117,6 +117,10 @@ def test_a_group_waits_for_the_pod_that_makes_its_segment_whole(
         make(town, "worker-6", role="worker", segment_size="2", segment_level="rack")
         await asyncio.sleep(900)
         assert "worker-6" not in running(town)
+        town.delete("pods", "worker-0", 0)
+        make(town, "worker-0", role="worker", segment_size="2", segment_level="rack")
+        await asyncio.sleep(30)
+        assert {name for name in running(town) if "worker" in name} == {f"worker-{number}" for number in range(6)}
         town.delete("pods", "worker-6", 0)
         town.delete("pods", "worker-5", 0)
         await asyncio.sleep(300)
