@@ -302,7 +302,9 @@ class Bindings:
             self.core.executor.let_go(pod)
         return ""
 
-    def _give_up(self, gang: tracked_gangs.TrackedGang, late: set[str], now: float, cause: str = "", blames_nodes: bool = True) -> None:
+    def _give_up(
+        self, gang: tracked_gangs.TrackedGang, late: set[str], now: float, cause: str = "", blames_nodes: bool = True
+    ) -> None:
         """Delete pods that were not bound in time, or can't be for a known cause, if their owner recreates them."""
         assert gang.released_at is not None
         asked = gang.workload.gang

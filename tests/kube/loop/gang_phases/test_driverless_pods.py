@@ -60,7 +60,9 @@ def test_a_pod_that_gets_its_sandbox_again_stays(tmp_path: Path, monkeypatch: py
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
-def test_a_gang_without_gates_is_given_up_soon_after_a_claim_was_freed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_gang_without_gates_is_given_up_soon_after_a_claim_was_freed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """kube-scheduler frees the claim of a pod that it takes before others of its spread."""
     follow = towns.Town._follow_claim
 

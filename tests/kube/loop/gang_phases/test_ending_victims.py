@@ -102,7 +102,9 @@ def test_a_gang_waits_for_the_pod_slot_of_its_victim(tmp_path: Path, monkeypatch
     monkeypatch.setattr(towns, "END_S", 25.0)
 
     async def play(town: towns.Town) -> None:
-        town.patch("nodes", town.of("nodes")[0]["metadata"]["name"], {"status": {"allocatable": {"pods": "2"}}}, "status")
+        town.patch(
+            "nodes", town.of("nodes")[0]["metadata"]["name"], {"status": {"allocatable": {"pods": "2"}}}, "status"
+        )
         for name in ("gap-a", "old-a"):
             make(town, name, 1, 2, {})
             await asyncio.sleep(5)
