@@ -270,14 +270,15 @@ def test_an_upgrade_under_a_storm_fails_no_prepare(mig: live.Driver, space: fixt
     live.create(space, live.claim("slow", live.request(WHOLE, SLICE)), live.pod(mig, "slow", "slow"))
     live.wait("a slow call", lambda: live.claim_uid(space, "slow") in mig.prepared(), 90)
     mig.start("new")
-    stormed(space, 0)
+    for number in range(2):  # one claim in 256 shares its lock file with the slow one, and waits for it
+        stormed(space, number)
     live.wait("the new one has calls", lambda: mig.calls("new", "prepare"), 30)
     leaving = mig.running.pop("old")
     leaving.terminate()
-    stormed(space, 1)
+    stormed(space, 2)
     assert leaving.poll() is None and len(mig.calls("old", "prepare")) == 2, "the slow call is under way"
     machine.clear(mig.state)
-    made = 2
+    made = 3
     while leaving.poll() is None:
         stormed(space, made)
         made += 1
