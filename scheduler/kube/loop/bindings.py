@@ -24,9 +24,6 @@ PROVISION_S = 600.0
 RIVALS_S = 60.0
 """How often it is asked whether other gangs wait for the node of a pod that stays refused."""
 
-SPREAD = "didn't match pod topology spread constraints"
-"""Words of a refusal of kube-scheduler."""
-
 
 @dataclass(slots=True, eq=False)
 class Bindings:
@@ -127,7 +124,7 @@ class Bindings:
             own = (known.claim(pod.namespace, ref.claim) for ref in pod.claims)
             return any(claim is not None and claim.uid in known.holders and claim.rows is None for claim in own)
 
-        return all(not pod.pinned and SPREAD in pod.unbound and is_freed(pod) for pod in waiting)
+        return all(pod.spread and not pod.pinned and messages.is_refused(pod) and is_freed(pod) for pod in waiting)
 
     def _fails_to_bind(self, gang: tracked_gangs.TrackedGang, pod: pods.Pod) -> bool:
         """Return whether the node of a lone pod without a pin or a controller passes the filters, and binding it fails.

@@ -8,7 +8,7 @@ import pytest
 from scheduler.kube.objects import pods
 from tests.kube.days import test_later_runs, towns
 from tests.kube.days.towns import Gang
-from tests.kube.loop.gang_phases.test_anchored_gangs import make, running
+from tests.kube.loop.gang_phases.test_anchored_gangs import APART, make, running
 from tests.kube.loop.gang_phases.test_fellow_volumes import node_of
 from tests.kube.loop.gang_phases.test_kept_gpus import message
 
@@ -75,7 +75,7 @@ def test_a_gang_without_gates_is_given_up_soon_after_a_claim_was_freed(
                 freed = dict.fromkeys(("allocation", "reservedFor", "devices"))
                 town.patch(towns.CLAIMS, claim["metadata"]["name"], {"status": freed}, "status")
                 refusal = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
-                refusal["message"] = "0/2 nodes are available: 1 node(s) didn't match pod topology spread constraints"
+                refusal["message"] = "0/2 nodes are available: 2 cannot allocate all claims"
                 town.patch("pods", "b", {"status": {"conditions": [refusal]}}, "status")
 
     monkeypatch.setattr(towns.Town, "_follow_claim", refuse_last)
@@ -83,8 +83,9 @@ def test_a_gang_without_gates_is_given_up_soon_after_a_claim_was_freed(
 
     async def play(town: towns.Town) -> None:
         town.own_devices()
+        spread = APART | {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
         for name in "ab":
-            make(town, name, 2, 8, {"schedulingGates": []})
+            make(town, name, 2, 8, {"schedulingGates": [], "topologySpreadConstraints": [spread]})
         await asyncio.sleep(30)
         assert not town.pods()
         for name in "cd":
