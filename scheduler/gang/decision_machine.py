@@ -505,8 +505,7 @@ class Machine(machine_state.MachineState):
 
     def _has_room(self, holding: holdings.Holding, gang: gangs.Gang, kept: replacements.Kept) -> bool:
         """Return whether the pods that a gang lacks fit now, also on the devices that it keeps for lost ones."""
-        stays = {id(grant) for grant in kept.values()}
-        room = self.open_to(gang, [grant for grant in holding.placement.grants if id(grant) not in stays])
+        room = self.open_to(gang, _not_kept(holding.placement, kept))
         return isinstance(self._fill_in(room, self.asked(gang), kept), placements.Placement)
 
     def _refill(
@@ -518,8 +517,7 @@ class Machine(machine_state.MachineState):
         elsewhere as a whole; where it does not, it keeps its place, also on nodes that may come back.
         """
         gang, before = event.gang, holding.placement
-        stays = {id(grant) for grant in kept.values()}
-        gone = [grant for grant in before.grants if id(grant) not in stays]
+        gone = _not_kept(before, kept)
         for grant in gone:
             self.snapshot.release(grant)
         self.settle(gone)  # a device that was tainted meanwhile must not go to the replacement
@@ -867,6 +865,12 @@ class Machine(machine_state.MachineState):
         rest = replacements.located(self.snapshot.topology, gang, grants, self.scoring, self.tiers)
         rest = replace(rest, choices=tuple(picks[rank] for rank in keeps) if picks else ())
         self._exchange(holding, rest, dict(enumerate(grants)), now, keeps)
+
+
+def _not_kept(placement: placements.Placement, kept: replacements.Kept) -> list[snapshots.Grant]:
+    """Return the other grants of a placement. Two pods can have equal ones, so they are compared by identity."""
+    stays = {id(grant) for grant in kept.values()}
+    return [grant for grant in placement.grants if id(grant) not in stays]
 
 
 def _got_its_id(holding: holdings.Holding, gang: gangs.Gang) -> bool:

@@ -46,14 +46,11 @@ class MissingPods:
         if now < ending_until:
             self.core.registry.look_at(gang, ending_until)
         over = barred or ends or (kept_s > 0 and (now >= kept_until or self._hangs(gang.workload)))
-        present = self._joined(gang.workload, planned, over) if waits and not barred else None
-        if (
-            present is None
-            and waits
-            and not barred
-            and self.hold_only(gang, self._with_stand_ins(gang, len(lost)), now)
-        ):
-            return
+        present = None
+        if waits and not barred:
+            present = self._joined(gang.workload, planned, over)
+            if present is None and self.hold_only(gang, self._with_stand_ins(gang, len(lost)), now):
+                return
         if present is not None:
             self.core.registry.short.add(gang.key)  # without room it asks again, and the machine says what it lacks
             if self.hold_only(gang, present, now):

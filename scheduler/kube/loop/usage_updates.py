@@ -141,9 +141,7 @@ class UsageUpdates:
             pod = self.known.moved_pods[uid]
             if not pod.node or pod.claims or pod.finished or self._is_ours(uid, pod):
                 continue
-            follows += self.foreign.pod(attached_volumes.counted(pod, self.known), False, self.known.live)
-            if uid in self.core.victims:  # before the next event has a gang look for victims
-                follows += self.foreign.ends((uid,), self._leaves, now)
+            follows += self._changes(pod, False, now)
             if not (pod.extended or pod.mounts):
                 self._settled[uid] = pod
         for event in foreign_usage.together(follows):
@@ -156,11 +154,11 @@ class UsageUpdates:
             return True
         return bool(pod.claims) and (self.core.view.fixed(pod) or shared_claims.is_counted(pod, planned, self.known))
 
-    def _report(self, pod: pods.Pod, ours: bool, now: float) -> None:
-        for event in self.foreign.pod(attached_volumes.counted(pod, self.known), ours, self.known.live):
-            self.core.decide(event, now)
+    def _changes(self, pod: pods.Pod, ours: bool, now: float) -> Iterator[events.Event]:
+        """Yield what the machine has to learn of a pod."""
+        yield from self.foreign.pod(attached_volumes.counted(pod, self.known), ours, self.known.live)
         if pod.uid in self.core.victims:  # before the next event has a gang look for victims
-            self._update_ending((pod.uid,), now)
+            yield from self.foreign.ends((pod.uid,), self._leaves, now)
 
     def update_foreign_usage(self, now: float) -> None:
         """Report what pods and claims hold that are of no gang with a plan."""
@@ -198,7 +196,8 @@ class UsageUpdates:
             if not pod.claims and (pod.finished or uid not in self.known.by_uid):
                 ended.append(uid)
             elif (ours := self._is_ours(uid, pod)) or settled.get(uid) is not pod:
-                self._report(pod, ours, now)
+                for event in self._changes(pod, ours, now):
+                    self.core.decide(event, now)
         for event in self.foreign.ended(ended):
             self.core.decide(event, now)
 

@@ -139,10 +139,10 @@ class OverduePods:
     def _said(self, pod: pods.Pod) -> str:
         node = self.known.live.node(pod.node)
         keeps = f"pod {pod.key} should have ended at {pod.ends} and keeps its devices"
-        if node is not None and node.ready and self._needs_driver(pod):
-            why = f"the kubelet needs their driver to end it, and none publishes them on node {pod.node}"
-            return f"{keeps}: {why}; start the driver there, or end the pod with kubectl delete pod --force"
         if node is not None and node.ready:
+            if self._needs_driver(pod):
+                why = f"the kubelet needs their driver to end it, and none publishes them on node {pod.node}"
+                return f"{keeps}: {why}; start the driver there, or end the pod with kubectl delete pod --force"
             finalizers = "at its finalizers, and " if pod.retained else ""
             return f"{keeps}: look {finalizers}at what its containers do on node {pod.node}"
         return (

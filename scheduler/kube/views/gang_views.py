@@ -143,6 +143,8 @@ class GangView:
         waiting = [pod for pod in self.known.gangs.members(first.key) if not (pod.node or pod.gone)]
         unable = {pod.uid for pod in waiting if not self._is_plannable(pod, compiled)}
         rest = sorted((pod for pod in waiting if not (pod.released or pod.uid in unable)), key=_by_name)[-MOST_ODD:]
+        if not (unable or rest):
+            return None
         while True:
             seen = next((each for each in self.see(first, compiled, unable) if each.identity == identity), None)
             if seen is None or seen.gang is not None or not (seen.role_is_short and rest):
