@@ -199,7 +199,8 @@ class GangReports:
 
     def say_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, left_out: str = "") -> None:
         """There never will be room for the gang, unless nodes come back that are left out now."""
-        text = f"{messages.refusal_text(rejection)}{messages.remedy(rejection)}{left_out}{messages.older_pods(gang)}"
+        remedy = messages.remedy(rejection, gang)
+        text = f"{messages.refusal_text(rejection)}{remedy}{left_out}{messages.older_pods(gang)}"
         self._say_news(gang, kubernetes_events.Reason.GANG_REJECTED, rejection.reason.value, text)
 
     def say_problem(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:

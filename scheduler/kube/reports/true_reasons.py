@@ -144,7 +144,7 @@ def kept_nodes(machine: decision_machine.Machine, refusal: reasons.Rejection) ->
         return ""
     if entry and not selects_any(machine, entry.gang, drain.nodes):
         return ""
-    return f"; nodes are kept for gang {drain.gang}, which has waited too long: {drain}"
+    return f"; nodes are kept for gang {drain.gang}, whose turn has come: {drain}"
 
 
 def kept_for_followers(machine: decision_machine.Machine, refusal: reasons.Rejection) -> str:

@@ -143,10 +143,17 @@ def unreleased(waiting: list[pods.Pod], after_s: float, why: str) -> str:
     return f"{reasons.counted(len(waiting), 'pod')} could not be released for {after_s:.0f} s, {which}: {why}"
 
 
-def remedy(rejection: reasons.Rejection) -> str:
-    """Say what else helps a gang that can never start; "" for nothing."""
-    unknown = rejection.reason is reasons.Reason.NO_SUCH_LEVEL
-    return "; --level-labels makes another label of the nodes a level" if unknown else ""
+def remedy(rejection: reasons.Rejection, gang: tracked_gangs.TrackedGang | None = None) -> str:
+    """Say what else helps a gang that can never start; "" for nothing.
+
+    Without Muster, the pods of a Job start one by one. So its author may never have meant a gang.
+    """
+    if rejection.reason is reasons.Reason.NO_SUCH_LEVEL:
+        return "; --level-labels makes another label of the nodes a level"
+    asked = gang.workload.gang if gang and gang.workload.identity.kind == marks.JOB else None
+    if rejection.reason is reasons.Reason.TOO_LARGE and asked and asked.minimum == asked.size > 1:
+        return f"; if the pods of the Job need not start together, write {names.MIN_MEMBER} on it"
+    return ""
 
 
 def planned(gang: tracked_gangs.TrackedGang) -> str:

@@ -77,7 +77,7 @@ def records(town: towns.Town) -> dict[str, Record]:
 def kept_nodes(town: towns.Town) -> set[str]:
     """Return the nodes that are said to be kept for a gang which has waited too long."""
     said = " ".join(f"{message};" for _, _, message in records(town).values())
-    lists = re.findall(r"(?:kept for it as they get free|which has waited too long): ([^;)]*)", said)
+    lists = re.findall(r"(?:kept for it as they get free|whose turn has come): ([^;)]*)", said)
     return {node for each in lists for node in each.split(", ")}
 
 

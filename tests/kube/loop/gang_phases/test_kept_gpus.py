@@ -119,3 +119,20 @@ def test_only_pods_that_fit_stand_in_and_no_gpu_that_the_minimum_needs_is_lost(
         assert [name.partition("-")[0] for name in test_lone_victims.running(town)] == ["elastic"] * nodes
 
     test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={nodes}")
+
+
+def test_only_a_job_that_is_too_large_is_told_how_its_pods_start_one_by_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("many", "job", 3, 8))
+        town.submit(Gang("wide", "job", 2, 16))
+        town.submit(Gang("meant", "owned", 3, 8))
+        await asyncio.sleep(10)
+        assert "write muster.dev/min-member on it" in message(town, "job-many")
+        assert "min-member" not in message(town, "job-wide") + message(town, "gang-meant")
+        town.patch("jobs.batch", "many", {"metadata": {"annotations": {"muster.dev/min-member": "1"}}})
+        await asyncio.sleep(10)
+        assert test_later_runs.running(town) == {"many"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
