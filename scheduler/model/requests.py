@@ -70,6 +70,9 @@ MAX_PARTS = 8
 ONE_PER_NODE = "a node's "
 """Resources whose names begin so: every node has one of each without saying so."""
 
+OWN_NODE = f"{ONE_PER_NODE}pod of "
+"""Before the key of a gang whose pods get nodes of their own."""
+
 
 def one_per_node(name: str) -> str:
     """Return the name of a resource of which every node has one, for pods that do not share a node with each other."""

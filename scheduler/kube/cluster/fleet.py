@@ -421,7 +421,9 @@ class Fleet:
         self._moved, (kinds, places) = False, self._published
         machines = list(self.machines())
         reached = [group.nodes for group in self.catalog().foreign if group.remote] if self._parts.get("") else []
-        published = ((part.node, part.pool, part.content, part.reach, part.taints) for part in self._others())
+        published = (
+            (part.node, part.pool, part.content, part.reach, part.taints, part.counters) for part in self._others()
+        )
         self._published = (
             frozenset(machine.contents or machine.topology.gpus for machine in machines),
             frozenset((*published, tuple(reached), *(machine.topology.name for machine in machines))),

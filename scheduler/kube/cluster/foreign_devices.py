@@ -2,7 +2,8 @@
 
 It counts each kind of request as a resource of which all nodes have as many as the richest. The rest is reported as held:
 what a node does not publish, what taints close, and what claims have that no pod counts under that name. A device that
-several nodes publish under one name is gone on all of them once a claim has it.
+several nodes publish under one name is gone on all of them once a claim has it. Shares and partitions that other
+claims leave no capacity or counters for are held too.
 """
 
 from collections import Counter
@@ -10,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from scheduler.kube.cluster import world
 from scheduler.kube.device_requests import claim_drivers
+from scheduler.kube.device_requests.other_drivers import divided_devices
 from scheduler.kube.objects import claims
 from scheduler.model import gangs
 
@@ -24,7 +26,7 @@ def missing(known: world.World, counted: Counted) -> dict[str, Counter[str]]:
     """Return by node how much of each such resource no pod can get."""
     by_node = dict[str, Counter[str]]()
     for supply in _supplies(known):
-        taken = Counter(_taken(supply, known, counted))
+        taken = _taken(supply, known, counted)
         taken.update(node for _, node in _copies(supply, known))
         for node, count in supply.counts.items():
             if count and (lacking := supply.each - count + taken[node]):
@@ -88,13 +90,25 @@ def _suited(supply: claim_drivers.Supply, device: Device, nodes: Iterable[str]) 
     return [node for node in nodes if (driver, name) in supply.devices.get(node, ())]
 
 
-def _taken(supply: claim_drivers.Supply, known: world.World, counted: Counted) -> Iterator[str]:
-    """Yield the node of each suiting device that a claim has and the machine does not count."""
+def _taken(supply: claim_drivers.Supply, known: world.World, counted: Counted) -> Counter[str]:
+    """Return by node how many suiting devices claims have or block, beside those that the machine counts with their pods."""
+    layouts, taken = known.live.catalog().layouts, Counter[str]()
+    held: dict[tuple[str, str, divided_devices.Layout], list[claims.Claim]] = {}
     for claim in known.foreign_claims.values():
-        suiting = supply.devices.get(claim.node, ())
+        suiting, pools = supply.devices.get(claim.node, ()), layouts.get(claim.node, {})
         rows = [row for row in claim.rows or () if (row.driver, row.device) in suiting]
-        users = [pod for pod in map(known.pod, known.gangs.users(claim)) if pod is not None] if rows else []
+        there = {(row.pool, each) for row in claim.rows or () for each in pools.get(row.pool, ())} if suiting else set()
+        users = [pod for pod in map(known.pod, known.gangs.users(claim)) if pod is not None] if rows or there else []
         staying = [pod for pod in users if not (pod.finished or pod.deleting or pod.evicted)]
-        ends = not staying and (bool(users) or claim.owner.kind == "Pod")  # kube-scheduler waits that moment
-        if not ends and not any(supply.resource in dict(counted(pod.uid)) for pod in staying):
-            yield from (claim.node for _ in rows)
+        if not staying and (users or claim.owner.kind == "Pod"):  # kube-scheduler waits that moment
+            continue
+        for pool, layout in there:
+            held.setdefault((claim.node, pool, layout), []).append(claim)
+        taken[claim.node] += sum(not any(each.has(row) for each in pools.get(row.pool, ())) for row in rows)
+        if any(supply.resource in dict(counted(pod.uid)) for pod in staying):
+            taken[claim.node] -= len(rows)
+    for (node, pool, layout), holders in held.items():
+        rows = [row for claim in holders for row in claim.rows or () if row.pool == pool and layout.has(row)]
+        suiting = supply.devices[node]
+        taken[node] += layout.room(suiting, supply.asked) - layout.room(suiting, supply.asked, rows)
+    return +taken

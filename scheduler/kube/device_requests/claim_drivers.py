@@ -4,14 +4,18 @@ A claim of another driver beside ours (an IMEX channel, a NIC of dranet) is left
 pinned to. The plan takes only nodes that publish such devices, and puts no more pods on a node than these suffice for.
 """
 
+import itertools
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from fractions import Fraction
+from functools import cache
 from typing import cast
 
 from scheduler.kube.device_requests import cel, cel_device, device_catalog, needs, passthrough_requests
+from scheduler.kube.device_requests.other_drivers import divided_devices
 from scheduler.kube.objects import claims, device_classes, node_selection
-from scheduler.model import node_admission, requests
+from scheduler.model import node_admission, quantities, requests
 
 Specs = Mapping[str, claims.Spec]
 Classes = Mapping[str, device_classes.DeviceClass]
@@ -98,6 +102,7 @@ class DeviceKind:
     device_class: str
     selectors: tuple[str, ...] = ()
     tolerations: tuple[node_admission.Toleration, ...] = ()
+    capacity: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +122,8 @@ class Supply:
         What the machine counts them as; "" where it does not.
     tainted : bool
         Taints keep the request from some devices.
+    asked : tuple of (str, Fraction)
+        The capacities that the request names.
     """
 
     counts: Mapping[str, int]
@@ -125,17 +132,20 @@ class Supply:
     each: int = 0
     resource: str = ""
     tainted: bool = False
+    asked: tuple[tuple[str, Fraction], ...] = ()
 
 
 def kind_of(request: claims.Request) -> DeviceKind:
     """Return the kind of a request that has no alternatives."""
-    return DeviceKind(request.device_class, request.selectors, node_selection.device_tolerations(request.tolerations))
+    tolerations = node_selection.device_tolerations(request.tolerations)
+    return DeviceKind(request.device_class, request.selectors, tolerations, request.capacity)
 
 
 def limits(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> Limits:
     """Return where a pod finds what its claims ask of other drivers.
 
-    Devices that belong to no node, or can be shared, suffice for any number of pods on the nodes that can use them.
+    Devices that belong to no node, or are shared without a capacity, suffice for any number of pods on the nodes that can use
+    them. Of a device with consumable capacity, each share counts as one.
     """
     wanted: Counter[tuple[DeviceKind, bool]] = Counter()
     closed: list[node_admission.Requirement] = []
@@ -149,6 +159,8 @@ def limits(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> L
     for (kind, every), number in wanted.items():
         there, count = supply(kind, classes, catalog), 1 if every else number
         closed += _closed(_lacking(there, count), kind.device_class, there.tainted)
+        if every and any(device.multiple for group in there.groups for device in group.devices):
+            continue  # it takes one share of each device, not all shares
         numbers = {devices for devices in there.counts.values() if count <= devices < device_catalog.MANY}
         counted = bool(there.resource) and (not every or numbers == {there.each})
         if numbers:
@@ -182,27 +194,43 @@ def _supply(kind: DeviceKind, selectors: tuple[str, ...], catalog: device_catalo
     counts, published, unclear = dict.fromkeys(catalog.nodes, 0), Counter[str](), False
     devices: dict[str, frozenset[tuple[str, str]]] = {}
     groups, asker = [], node_admission.Admission(tolerations=kind.tolerations)
+    try:
+        asked = tuple((name, quantities.parse(amount)) for name, amount in kind.capacity)
+    except quantities.QuantityError:
+        return Supply({}, {})
+    divided: dict[str, frozenset[tuple[str, str]]] = {}
     for group in catalog.foreign:
         answers = [_suits(selectors, device) for device in group.devices]
         unclear |= None in answers
         suiting = [device for device, suits in zip(group.devices, answers, strict=True) if suits]
+        suiting = [device for device in suiting if device_catalog.has_capacity(device, asked)]
         barred = {name for name, taint in group.taints if not asker.tolerates([(taint.key, taint.value, taint.effect)])}
         usable = [device for device in suiting if device.name not in barred]
         shared = any(group.remote or device.multiple for device in usable)
         names = frozenset((device.driver, device.name) for device in usable)
         groups += [group] if usable else []
+        every = frozenset((device.driver, device.name) for device in suiting)
         for node in group.nodes if suiting else ():
-            counts[node] = counts.get(node, 0) + (device_catalog.MANY if shared else len(usable))
-            published[node] += device_catalog.MANY if shared else len(suiting)
             devices[node] = devices[node] | names if node in devices else names
+            if group.divided:
+                divided[node] = divided[node] | every if node in divided else every
+            else:
+                counts[node] = counts.get(node, 0) + (device_catalog.MANY if shared else len(usable))
+                published[node] += device_catalog.MANY if shared else len(suiting)
+    room = cache(divided_devices.Layout.room)  # most nodes publish the same
+    for node, every in divided.items():
+        for layout in itertools.chain(*catalog.layouts[node].values()):
+            untainted = room(layout, devices[node], asked)
+            counts[node] = counts.get(node, 0) + untainted
+            published[node] += max(untainted, room(layout, every, asked))
     if unclear and not published:
         return Supply({}, {})
     each = max(published.values(), default=0)
     tolerated = (f"toleration of {toleration.key or 'any taint'}" for toleration in kind.tolerations)
-    called = " with ".join((kind.device_class, *kind.selectors, *tolerated))
+    called = " with ".join((kind.device_class, *kind.selectors, *tolerated, *map(" ".join, kind.capacity)))
     resource = requests.devices_of_class(called, each) if 0 < each < device_catalog.MANY else ""
     tainted = any(counts[node] < number for node, number in published.items())
-    return Supply(counts, devices, tuple(groups), each, resource, tainted)
+    return Supply(counts, devices, tuple(groups), each, resource, tainted, asked)
 
 
 def _suits(selectors: tuple[str, ...], device: cel_device.Device) -> bool | None:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from fractions import Fraction
 
 from scheduler.kube.device_requests import cel, cel_device, request_policies
+from scheduler.kube.device_requests.other_drivers import divided_devices
 from scheduler.kube.objects import node_devices, node_selection, resource_slices
 from scheduler.model import claims, devices
 
@@ -104,12 +105,15 @@ class ForeignDevices:
         They belong to no node, and all of `nodes` can use them.
     taints : tuple of (device, Taint)
         Those that keep pods off.
+    divided : bool
+        `Catalog.layouts` says how many requests they serve.
     """
 
     devices: tuple[cel_device.Device, ...]
     nodes: tuple[str, ...]
     remote: bool = False
     taints: Taints = ()
+    divided: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,6 +182,8 @@ class Catalog:
         The same of which GPUs agree in an attribute.
     doubles : mapping of (driver, pool, device) to nodes
         Devices of other drivers that several nodes publish as their own. kube-scheduler allocates each only once.
+    layouts : mapping of node to mapping of pool to list of Layout
+        Devices of other drivers that share counters or have consumable capacity.
     """
 
     shapes: tuple[Shape, ...]
@@ -193,6 +199,7 @@ class Catalog:
     shares: dict[tuple[DeviceFilter, int], dict[str, int]] = field(default_factory=dict)
     groups: dict[str, dict[str, tuple[frozenset[str], ...]]] = field(default_factory=dict)
     doubles: Mapping[tuple[str, str, str], list[str]] = field(default_factory=dict)
+    layouts: Mapping[str, Mapping[str, list[divided_devices.Layout]]] = field(default_factory=dict)
 
     def shape(self, machine: node_devices.NodeDevices) -> Shape | None:
         """Return the shape of a machine, None for one that publishes nothing."""
@@ -292,6 +299,7 @@ def of(
         nodes=tuple(machine.topology.name for machine in machines),
         _row=rows,
         doubles=_doubles(slices),
+        layouts=divided_devices.by_node(slices),
     )
 
 
@@ -315,7 +323,9 @@ def _foreign(slices: Iterable[resource_slices.ResourceSlice]) -> Iterator[Foreig
             nodes.setdefault((part.driver, part.content, part.taints), []).append(part.node)
     for (driver, content, taints), names in nodes.items():
         devices = tuple(cel_device.device(driver, entry) for entry in content.entries())
-        yield ForeignDevices(devices, tuple(sorted(names)), taints=taints)
+        yield ForeignDevices(
+            devices, tuple(sorted(names)), taints=taints, divided=divided_devices.are_in(driver, content)
+        )
 
 
 def _remote(
@@ -384,8 +394,12 @@ def _suits(wanted: DeviceFilter, device: cel_device.Device, shape: Shape, seen: 
             return False
         finally:
             seen.read |= device.read
-    own = device.capacity
-    offers = ((_offered(own, shape.driver, name), amount) for name, amount in wanted.capacity)
+    return has_capacity(device, wanted.capacity)
+
+
+def has_capacity(device: cel_device.Device, asked: Iterable[tuple[str, Fraction]]) -> bool:
+    """Return whether a device has at least so much of each capacity, used or not."""
+    offers = ((_offered(device.capacity, device.driver, name), amount) for name, amount in asked)
     return all(offered is not None and offered >= amount for offered, amount in offers)
 
 

@@ -24,6 +24,9 @@ ATTACH_S = 600.0
 PROVISION_S = 600.0
 """So long kube-scheduler waits for a volume by default."""
 
+NOT_ALLOCATED = "cannot allocate all claims"
+"""What kube-scheduler says of a node whose devices do not serve a pod."""
+
 RIVALS_S = 60.0
 """How often it is asked whether other gangs wait for the node of a pod that stays refused."""
 
@@ -77,6 +80,8 @@ class Bindings:
             self._give_up(gang, stranded, now)
         elif slow := self._better_off_elsewhere(gang, waiting, now):
             self._give_up(gang, slow, now, "the pods that leave for it have not ended, and other nodes have room now")
+        elif unserved := self._served_elsewhere(gang, waiting, now):
+            self._give_up(gang, unserved, now)
         else:
             self._wait(gang, waiting, now)
 
@@ -169,8 +174,31 @@ class Bindings:
     def _better_off_elsewhere(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], now: float) -> set[str]:
         """Return the released pods, by UID, whose victims take long to end, if successors would all fit on other nodes."""
         assert gang.released_at is not None
-        machine, holding, full = self.core.machine, self.core.holding(gang), self.core.machine.foreign.short
+        full = self.core.machine.foreign.short
         slow = {pod.uid: pod.pinned for pod in waiting if pod.pinned in full and pod.nominated == pod.pinned}
+        return self._leaving(gang, waiting, slow, now)
+
+    def _served_elsewhere(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], now: float) -> set[str]:
+        """Return the released pods, by UID, for which another driver has no devices, if successors would fit on other nodes.
+
+        Plans foresee neither the constraints of such claims, nor that two kinds of request draw on one counter or capacity.
+        """
+        known = self.core.known
+
+        def is_unserved(pod: pods.Pod) -> bool:
+            own = (known.claim(pod.namespace, ref.claim) for ref in pod.claims)
+            left = any(claim is not None and claim.rows is None and claim.uid not in known.holders for claim in own)
+            return left and NOT_ALLOCATED in pod.unbound and not pod.nominated
+
+        unserved = {pod.uid: pod.pinned for pod in waiting if pod.pinned and is_unserved(pod)}
+        return self._leaving(gang, waiting, unserved, now)
+
+    def _leaving(
+        self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], slow: dict[str, str], now: float
+    ) -> set[str]:
+        """Return some pods, given by UID with their nodes, if they have waited long enough and other nodes have room for all."""
+        assert gang.released_at is not None
+        machine, holding = self.core.machine, self.core.holding(gang)
         if not slow or holding is None or not holding.gang.movable or any(pod.deleting for pod in waiting):
             return set()
         self.core.registry.look_at(gang, now + patience.SAY_S)

@@ -94,6 +94,8 @@ class ResourceSlice:
         Why the slice can't be read; "" for none.
     reach : Terms
         The nodes that can use the devices of a slice which is not of one node; none for all, or where each device says it.
+    counters : Content or None
+        Its ``sharedCounters`` as entries; None for none.
     """
 
     name: str
@@ -108,6 +110,7 @@ class ResourceSlice:
     problem: str = ""
     version: str = field(default="", compare=False)
     reach: node_selection.Terms = ()
+    counters: Content | None = None
 
 
 def read(item: JsonObject) -> ResourceSlice:
@@ -277,7 +280,10 @@ def _filled(bare: ResourceSlice, item: JsonObject) -> ResourceSlice:
     if len(data) > MAX_BYTES:
         raise ValueError(f"{len(data)} bytes of devices, at most {MAX_BYTES} are read")
     reach = node_selection.terms(item["spec"].get("nodeSelector"))
-    return replace(bare, content=_content(data), identities=tuple(identities), taints=tuple(taints), reach=reach)
+    counters = content_of(sets) if (sets := item["spec"].get("sharedCounters")) else None
+    return replace(
+        bare, content=_content(data), identities=tuple(identities), taints=tuple(taints), reach=reach, counters=counters
+    )
 
 
 def _text(name: str, key: str, value: JsonObject) -> str:

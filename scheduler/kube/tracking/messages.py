@@ -75,7 +75,11 @@ def no_nodes(why: str, alone: bool = False) -> str:
 
 def refusal_text(rejection: reasons.Rejection) -> str:
     """Say a refusal. The engine counts the devices of other drivers as if each node had as many as the richest."""
-    return _on_open_nodes(rejection).replace(requests.ALIKE, ", of which a node has at most ")
+    text = _on_open_nodes(rejection).replace(requests.ALIKE, ", of which a node has at most ")
+    if not rejection.resource.startswith(requests.OWN_NODE):
+        return text
+    nodes = reasons.counted(rejection.missing, "node")
+    return text.replace(reasons.amount(rejection.missing, rejection.resource), f"{nodes} without another pod of it")
 
 
 def _on_open_nodes(rejection: reasons.Rejection) -> str:

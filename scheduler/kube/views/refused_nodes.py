@@ -2,8 +2,8 @@
 
 Volumes, pod affinity and other rules are judged by kube-scheduler alone. A node is closed to the gang until a pod leaves it,
 which may be what was in the way, and for `FORGET_S` at most. If the node was to host several pods of the gang, they may be
-in each other's way: then they get nodes of their own first, where the fleet allows that. What a kubelet refuses is always
-blamed on its node.
+in each other's way: then they get nodes of their own first, where the fleet allows that. The first node that takes none of
+them is only closed. What a kubelet refuses is always blamed on its node.
 """
 
 import math
@@ -71,7 +71,7 @@ class RefusedNodes:
 
     known: world.World
     _closed_nodes: dict[str, dict[Node, ClosedNode]] = field(default_factory=dict)
-    _apart: dict[str, float] = field(default_factory=dict)
+    _apart: dict[str, tuple[float, str]] = field(default_factory=dict)
     _held_back: dict[str, float] = field(default_factory=dict)
     _rejected: set[str] = field(default_factory=set)
     _rejections: dict[tuple[str, Node], tuple[int, float]] = field(default_factory=dict)
@@ -106,10 +106,12 @@ class RefusedNodes:
         """
         key, late, rejected = _key(gang.workload), set(unbound), for_s == REJECTED_S
         planned = gang.plan.pods if gang.plan else ()
+        may_part = not faulty and key not in self._apart
+        again = any(not node.rejected for node in self._closed_nodes.get(key, {}).values())
         for name in dict.fromkeys(pod.node for pod in planned if pod.uid in late and pod.node):
             there = {pod.uid for pod in planned if pod.node == name}
-            if not faulty and key not in self._apart and len(there) > 1:
-                self._apart[key] = now + for_s
+            if may_part and len(there) > 1 and (again or not there <= late):
+                self._apart[key] = now + for_s, timestamps.timestamp(time.time() + for_s)
                 if len(there & late) == 1:
                     continue
             node = self._closed_nodes.get(key, {}).get(name)
@@ -182,7 +184,7 @@ class RefusedNodes:
             return workload
         closed = self._closed(key, now)
         gang = gangs.closed_to(workload.gang, closed)
-        if self._apart.get(key, now) > now:
+        if now < self._apart_until(key) < math.inf:
             gang = apart(gang, key)
         else:
             self._apart.pop(key, None)
@@ -204,6 +206,9 @@ class RefusedNodes:
         for why, by_kubelet in whys:
             until = [f"{name} until {node.reopens}" for name, node in nodes.items() if node.rejected is by_kubelet]
             said += f"; not tried, since {why}: {', '.join(until)}" if until else ""
+        if now < self._apart_until(_key(workload)) < math.inf:
+            until_then = self._apart[_key(workload)][1]
+            said += f"; its pods get nodes of their own until {until_then}, since some were not bound beside each other"
         if self._spares_until(_key(workload)) > now:
             said += "; nobody is evicted for it before it has had time to try the nodes again whose kubelets refused it"
         if stalled := self._stalled_like(workload):
@@ -213,12 +218,16 @@ class RefusedNodes:
     def opens_at(self, workload: observed_gangs.ObservedGang) -> float:
         """Return when the next node is open to a gang again, or its pods may share one; infinite for never."""
         key = _key(workload)
-        return min([self._apart.get(key, math.inf), *(node.until for node in self._closed_nodes.get(key, {}).values())])
+        return min([self._apart_until(key), *(node.until for node in self._closed_nodes.get(key, {}).values())])
 
     def evicts_at(self, workload: observed_gangs.ObservedGang, now: float) -> float:
         """Return when others may be evicted again for a gang that is held back; infinite for another one."""
         until = max(self._held_back.get(_key(workload), now), self._spares_until(_key(workload)))
         return until if until > now else math.inf
+
+    def _apart_until(self, key: str) -> float:
+        """Return until when the pods of a gang get nodes of their own; infinite where they don't."""
+        return self._apart[key][0] if key in self._apart else math.inf
 
     def _closed(self, key: str, now: float) -> tuple[Node, ...]:
         nodes = self._closed_nodes.get(key, {})
@@ -248,6 +257,6 @@ def apart(gang: gangs.Gang, key: str) -> gangs.Gang:
 
 def _alone(role: gangs.Role, key: str) -> gangs.Role:
     """Return a role whose pods share no node with others of the gang."""
-    own = (requests.one_per_node(f"pod of {key}"), 1)
+    own = (f"{requests.OWN_NODE}{key}", 1)
     resources = tuple(sorted({*role.request.resources, own}))
     return replace(role, request=replace(role.request, resources=resources))

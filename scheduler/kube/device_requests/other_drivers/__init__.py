@@ -1,0 +1,1 @@
+"""What Muster foresees of the devices that kube-scheduler allocates."""

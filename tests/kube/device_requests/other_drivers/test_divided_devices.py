@@ -1,0 +1,181 @@
+"""The counters and capacities of another driver's devices count, and what plans do not foresee is learned soon."""
+
+import asyncio
+import itertools
+import random
+from fractions import Fraction
+
+import pytest
+
+from scheduler.kube.device_requests.other_drivers import divided_devices
+from scheduler.kube.objects import resource_slices
+from scheduler.model import claims
+from tests.kube import live
+from tests.kube.cluster.node_choice.test_other_drivers import DRIVER
+from tests.kube.days import test_later_runs, towns
+from tests.kube.loop.gang_phases.test_anchored_gangs import make
+from tests.kube.loop.gang_phases.test_kept_gpus import message
+from tests.testbed.embedded import controllers
+
+GROUP = ".resource.k8s.io"
+
+
+def device(name, takes=0, bandwidth=0):
+    entry = {"name": name, "attributes": {"name": {"string": name}}}
+    if takes:
+        entry["consumesCounters"] = [{"counterSet": "chip", "counters": {"cores": {"value": str(takes)}}}]
+    if bandwidth:
+        entry |= {"allowMultipleAllocations": True, "capacity": {"bandwidth": {"value": str(bandwidth)}}}
+    return entry
+
+
+def slices(node, devices, cores=4):
+    spec = {"driver": DRIVER, "nodeName": node, "pool": {"name": node, "generation": 1, "resourceSliceCount": 2}}
+    counters = [{"name": "chip", "counters": {"cores": {"value": str(cores)}}}]
+    yield {"metadata": {"name": f"{node}-counters"}, "spec": spec | {"sharedCounters": counters}}
+    yield {"metadata": {"name": f"{node}-devices"}, "spec": spec | {"devices": devices}}
+
+
+def publish(town, *devices):
+    selectors = [{"cel": {"expression": f"device.driver == '{DRIVER}'"}}]
+    town.create(f"deviceclasses{GROUP}", {"metadata": {"name": DRIVER}, "spec": {"selectors": selectors}})
+    nodes = sorted(node["metadata"]["name"] for node in town.of("nodes"))
+    for item in itertools.chain(*(slices(node, list(devices)) for node in nodes)):
+        town.create(f"resourceslices{GROUP}", item)
+    return nodes
+
+
+def asking(town, name="", bandwidth=0):
+    """Return the claims of a pod with one GPU and one device of the other driver."""
+    template = live.template(f"port-{name}-{bandwidth}", 1, DRIVER)
+    exactly = template["spec"]["spec"]["devices"]["requests"][0]["exactly"]
+    if name:
+        exactly["selectors"] = [{"cel": {"expression": f"device.attributes['{DRIVER}'].name == '{name}'"}}]
+    if bandwidth:
+        exactly["capacity"] = {"requests": {"bandwidth": str(bandwidth)}}
+    town.create(f"resourceclaimtemplates{GROUP}", template)
+    templates = {"gpu": "gpus-1", "port": template["metadata"]["name"]}
+    return {"resourceClaims": [{"name": key, "resourceClaimTemplateName": value} for key, value in templates.items()]}
+
+
+def pins(town, gang):
+    return [controllers.pinned(pod) for pod in town.pods(gang) if not pod["metadata"].get("deletionTimestamp")]
+
+
+def allocate(town, pod, name, bandwidth=0):
+    """Do what kube-scheduler does with the claim for the other driver."""
+    [claim] = [each for each in town.of(towns.CLAIMS) if each["metadata"]["name"].startswith(f"{pod}-port")]
+    node = controllers.pinned(town.store.get("pods", "default", pod))
+    row = {"request": claim["spec"]["devices"]["requests"][0]["name"], "driver": DRIVER, "pool": node, "device": name}
+    row |= {"consumedCapacity": {"bandwidth": str(bandwidth)}} if bandwidth else {}
+    there = {"nodeSelectorTerms": [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]}
+    allocation = {"devices": {"results": [row]}, "nodeSelector": there, "allocationTimestamp": "2026-01-01T00:00:00Z"}
+    town.patch(towns.CLAIMS, claim["metadata"]["name"], {"status": {"allocation": allocation}}, "status")
+    return node
+
+
+@pytest.mark.parametrize("shared", [0, 2])
+def test_a_partition_is_not_planned_where_another_has_its_counters(tmp_path, monkeypatch, shared):
+    async def play(town):
+        publish(town, device("small", 3, shared), device("whole", 4, shared))
+        make(town, "first-0", 1, 1, asking(town, "small", shared // 2))
+        await asyncio.sleep(5)
+        taken = allocate(town, "first-0", "small", shared // 2)
+        await asyncio.sleep(5)
+        whole = asking(town, "whole", shared)
+        make(town, "second-0", 1, 1, whole)
+        await asyncio.sleep(5)
+        assert pins(town, "second") not in ([taken], [None])
+        make(town, "third-0", 1, 1, whole)
+        await asyncio.sleep(5)
+        assert pins(town, "third") == [None]
+        town.delete("pods", "first-0", 0)
+        await asyncio.sleep(10)
+        assert pins(town, "third") == [taken]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_a_node_gets_as_many_pods_as_the_bandwidth_of_its_device_serves(tmp_path, monkeypatch):
+    async def play(town):
+        nodes = publish(town, device("nic", bandwidth=100))
+        forty = asking(town, bandwidth=40)
+        for rank in range(4):
+            make(town, f"web-{rank}", 4, 1, forty)
+        await asyncio.sleep(5)
+        assert sorted(pins(town, "web")) == sorted(nodes * 2)
+        for rank in range(4):
+            allocate(town, f"web-{rank}", "nic", 40)
+        await asyncio.sleep(5)
+        make(town, "more-0", 1, 1, asking(town, bandwidth=30))
+        make(town, "less-0", 1, 1, asking(town, bandwidth=20))
+        await asyncio.sleep(5)
+        assert pins(town, "more") == [None] != pins(town, "less")
+        assert f"of class {DRIVER} with bandwidth 30" in message(town, "gang-more")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize(("nodes", "bound"), [(2, 0), (2, 1), (1, 0)])
+def test_pods_whose_claim_can_not_be_allocated_start_anew_if_other_nodes_have_room(tmp_path, monkeypatch, nodes, bound):
+    """They share a node again unless one of them was bound beside the other."""
+
+    async def play(town):
+        publish(town, device("a"), device("b"))
+        port = asking(town)
+        for rank in range(2):
+            make(town, f"web-{rank}", 2, 1, port)
+        await asyncio.sleep(5)
+        [first] = set(pins(town, "web"))
+        if bound:
+            allocate(town, "web-0", "a")
+        await asyncio.sleep(60)
+        assert len(pins(town, "web")) == (2 if nodes == 1 else 0)
+        if nodes > 1:
+            for rank in (2, 3):
+                make(town, f"web-{rank}", 2, 1, port)
+            await asyncio.sleep(20)
+            chosen = set(pins(town, "web"))
+            assert (len(chosen - {None}), first in chosen) == (1 + bound, bool(bound))
+
+    test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={nodes}")
+
+
+def test_pods_get_nodes_of_their_own_when_a_second_node_takes_none_and_are_told_so(tmp_path, monkeypatch):
+    async def play(town):
+        publish(town, device("a"), device("b"))
+        port = asking(town)
+        for turn in range(3):
+            for rank in range(2):
+                make(town, f"web-{turn}{rank}", 2, 1, port)
+            await asyncio.sleep(70)
+        said = message(town, "gang-web")
+        assert "lacks 1 node without another pod of it" in said and "its pods get nodes of their own until" in said
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+@pytest.mark.parametrize("seed", range(50))
+def test_the_room_of_a_pool_is_what_an_allocator_gives_out_one_by_one(seed):
+    draw = random.Random(seed)
+    cores, asked = draw.randint(1, 8), draw.randint(1, 4)
+    sizes = {f"d{i}": (draw.randint(1, 4), draw.choice((0, 0, 3, 8))) for i in range(5)}
+    published = slices("n", [device(name, *size) for name, size in sizes.items()], cores)
+    [layout] = divided_devices.by_node(map(resource_slices.read, published))["n"]["n"]
+    given: list[tuple[str, int]] = []
+
+    def give(names, amount):
+        for name in names:
+            own, bandwidth = [each for other, each in given if other == name], sizes[name][1]
+            fits = sum(own) + amount <= bandwidth if bandwidth else not own
+            if fits and sum(sizes[each][0] for each in {name, *dict(given)}) <= cores:
+                given.append((name, amount))
+                return True
+        return False
+
+    for name in draw.choices(list(sizes), k=2):
+        give([name], draw.randint(1, 4))
+    held = [claims.Allocation(DRIVER, "n", name, "r", "", (("bandwidth", amount),)) for name, amount in given]
+    suiting = sorted(draw.sample(list(sizes), 3))
+    room = layout.room({(DRIVER, name) for name in suiting}, [("bandwidth", Fraction(asked))], held)
+    assert room == sum(give(suiting, asked) for _ in range(50))
