@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import structlog
 
@@ -21,11 +21,18 @@ log = structlog.get_logger()
 
 @dataclass(slots=True, eq=False)
 class Adoptions:
-    """Finds out what gangs hold by their claims."""
+    """Finds out what gangs hold by their claims.
+
+    Attributes
+    ----------
+    _conflicts : dict of gang key to float
+        Gangs whose devices others hold, and when they are tried again: each try has the gang looked at once more.
+    """
 
     core: decisions.Decisions
     foreign: foreign_usage.ForeignUsage
     leads: bool = True
+    _conflicts: dict[str, float] = field(default_factory=dict)
 
     def adopt(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
         """Take over a gang whose claims are allocated, or what runs of one; return whether it was one.
@@ -54,6 +61,9 @@ class Adoptions:
         crowded = self._is_crowded(running)
         if crowded and gang.plan is None and not any(map(_is_ours, running.members)):
             return True  # its claims go on counting as foreign, with what Muster's pods leave
+        if now < self._conflicts.get(gang.key, now):
+            self.core.registry.look_at(gang, self._conflicts[gang.key])
+            return True
         gated = self.leads and any(names.GATE in member.pod.gates for member in running.members)
         plan = view.standing(running, compiled)
         if (before := gang.plan) is not None:
@@ -72,11 +82,23 @@ class Adoptions:
         if holding is not None:
             gang.holds(holding.placement)
             self.core.executor.adopted(gang)
+        self._note_conflict(gang.key, holding is None, now)
         if gated or running is not workload:
             self.core.registry.postpone(gang, now)  # to release the rest, or to place it
         elif any(not member.pod.node for member in workload.members):
             self.core.registry.look_at(gang, now)  # from then on it is watched whether they are bound
         return True
+
+    def is_in_conflict(self, key: str, now: float) -> bool:
+        """Return whether others held the devices of a gang at its last try; its status says so."""
+        return key in self._conflicts and now <= self._conflicts[key]
+
+    def _note_conflict(self, key: str, refused: bool, now: float) -> None:
+        """Pause from the second refusal in a row on: after the first, a mirror may only have been behind."""
+        self._conflicts = {other: at for other, at in self._conflicts.items() if now < at + patience.BEHIND_S}
+        again = self._conflicts.pop(key, None) is not None
+        if refused:
+            self._conflicts[key] = now + (patience.BEHIND_S if again else 0.0)
 
     def adopt_returned(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Adopt a gang anew if a pod that it had lost with a node is back, and still has its devices."""

@@ -379,7 +379,8 @@ class Decisions:
         silent = silent_nodes.text(self.known.live, self.compiled.topology, asked, refusal) if asked else ""
         astray = assigned_domains.advice(gang.workload, self.compiled.topology, self.compiled.spellings)
         roles = asked.roles if asked else ()
-        uncounted = "" if astray else kueue_domains.advice(gang.workload, refusal)
+        explained = astray or true_reasons.says_soon(refusal.detail)  # Kueue may have evicted those pods for this gang
+        uncounted = "" if explained else kueue_domains.advice(gang.workload, refusal)
         # The devices of a closed node may well be free: advice on how Kueue counts them would mislead.
         closed = uncounted and all(self.compiled.closes_within(refusal.nearest, role.request.nodes) for role in roles)
         return rules + silent + astray + ("" if closed else uncounted)

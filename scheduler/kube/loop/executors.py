@@ -14,7 +14,7 @@ from scheduler.apiserver import errors
 from scheduler.gang import effects
 from scheduler.kube.cluster import mirror, ownership, shared_claims
 from scheduler.kube.gangs import identities, marks, observed_gangs, outlines, plans
-from scheduler.kube.gangs.owners import batch_pod_groups, task_minimums
+from scheduler.kube.gangs.owners import batch_pod_groups, pod_groups, task_minimums
 from scheduler.kube.loop import patience
 from scheduler.kube.objects import claims, pods
 from scheduler.kube.reports import gang_reports, job_advice, reservation_answer, share_advice
@@ -191,7 +191,9 @@ class Executor(gang_reports.GangReports):
             self.reword(gang.promised, messages.promised(gang))
         if gang.announces():
             sharing = len(shared_claims.all_followers(gang.workload, self.known))
-            self._record(gang, kubernetes_events.Reason.GANG_PLANNED, messages.where(gang, sharing))
+            grouped = gang.workload.identity.kind in (*pod_groups.WITH_MINIMUM, "Annotated")
+            late = messages.after_others(self.known.gangs.members(gang.workload.identity.key)) if grouped else ""
+            self._record(gang, kubernetes_events.Reason.GANG_PLANNED, messages.where(gang, sharing) + late)
             self._advise(gang)
 
     def adopted(self, gang: tracked_gangs.TrackedGang) -> None:

@@ -388,7 +388,7 @@ class GangUpdates:
             self._stand_back(gang, now)
             if not self.core.machine.knows(gang.key) and not workload.evicted:
                 self.adoptions.adopt(gang, now)
-            if gang.key not in self.core.registry.hidden:
+            if gang.key not in self.core.registry.hidden and not self.adoptions.is_in_conflict(gang.key, now):
                 self._incomplete.check(gang, now)
         elif gang.key in self.core.machine.held:
             self._compare(gang, workload.gang, now)

@@ -7,7 +7,16 @@ import math
 from dataclasses import dataclass, replace
 
 from scheduler.gang import events
-from scheduler.kube.gangs import identities, kueue_domains, marks, model_gangs, observed_gangs, outlines, recognition
+from scheduler.kube.gangs import (
+    identities,
+    kueue_domains,
+    marks,
+    model_gangs,
+    observed_gangs,
+    outlines,
+    pod_quorums,
+    recognition,
+)
 from scheduler.kube.gangs.owners import jobsets, marked_groups, pod_groups
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.loop.gang_phases import podless_groups
@@ -29,7 +38,7 @@ class MissingPods:
         """Say which pods are missing, and give their devices back when their time is over."""
         if gang.plan is None or gang.incomplete_since is None or not gang.settled:
             return
-        if self._frees_succeeded(gang, now):
+        if self._frees_succeeded(gang, now) or self._gives_up_unbound(gang, now):
             return
         there = {member.pod.uid for member in gang.workload.members}
         lost = [pod.name for pod in gang.plan.pods if pod.uid not in there]
@@ -57,10 +66,11 @@ class MissingPods:
             if self.hold_only(gang, present, now):
                 return
         if keeps and over:
-            if not any(member.pod.node and not member.pod.gone for member in _planned(gang).members):
+            part = self.core.view.remaining(_planned(gang), self.core.compiled)
+            bound = any(member.pod.node and not member.pod.gone for member in _planned(gang).members)
+            if not (bound or (part and _unbound(gang))):  # the claims of released pods stay allocated
                 self._give_back(gang, now)
                 return
-            part = self.core.view.remaining(_planned(gang), self.core.compiled)
             lost = [] if self.hold_only(gang, part, now) else lost
         if present is not None:
             return
@@ -71,13 +81,16 @@ class MissingPods:
             if ends:
                 self.say_end(gang, overdue)
             else:
-                held_up = self.former_pods(gang) or self._vain_successors(gang, lost)
+                held_up = remade_gangs.suspended_job(self.core.view, gang.workload.identity)
+                held_up = held_up or self.former_pods(gang) or self._vain_successors(gang, lost)
                 text = messages.short(gang, lost, kept_s, self._nodeless(gang), held_up)
                 full = "" if gang.growth else used_quotas.shortage(self.core.view, gang.workload).text
                 self.core.registry.look_at(gang, now + patience.SAY_S if full else math.inf)
                 small = full and used_quotas.too_small(self.core.view, gang.workload)
                 quota = full and f"; {small or f'{full}; raise it, or wait until others end'}"
                 cause = quota + overdue + self.blocked_names(gang)
+                if lacks := self._quorum(gang):
+                    cause += f"; {messages.unbound_count(_unbound(gang))}: they wait for {lacks}"
                 if not cause and gang.workload.missing and group_minimums.count_new(gang):
                     cause = self.remedy(gang)
                 self.core.executor.say_short(gang, text + cause)
@@ -87,20 +100,57 @@ class MissingPods:
             self.core.registry.look_at(gang, kept_until)
 
     def _frees_succeeded(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
-        """Give back the devices of pods that succeeded while their PodGroup is gone; return whether it did.
+        """Give back the devices of pods that succeeded, of a PodGroup that is gone or lacks living pods; return whether it did.
 
-        Such pods get no successors. The gang can't be read without its PodGroup, so nothing else makes it smaller.
+        Such a gang can't be planned, so nothing else makes it smaller. A Job gets a moment to make its next pods.
         """
         identity = gang.workload.identity
-        if identity.kind not in pod_groups.KINDS or gang.plan is None or gang.workload.gang is not None:
+        if identity.kind not in pod_groups.KINDS or gang.plan is None or gang.incomplete_since is None:
             return False
-        if self.core.view.object(identity.kind, identity.namespace, identity.owner) is not None:
+        exists = self.core.view.object(identity.kind, identity.namespace, identity.owner) is not None
+        if (
+            (identity.kind != marks.POD_GROUP or not gang.workload.missing)
+            if exists
+            else gang.workload.gang is not None
+        ):
             return False
         planned = (self.core.known.pod_of(pod.uid) for pod in gang.plan.pods)
         ended = [pod for pod in planned if pod is None or pod.gone]
         if not ended or not all(pod is not None and outlines.has_succeeded(pod) for pod in ended):
             return False
+        if exists and now < (due := gang.incomplete_since + patience.BEHIND_S):
+            self.core.registry.look_at(gang, due)
+            return False
+        if exists and len(ended) == len(gang.plan.pods):
+            self._give_back(gang, now)
+            return True
+        self.core.registry.look_at(gang, now + patience.BEHIND_S)  # to say what the rest waits for
         return self.hold_only(gang, self.core.view.remaining(_planned(gang), self.core.compiled), now)
+
+    def _quorum(self, gang: tracked_gangs.TrackedGang) -> str:
+        """Say which PodGroup has too few living pods for kube-scheduler to bind those that were released; "" for none."""
+        everyone = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
+        return pod_quorums.lacking(_unbound(gang), everyone, self.core.view.object)
+
+    def _gives_up_unbound(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
+        """Delete released pods that are not bound in time, where none of the gang runs; return whether it did.
+
+        Their claims stay allocated as long as they exist, so the gang can't give these devices back in another way.
+        """
+        waiting = _unbound(gang)
+        runs = any(member.pod.node and not member.pod.gone for member in gang.workload.members)
+        if runs or not waiting or gang.incomplete_since is None:
+            return False
+        lacks = self._quorum(gang)
+        if not lacks and not all(map(messages.is_refused, waiting)):  # their scheduler may be away
+            return False
+        patience_s = max(self.patience.bind_s, self._kept_s(gang))
+        if now < gang.incomplete_since + patience_s:
+            self.core.registry.look_at(gang, gang.incomplete_since + patience_s)
+            return False
+        problem = messages.unbound(waiting, now - gang.incomplete_since, cause=lacks and f"they wait for {lacks}")
+        self.core.executor.give_up(gang, waiting, problem, alone=True)
+        return True
 
     def former_pods(self, gang: tracked_gangs.TrackedGang) -> str:
         """Say which pods of an earlier attempt hold up the missing ones of a JobSet, and which hang; "" for none."""
@@ -412,6 +462,12 @@ def _has_stand_ins(gang: tracked_gangs.TrackedGang) -> bool:
         return True
     least = gang.placement.gang.minimum if gang.placement else len(planned)
     return all(pod.rank >= least for pod in planned if pod.uid not in living)
+
+
+def _unbound(gang: tracked_gangs.TrackedGang) -> list[pods.Pod]:
+    """Return the pods of a gang that were released for a node, and wait for kube-scheduler."""
+    there = (member.pod for member in gang.workload.members)
+    return [pod for pod in there if pod.place and not (pod.node or pod.gone or pod.deleting)]
 
 
 def _lost(gang: tracked_gangs.TrackedGang) -> bool:

@@ -133,7 +133,7 @@ class GangReports:
             text = _waiting(gang, rejection, closed)
             self._say_seldom(gang, kubernetes_events.Reason.GANG_WAITING, rejection.reason.value, text, again=True)
             return
-        if _lacks_a_part(gang) or (same and gang.plan is not None):
+        if _lacks_a_part(gang) or (same and (gang.lone or gang.plan is not None)):
             self.renew_waiting(gang, rejection, closed)
             return
         text = _waiting(gang, rejection, closed)

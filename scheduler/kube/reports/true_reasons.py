@@ -27,6 +27,8 @@ SHORTAGES = refusals.SCARCE | {Reason.SHAPE, Reason.PARTITION, Reason.ACCELERATO
 
 IN_VAIN = "they could not hold it even if nothing ran"
 
+LATER_STAGES = "with the pods of its later stages"
+
 OTHERS_FIRST = "; more important gangs still go first"
 
 BY_LEADERS = frozenset({Reason.SEGMENT, Reason.SPREAD})
@@ -224,7 +226,7 @@ def _with_later_stages(
     summed = refusals.refuse(machine.open_to(entry.gang), whole, wanted)
     if summed.permanent or summed.reason is Reason.SEARCH_LIMIT:
         return refusal
-    detail = blocks.join("with the pods of its later stages", summed.detail)
+    detail = blocks.join(LATER_STAGES, summed.detail)
     return replace(summed, detail=refusal.detail.replace(refusals.UNPROVEN, detail))
 
 
@@ -239,7 +241,9 @@ def _on_usable_nodes(
         block = block and replace(block, detail=f"with their first alternatives, {block.detail}")
     if block is None:
         return refusal
-    return replace(block, detail=refusal.detail.replace(refusals.UNPROVEN, block.detail)).of(entry.gang)
+    later = any(role.followers for role in entry.gang.roles)
+    detail = blocks.join(LATER_STAGES if later else "", block.detail)
+    return replace(block, detail=refusal.detail.replace(refusals.UNPROVEN, detail)).of(entry.gang)
 
 
 def _by_any_alternative(

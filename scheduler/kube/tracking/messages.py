@@ -171,6 +171,17 @@ def where(gang: tracked_gangs.TrackedGang, sharing: int = 0) -> str:
     return "placed" if gang.placement is None else placed(gang.placement) + more
 
 
+def after_others(everyone: Sequence[pods.Pod]) -> str:
+    """Say after a semicolon that pods start whose fellows have all succeeded: a worker would wait for these in vain."""
+    living = [pod for pod in everyone if not pod.gone]
+    made = max((pod.created for pod in living), default="")
+    done = sum(outlines.has_succeeded(pod) and not (pod.ended and pod.ended <= made) for pod in everyone)
+    if not done or any(pod.started for pod in living):
+        return ""
+    ended = reasons.counted(done, "pod of its gang has", "pods of its gang have")
+    return f"; {ended} succeeded, and no other runs: delete what starts now if it needs these"
+
+
 def promised(gang: tracked_gangs.TrackedGang) -> str:
     """Say where a gang goes, for Kueue's check: its Workload counts the pods that follow their leaders too."""
     roles = gang.placement.gang.roles if gang.placement else ()
@@ -342,7 +353,9 @@ def short(
     planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
     run = [member.pod.uid in planned and not (member.pod.gone or member.pod.deleting) for member in workload.members]
     what = workload.waiting_for or reasons.counted(workload.missing, "more pod")
-    text = f"the gang {'runs, and ' if any(run) else ''}waits for {what}"
+    unbound = [member.pod.place and not member.pod.node for member in workload.members]
+    bound = any(runs and not waits for runs, waits in zip(run, unbound, strict=True))
+    text = f"the gang {'runs, and ' if bound else ''}waits for {what}"
     beside = [
         runs or (bool(member.pod.node) and not (member.pod.claims or member.pod.deleting))
         for runs, member in zip(run, workload.members, strict=True)
@@ -351,7 +364,7 @@ def short(
         text = gang.growth
     elif workload.members and all(member.pod.deleting for member in workload.members):
         text = "all pods that are left of the gang are being deleted"
-    elif workload.missing and any(run) and all(beside) and not lost:  # maybe for good: it was made smaller
+    elif workload.missing and bound and all(beside) and not lost:  # maybe for good: it was made smaller
         text = f"the gang runs with {len(run)} of {len(run) + workload.missing} pods; more join it when they are made"
     hint = cause or (unmade(gang) if lost and workload.missing and not gang.growth else "")
     return text + kept(gang, [name for name in lost if name not in nodeless], kept_s) + (hint and f"; {hint}")

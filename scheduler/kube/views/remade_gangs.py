@@ -134,6 +134,22 @@ def is_suspended(view: gang_views.GangView, identity: observed_gangs.Identity) -
     return bool(((owner or {}).get("spec") or {}).get("suspend"))
 
 
+def suspended_job(view: gang_views.GangView, identity: observed_gangs.Identity) -> str:
+    """Name a suspended Job of a JobSet that is not suspended itself; "" for none."""
+    if identity.kind != marks.JOBSET or is_suspended(view, identity):
+        return ""
+    roles = ((view.object(marks.JOBSET, identity.namespace, identity.owner) or {}).get("spec") or {}).get(
+        "replicatedJobs"
+    )
+    for role in roles or ():
+        for name in (f"{identity.owner}-{role.get('name')}-{index}" for index in range(role.get("replicas", 1))):
+            if (job := view.object(marks.JOB, identity.namespace, name)) is None:
+                break
+            if (job.get("spec") or {}).get("suspend"):
+                return f"its Job {name} is suspended, and makes no pods"
+    return ""
+
+
 def _has_work(view: gang_views.GangView, stage: observed_gangs.Identity) -> bool:
     """Return whether a stage of a JobSet has pods to run now.
 

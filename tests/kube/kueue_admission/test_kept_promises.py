@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import functools
 import time
+from types import SimpleNamespace
 
 import pytest
 
@@ -14,6 +15,7 @@ from scheduler.kube.loop import patience, reservation_requests
 from scheduler.kube.objects import kueue
 from scheduler.kube.reports import reservation_answer
 from scheduler.kube.tracking import messages, tracked_gangs
+from scheduler.kube.views import remade_gangs
 from scheduler.model import names
 from tests.kube import live
 from tests.kube.explainer import questions
@@ -295,6 +297,19 @@ def test_a_jobset_that_lacks_pods_names_the_event_of_its_own_controller_too() ->
     """Where a whole Job can't be made, nobody writes FailedCreate."""
     half = bodies.Cluster(bodies.jobset({"w": bodies.role(2, 2)})).gang(*bodies.jobset_pods("w", [0], 2))
     assert "JobCreationFailed" in messages.unmade(tracked_gangs.TrackedGang(half))
+
+
+@pytest.mark.parametrize("whole", [False, True])
+def test_a_suspended_job_of_a_jobset_is_named_unless_the_jobset_is_suspended(whole: bool) -> None:
+    objects = {
+        (marks.JOBSET, "train"): {"spec": {"suspend": whole, "replicatedJobs": [{"name": "w", "replicas": 3}]}},
+        (marks.JOB, "train-w-0"): {"spec": {}},
+        (marks.JOB, "train-w-1"): {"spec": {"suspend": True}},
+    }
+    view = SimpleNamespace(object=lambda kind, _, name: objects.get((kind, name)))
+    identity = SimpleNamespace(kind=marks.JOBSET, namespace="default", owner="train")
+    said = remade_gangs.suspended_job(view, identity)  # type: ignore[arg-type]
+    assert said == ("" if whole else "its Job train-w-1 is suspended, and makes no pods")
 
 
 @pytest.mark.parametrize("lost", [["w-1"], []])

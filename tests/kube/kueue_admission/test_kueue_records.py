@@ -262,6 +262,18 @@ async def test_a_full_host_that_kueue_may_assign_again_has_a_remedy_for_this_job
     assert "may do so again" in message and "node affinity" in message
 
 
+async def test_a_host_whose_pod_ends_needs_no_remedy(home: live.Cluster) -> None:
+    await home.start()
+    await home.create(live.pod("other"))
+    busy = (await home.bound("other"))["other"]
+    await home.api.delete(paths.of("v1", "pods", "default", "other"), grace_s=600)
+    await home.until(lambda: asyncio.sleep(0, shell(home).machine.foreign.ending))
+    await job(home, "ring", 1)
+    await admit(home, "ring", 1, {busy: 1})
+    said = await home.until(status(home, "job-ring", "being deleted"))
+    assert "may do so again" not in str(said)
+
+
 async def recorded(home: live.Cluster, reason: str) -> set[str]:
     events, _ = await home.api.list(paths.of("events.k8s.io/v1", "events", "default"))
     return {event["note"] for event in events if event["reason"] == reason}

@@ -83,6 +83,15 @@ def test_a_first_stage_lacks_the_gpus_of_the_later_ones() -> None:
     assert text.startswith("InsufficientGPUs") and "lacks 4 GPUs (with the pods of its later stages" in text
 
 
+def test_a_first_stage_that_fills_its_only_node_names_the_later_ones() -> None:
+    machine, first = core(), gang("first", 1, 4)
+    chosen = node_admission.Requirement(node_admission.NAME, "In", tuple(NAMES[:1]), field=True)
+    request = replace(first.roles[0].request, nodes=node_admission.Admission((chosen,)))
+    role = replace(first.roles[0], request=request, followers=gangs.Followers("", 1, replace(request, cpu_milli=1)))
+    machine.handle(events.GangSubmitted(replace(first, roles=(role,))), 0)
+    assert "with the pods of its later stages" in str(true_reasons.why(machine, "first"))
+
+
 @pytest.mark.parametrize(
     ("rule", "reason"),
     [
