@@ -270,7 +270,7 @@ class Bindings:
         assert gang.released_at is not None
         judged = any(names.GATE in pod.gates or messages.is_refused(pod) for pod in waiting)
         bind_s = self._bind_s(gang, waiting)
-        if judged or self._group_lacks(gang, waiting):
+        if judged or self._group_lacks(gang, waiting) or self._unprovisioned(waiting):
             return gang.released_at + bind_s
         began = self.signs.working_since(waiting[0].scheduler, gang.released_at)
         return max(gang.released_at, began) + bind_s
@@ -322,7 +322,7 @@ class Bindings:
         why = self._unattached(gang, waiting) or why  # what was refused before is not taken back meanwhile
         late = gang.released_at + self._bind_s(gang, waiting)
         said = gang.released_at + patience.SAY_S
-        if not why and now < late and (volumes := self._unprovisioned(waiting)):
+        if not why and (volumes := self._unprovisioned(waiting)):
             why = f"{messages.unbound_count(waiting)}: {volumes}"
         if not why and now >= late:
             why = messages.unheard(waiting, self.patience.bind_s)

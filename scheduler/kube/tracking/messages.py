@@ -1,5 +1,6 @@
 """What users read about a gang, in plain sentences."""
 
+import re
 from collections import Counter
 from collections.abc import Container, Mapping, Sequence
 
@@ -114,6 +115,13 @@ def incomplete(gang: tracked_gangs.TrackedGang, why: str = "") -> str:
         return f"the pod is being deleted, and has its devices until it has ended{f'; {why}' if why else ''}"
     what = workload.waiting_for or reasons.counted(workload.missing, "more pod")
     return f"not planned yet: waiting for {what}{f'; {why}' if why else ''}"
+
+
+def without_group(gang: tracked_gangs.TrackedGang) -> str:
+    """Say what helps pods that wait for nothing but their PodGroup; "" for others."""
+    if not re.fullmatch(r"\w*PodGroup \S+", gang.workload.waiting_for):
+        return ""
+    return "it does not exist: if it was deleted or will not come, create it, or make the pods anew without its name"
 
 
 def running(gang: tracked_gangs.TrackedGang) -> str:

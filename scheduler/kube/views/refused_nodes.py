@@ -3,7 +3,8 @@
 Volumes, pod affinity and other rules are judged by kube-scheduler alone. A node is closed to the gang until a pod leaves it,
 which may be what was in the way, and for `FORGET_S` at most. If the node was to host several pods of the gang, they may be
 in each other's way: then they get nodes of their own first, where the fleet allows that. The first node that takes none of
-them is only closed. What a kubelet refuses is always blamed on its node.
+them is only closed. A node for which a volume was still being made opens when that exists. What a kubelet refuses is
+always blamed on its node.
 """
 
 import math
@@ -56,6 +57,8 @@ class ClosedNode:
         It had not admitted the pod before that one either.
     reopens : str
         When `until` is, for people.
+    unmade : frozenset of (namespace, name)
+        The PersistentVolumeClaims of the pods whose volumes were still being made for the node.
     """
 
     until: float
@@ -63,6 +66,7 @@ class ClosedNode:
     rejected: bool = False
     again: bool = False
     reopens: str = ""
+    unmade: frozenset[tuple[str, str]] = frozenset()
 
 
 @dataclass(slots=True, eq=False)
@@ -110,7 +114,8 @@ class RefusedNodes:
         again = any(not node.rejected for node in self._closed_nodes.get(key, {}).values())
         for name in dict.fromkeys(pod.node for pod in planned if pod.uid in late and pod.node):
             there = {pod.uid for pod in planned if pod.node == name}
-            if may_part and len(there) > 1 and (again or not there <= late):
+            unmade = self._unmade(gang, there & late, name)
+            if may_part and not unmade and len(there) > 1 and (again or not there <= late):
                 self._apart[key] = now + for_s, timestamps.timestamp(time.time() + for_s)
                 if len(there & late) == 1:
                     continue
@@ -121,7 +126,15 @@ class RefusedNodes:
                 reopens = timestamps.timestamp(time.time() + closed_s)
                 node = ClosedNode(now + closed_s, frozenset(), rejected, count > 1, reopens)
             beside = self._pods_on(name) - late
-            self._closed_nodes.setdefault(key, {})[name] = replace(node, beside=beside)
+            self._closed_nodes.setdefault(key, {})[name] = replace(node, beside=beside, unmade=unmade)
+
+    def _unmade(self, gang: tracked_gangs.TrackedGang, uids: set[str], node: Node) -> frozenset[tuple[str, str]]:
+        """Return the claims of some pods, by UID, whose volumes are being made for a node."""
+        claims, members = self.known.store["volumeclaims"], (member.pod for member in gang.workload.members)
+        used = ((pod.namespace, volume.claim) for pod in members if pod.uid in uids for volume in pod.volumes)
+        return frozenset(
+            key for key in used if key in claims and claims[key].selected == node and not claims[key].volume
+        )
 
     def learn_displaced(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Remember the node of a lone pod whose claim kube-scheduler has freed, from the second time on.
@@ -239,7 +252,9 @@ class RefusedNodes:
         return tuple(sorted(left))
 
     def _is_closed(self, name: Node, node: ClosedNode, now: float) -> bool:
-        return now < node.until and node.beside <= self._pods_on(name)
+        claims = self.known.store["volumeclaims"]
+        made = bool(node.unmade) and all(key in claims and claims[key].volume for key in node.unmade)
+        return now < node.until and not made and node.beside <= self._pods_on(name)
 
     def _pods_on(self, node: Node) -> frozenset[str]:
         return frozenset(pod.uid for pod in self.known.indexed.on_node(node) if not pod.finished)

@@ -20,6 +20,7 @@ from tests.gang.test_machine_live import NAMES, core, gang
 from tests.kube import live
 from tests.kube.days import steps, test_later_runs, towns, truths
 from tests.kube.days.towns import Gang
+from tests.kube.loop.gang_phases import test_anchored_gangs
 from tests.testbed.embedded import controllers
 
 Play = Callable[[towns.Town], Awaitable[None]]
@@ -269,6 +270,56 @@ def test_a_scheduler_has_its_time_anew_once_the_volume_is_made(lived: Live) -> N
         assert "to be made" in said(town, "w-0", "GangNotBound")
         await asyncio.sleep(10)
         assert "slow has not said why" in said(town, "w-0", "GangNotBound")
+
+    lived(play)
+
+
+def test_a_slow_volume_is_not_blamed_on_the_scheduler_and_its_node_opens_once_it_is_made(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        disk_class(town, "disks.example.com")
+        spec = {"volumes": claim(town, "data"), "schedulerName": "slow"}
+        test_anchored_gangs.make(town, "w-0", 1, 8, spec)
+        await asyncio.sleep(5)
+        node = truths.given(town)["w-0"][0].partition("/")[0]
+        town.patch("persistentvolumeclaims", "data", {"metadata": {"annotations": {volumes.SELECTED_NODE: node}}})
+        await asyncio.sleep(310)
+        assert not town.pods() and "PersistentVolumeClaim default/data" in said(town, "w-0", "GangNotBound")
+        test_anchored_gangs.make(town, "w-1", 1, 8, spec)
+        await asyncio.sleep(60)
+        assert "w-1" not in truths.given(town)
+        disk(town, node)
+        bound = {"annotations": {"pv.kubernetes.io/bind-completed": "yes"}}
+        town.patch("persistentvolumeclaims", "data", {"metadata": bound, "spec": {"volumeName": node}})
+        await asyncio.sleep(10)
+        assert truths.given(town)["w-1"][0].startswith(node)
+
+    lived(play)
+
+
+def test_a_pod_whose_pod_group_does_not_exist_is_told_what_helps(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        item = live.pod("w-0", claim="gpus-1")
+        item["metadata"]["labels"] = {"gang": "web", "scheduling.x-k8s.io/pod-group": "gone"}
+        town.create("pods", item)
+        await asyncio.sleep(40)
+        assert "PodGroup default/gone; it does not exist: if it was deleted" in said(town, "w-0", "GangIncomplete")
+
+    lived(play)
+
+
+def test_a_lone_pod_gets_no_event_for_each_node_that_comes(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        first, *others = nodes(town)
+        for name in others:
+            town.remove(name)
+        for name in ("runs", "waits"):
+            pod(town, name, gpus=8, nodeSelector={levels.HOSTNAME: first})
+            await asyncio.sleep(100)
+        before = sum(event["reason"] == "GangWaiting" for event in town.of("events"))
+        for name in others:
+            town.bring_back(name)
+            await asyncio.sleep(10)
+        assert sum(event["reason"] == "GangWaiting" for event in town.of("events")) == before + 1, "names the selector"
 
     lived(play)
 

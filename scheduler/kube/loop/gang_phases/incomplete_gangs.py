@@ -82,6 +82,7 @@ class IncompleteGangs:
             why = why or marked_groups.disagreement(gang.workload, self.core.view.object)
             why = why or remade_gangs.suspended_job(self.core.view, gang.workload.identity)
             why = why or self.missing.former_pods(gang) or messages.unmade(gang)
+        why = why or messages.without_group(gang)
         kept = "devices are kept for it meanwhile" if gang.reserver and gang.placement is not None else ""
         self.core.executor.say_lacks(gang, "; ".join(filter(None, (why, kept))))
 
