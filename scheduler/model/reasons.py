@@ -118,6 +118,9 @@ def amount(number: int, resource: str) -> str:
         return f"{resource.removeprefix(requests.ONE_PER_NODE)} on {counted(number, 'node')}"
     if resource.startswith((requests.ADDRESSES, requests.DISK_USES)):
         return called(resource)  # their numbers only serve to say who may share, and count nothing that users know
+    if resource.startswith(requests.PARTS):
+        percent = f"{max(0.1, round(100 * number / requests.DEVICE_PARTS, 1)):g} % of "
+        return percent + called(resource) if called(resource).startswith("the ") else f"a share of {called(resource)}"
     if resource.endswith(PARTITION_SETS):
         return f"room for {counted(number, 'set')} of {_partitions(resource)} on one GPU"
     if resource.startswith(("sets of ", "devices of class ")):
@@ -139,6 +142,8 @@ def called(resource: str) -> str:
         return f"a free {resource.removeprefix(requests.ADDRESSES)}"
     if resource.startswith(requests.DISK_USES):
         return f"the use of disk {resource.removeprefix(requests.DISK_USES).rpartition(requests.ALIKE)[0]}"
+    if resource.startswith(requests.PARTS):
+        return resource.removeprefix(requests.PARTS).rpartition(requests.ALIKE)[0]
     return f"GPUs with room for {_partitions(resource)}" if resource.endswith(PARTITION_SETS) else resource
 
 

@@ -105,6 +105,17 @@ def devices_of_class(name: str, each: int) -> str:
     return f"devices of class {name}{ALIKE}{each}"
 
 
+PARTS = "parts of "
+"""Resources whose names begin so: the capacity of devices that pods share, of which the largest has `DEVICE_PARTS`."""
+
+DEVICE_PARTS = 1_000_000
+
+
+def parts_of_devices(name: str, capacity: str, each: int) -> str:
+    """Return the name of a capacity of another driver's devices as a resource; "" stands for any number of shares."""
+    return f"{PARTS}{f'the {capacity} of ' if capacity else ''}a device of class {name}{ALIKE}{each}"
+
+
 DISK_USES = "uses of disk "
 
 READERS = 1024

@@ -2,8 +2,8 @@
 
 It counts each kind of request as a resource of which all nodes have as many as the richest. The rest is reported as held:
 what a node does not publish, what taints close, and what claims have that no pod counts under that name. A device that
-several nodes publish under one name is gone on all of them once a claim has it. Shares and partitions that other
-claims leave no capacity or counters for are held too.
+several nodes publish under one name is gone on all of them once a claim has it. So is a device for which those of
+claims leave too few counters.
 """
 
 from collections import Counter
@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from scheduler.kube.cluster import world
 from scheduler.kube.device_requests import claim_drivers
-from scheduler.kube.device_requests.other_drivers import divided_devices
+from scheduler.kube.device_requests.other_drivers import shared_counters
 from scheduler.kube.objects import claims
 from scheduler.model import gangs
 
@@ -25,12 +25,23 @@ Device = tuple[str, str, str]
 def missing(known: world.World, counted: Counted) -> dict[str, Counter[str]]:
     """Return by node how much of each such resource no pod can get."""
     by_node = dict[str, Counter[str]]()
-    for supply in _supplies(known):
-        taken = _taken(supply, known, counted)
-        taken.update(node for _, node in _copies(supply, known))
-        for node, count in supply.counts.items():
-            if count and (lacking := supply.each - count + taken[node]):
-                by_node.setdefault(node, Counter())[supply.resource] = lacking
+    supplies = {(supply.shares or supply).resource: supply for supply in _supplies(known)}
+    staying = list(_staying(known)) if supplies else []
+    blocked = list(_blocked(known, (claim for claim, _ in staying)))
+    for resource, supply in supplies.items():
+        shares, taken = supply.shares, Counter[str]()
+        for claim, users in staying:
+            suiting = supply.devices.get(claim.node, ())
+            rows = [row for row in claim.rows or () if (row.driver, row.device) in suiting]
+            if rows and not any(resource in dict(counted(uid)) for uid in users):
+                taken[claim.node] += sum(map(shares.taken_by, rows)) if shares else len(rows)
+        for node, driver, names in blocked:
+            own = [(driver, name) for name in names if (driver, name) in supply.devices.get(node, ())]
+            taken[node] += sum(shares.sizes[name] for name in own) if shares else len(own)
+        taken.update(node for _, node in _copies(supply, known) if not shares)
+        for node, count in (shares.totals if shares else supply.counts).items():
+            if count and (lacking := (shares or supply).each - count + taken[node]):
+                by_node.setdefault(node, Counter())[resource] = lacking
     return by_node
 
 
@@ -71,7 +82,7 @@ def _supplies(known: world.World) -> Iterator[claim_drivers.Supply]:
     for kind in list(known.device_kinds) if catalog.foreign else ():
         request = claims.Request("", kind.device_class, selectors=kind.selectors)
         supply = claim_drivers.supply(kind, classes, catalog)
-        if supply.resource and claim_drivers.planned(request, classes, catalog) is False:
+        if (supply.shares or supply.resource) and claim_drivers.planned(request, classes, catalog) is False:
             yield supply
 
 
@@ -90,25 +101,21 @@ def _suited(supply: claim_drivers.Supply, device: Device, nodes: Iterable[str]) 
     return [node for node in nodes if (driver, name) in supply.devices.get(node, ())]
 
 
-def _taken(supply: claim_drivers.Supply, known: world.World, counted: Counted) -> Counter[str]:
-    """Return by node how many suiting devices claims have or block, beside those that the machine counts with their pods."""
-    layouts, taken = known.live.catalog().layouts, Counter[str]()
-    held: dict[tuple[str, str, divided_devices.Layout], list[claims.Claim]] = {}
+def _staying(known: world.World) -> Iterator[tuple[claims.Claim, list[str]]]:
+    """Yield the claims of other drivers that keep their devices, with the UIDs of their pods that stay."""
     for claim in known.foreign_claims.values():
-        suiting, pools = supply.devices.get(claim.node, ()), layouts.get(claim.node, {})
-        rows = [row for row in claim.rows or () if (row.driver, row.device) in suiting]
-        there = {(row.pool, each) for row in claim.rows or () for each in pools.get(row.pool, ())} if suiting else set()
-        users = [pod for pod in map(known.pod, known.gangs.users(claim)) if pod is not None] if rows or there else []
-        staying = [pod for pod in users if not (pod.finished or pod.deleting or pod.evicted)]
-        if not staying and (users or claim.owner.kind == "Pod"):  # kube-scheduler waits that moment
-            continue
-        for pool, layout in there:
-            held.setdefault((claim.node, pool, layout), []).append(claim)
-        taken[claim.node] += sum(not any(each.has(row) for each in pools.get(row.pool, ())) for row in rows)
-        if any(supply.resource in dict(counted(pod.uid)) for pod in staying):
-            taken[claim.node] -= len(rows)
-    for (node, pool, layout), holders in held.items():
-        rows = [row for claim in holders for row in claim.rows or () if row.pool == pool and layout.has(row)]
-        suiting = supply.devices[node]
-        taken[node] += layout.room(suiting, supply.asked) - layout.room(suiting, supply.asked, rows)
-    return +taken
+        users = [pod for pod in map(known.pod, known.gangs.users(claim)) if pod is not None]
+        staying = [pod.uid for pod in users if not (pod.finished or pod.deleting or pod.evicted)]
+        if staying or not (users or claim.owner.kind == "Pod"):  # else kube-scheduler waits that moment
+            yield claim, staying
+
+
+def _blocked(known: world.World, holders: Iterable[claims.Claim]) -> Iterator[tuple[str, str, frozenset[str]]]:
+    """Yield node, driver and names of the devices for which those of some claims leave too few counters."""
+    layouts, held = known.live.catalog().layouts, dict[tuple[str, str, str], set[str]]()
+    for claim in holders if layouts else ():
+        for row in claim.rows or ():
+            held.setdefault((claim.node, row.driver, row.pool), set()).add(row.device)
+    for key in held.keys() & layouts.keys():
+        node, driver, _ = key
+        yield node, driver, shared_counters.blocked(layouts[key], frozenset(held[key]))

@@ -4,16 +4,13 @@ A claim of another driver beside ours (an IMEX channel, a NIC of dranet) is left
 pinned to. The plan takes only nodes that publish such devices, and puts no more pods on a node than these suffice for.
 """
 
-import itertools
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from fractions import Fraction
-from functools import cache
 from typing import cast
 
 from scheduler.kube.device_requests import cel, cel_device, device_catalog, needs, passthrough_requests
-from scheduler.kube.device_requests.other_drivers import divided_devices
+from scheduler.kube.device_requests.other_drivers import device_shares
 from scheduler.kube.objects import claims, device_classes, node_selection
 from scheduler.model import node_admission, quantities, requests
 
@@ -122,8 +119,8 @@ class Supply:
         What the machine counts them as; "" where it does not.
     tainted : bool
         Taints keep the request from some devices.
-    asked : tuple of (str, Fraction)
-        The capacities that the request names.
+    shares : Shares or None
+        What the machine counts instead where all these devices have consumable capacity.
     """
 
     counts: Mapping[str, int]
@@ -132,7 +129,7 @@ class Supply:
     each: int = 0
     resource: str = ""
     tainted: bool = False
-    asked: tuple[tuple[str, Fraction], ...] = ()
+    shares: device_shares.Shares | None = None
 
 
 def kind_of(request: claims.Request) -> DeviceKind:
@@ -144,23 +141,30 @@ def kind_of(request: claims.Request) -> DeviceKind:
 def limits(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> Limits:
     """Return where a pod finds what its claims ask of other drivers.
 
-    Devices that belong to no node, or are shared without a capacity, suffice for any number of pods on the nodes that can use
-    them. Of a device with consumable capacity, each share counts as one.
+    Devices that belong to no node, or are shared without a capacity, suffice for any number of pods on the nodes that can
+    use them.
     """
     wanted: Counter[tuple[DeviceKind, bool]] = Counter()
     closed: list[node_admission.Requirement] = []
+    resources = Counter[str]()
     for request in (request for spec in specs.values() for request in spec.requests):
         if request.alternatives:
             each = (_lacking(supply(kind_of(way), classes, catalog), way.count) for way in request.alternatives)
             closed += _closed(set.intersection(*each), " or ".join(way.device_class for way in request.alternatives))
-        elif not request.admin:
+        elif request.admin:
+            continue
+        elif shares := (there := supply(kind_of(request), classes, catalog)).shares:
+            lacking = {
+                node for node in there.counts if shares.able.get(node, 0) < request.count
+            }  # each is another device
+            closed += _closed(lacking, request.device_class, there.tainted)
+            resources[shares.resource] += shares.takes * request.count
+        else:
             wanted[kind_of(request), request.mode == "All"] += request.count
-    most, resources = 0, Counter[str]()
+    most = 0
     for (kind, every), number in wanted.items():
         there, count = supply(kind, classes, catalog), 1 if every else number
         closed += _closed(_lacking(there, count), kind.device_class, there.tainted)
-        if every and any(device.multiple for group in there.groups for device in group.devices):
-            continue  # it takes one share of each device, not all shares
         numbers = {devices for devices in there.counts.values() if count <= devices < device_catalog.MANY}
         counted = bool(there.resource) and (not every or numbers == {there.each})
         if numbers:
@@ -195,42 +199,44 @@ def _supply(kind: DeviceKind, selectors: tuple[str, ...], catalog: device_catalo
     devices: dict[str, frozenset[tuple[str, str]]] = {}
     groups, asker = [], node_admission.Admission(tolerations=kind.tolerations)
     try:
-        asked = tuple((name, quantities.parse(amount)) for name, amount in kind.capacity)
+        asked = [(name, quantities.parse(amount)) for name, amount in kind.capacity]
     except quantities.QuantityError:
         return Supply({}, {})
-    divided: dict[str, frozenset[tuple[str, str]]] = {}
+    divided: list[device_shares.SharedDevice] = []
+    whole = narrowed = False
     for group in catalog.foreign:
         answers = [_suits(selectors, device) for device in group.devices]
         unclear |= None in answers
-        suiting = [device for device, suits in zip(group.devices, answers, strict=True) if suits]
-        suiting = [device for device in suiting if device_catalog.has_capacity(device, asked)]
+        selected = [device for device, suits in zip(group.devices, answers, strict=True) if suits]
+        suiting = [each for each in selected if each.name in group.divided or device_catalog.has_capacity(each, asked)]
+        narrowed |= len(suiting) < len(selected)
         barred = {name for name, taint in group.taints if not asker.tolerates([(taint.key, taint.value, taint.effect)])}
         usable = [device for device in suiting if device.name not in barred]
         shared = any(group.remote or device.multiple for device in usable)
         names = frozenset((device.driver, device.name) for device in usable)
         groups += [group] if usable else []
-        every = frozenset((device.driver, device.name) for device in suiting)
+        whole |= any(device.name not in group.divided for device in suiting)
+        divided += (
+            device_shares.SharedDevice(
+                (each.driver, each.name), group.divided[each.name], group.nodes, each.name not in barred
+            )
+            for each in suiting
+            if each.name in group.divided
+        )
         for node in group.nodes if suiting else ():
+            counts[node] = counts.get(node, 0) + (device_catalog.MANY if shared else len(usable))
+            published[node] += device_catalog.MANY if shared else len(suiting)
             devices[node] = devices[node] | names if node in devices else names
-            if group.divided:
-                divided[node] = divided[node] | every if node in divided else every
-            else:
-                counts[node] = counts.get(node, 0) + (device_catalog.MANY if shared else len(usable))
-                published[node] += device_catalog.MANY if shared else len(suiting)
-    room = cache(divided_devices.Layout.room)  # most nodes publish the same
-    for node, every in divided.items():
-        for layout in itertools.chain(*catalog.layouts[node].values()):
-            untainted = room(layout, devices[node], asked)
-            counts[node] = counts.get(node, 0) + untainted
-            published[node] += max(untainted, room(layout, every, asked))
     if unclear and not published:
         return Supply({}, {})
     each = max(published.values(), default=0)
     tolerated = (f"toleration of {toleration.key or 'any taint'}" for toleration in kind.tolerations)
-    called = " with ".join((kind.device_class, *kind.selectors, *tolerated, *map(" ".join, kind.capacity)))
+    least = (f"at least {amount} {name}" for name, amount in kind.capacity if narrowed)
+    called = " with ".join((kind.device_class, *kind.selectors, *tolerated, *least))
+    shares = device_shares.of(called, divided, asked) if divided and not whole else None
     resource = requests.devices_of_class(called, each) if 0 < each < device_catalog.MANY else ""
     tainted = any(counts[node] < number for node, number in published.items())
-    return Supply(counts, devices, tuple(groups), each, resource, tainted, asked)
+    return Supply(counts, devices, tuple(groups), each, resource, tainted, shares)
 
 
 def _suits(selectors: tuple[str, ...], device: cel_device.Device) -> bool | None:

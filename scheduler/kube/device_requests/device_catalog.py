@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from fractions import Fraction
 
 from scheduler.kube.device_requests import cel, cel_device, request_policies
-from scheduler.kube.device_requests.other_drivers import divided_devices
+from scheduler.kube.device_requests.other_drivers import shared_counters
 from scheduler.kube.objects import node_devices, node_selection, resource_slices
 from scheduler.model import claims, devices
 
@@ -105,15 +105,15 @@ class ForeignDevices:
         They belong to no node, and all of `nodes` can use them.
     taints : tuple of (device, Taint)
         Those that keep pods off.
-    divided : bool
-        `Catalog.layouts` says how many requests they serve.
+    divided : mapping of device to Capacities
+        Of the devices on single nodes that have consumable capacity, or are shared and take counters.
     """
 
     devices: tuple[cel_device.Device, ...]
     nodes: tuple[str, ...]
     remote: bool = False
     taints: Taints = ()
-    divided: bool = False
+    divided: Mapping[str, request_policies.Capacities] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,8 +182,8 @@ class Catalog:
         The same of which GPUs agree in an attribute.
     doubles : mapping of (driver, pool, device) to nodes
         Devices of other drivers that several nodes publish as their own. kube-scheduler allocates each only once.
-    layouts : mapping of node to mapping of pool to list of Layout
-        Devices of other drivers that share counters or have consumable capacity.
+    layouts : mapping of (node, driver, pool) to Layout
+        The counters that devices of other drivers share.
     """
 
     shapes: tuple[Shape, ...]
@@ -199,7 +199,7 @@ class Catalog:
     shares: dict[tuple[DeviceFilter, int], dict[str, int]] = field(default_factory=dict)
     groups: dict[str, dict[str, tuple[frozenset[str], ...]]] = field(default_factory=dict)
     doubles: Mapping[tuple[str, str, str], list[str]] = field(default_factory=dict)
-    layouts: Mapping[str, Mapping[str, list[divided_devices.Layout]]] = field(default_factory=dict)
+    layouts: Mapping[tuple[str, str, str], shared_counters.Layout] = field(default_factory=dict)
 
     def shape(self, machine: node_devices.NodeDevices) -> Shape | None:
         """Return the shape of a machine, None for one that publishes nothing."""
@@ -299,7 +299,7 @@ def of(
         nodes=tuple(machine.topology.name for machine in machines),
         _row=rows,
         doubles=_doubles(slices),
-        layouts=divided_devices.by_node(slices),
+        layouts=shared_counters.layouts(slices),
     )
 
 
@@ -322,10 +322,15 @@ def _foreign(slices: Iterable[resource_slices.ResourceSlice]) -> Iterator[Foreig
         if part.node and not part.problem:
             nodes.setdefault((part.driver, part.content, part.taints), []).append(part.node)
     for (driver, content, taints), names in nodes.items():
-        devices = tuple(cel_device.device(driver, entry) for entry in content.entries())
-        yield ForeignDevices(
-            devices, tuple(sorted(names)), taints=taints, divided=divided_devices.are_in(driver, content)
-        )
+        entries = content.entries()
+        devices = tuple(cel_device.device(driver, entry) for entry in entries)
+        divided = {
+            device.name: capacities
+            for device, entry in zip(devices, entries, strict=True)
+            for capacities in (request_policies.read(driver, entry),)
+            if device.multiple and (capacities or entry.get("basic", entry).get("consumesCounters"))
+        }
+        yield ForeignDevices(devices, tuple(sorted(names)), taints=taints, divided=divided)
 
 
 def _remote(

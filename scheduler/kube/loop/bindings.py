@@ -181,7 +181,8 @@ class Bindings:
     def _served_elsewhere(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], now: float) -> set[str]:
         """Return the released pods, by UID, for which another driver has no devices, if successors would fit on other nodes.
 
-        Plans foresee neither the constraints of such claims, nor that two kinds of request draw on one counter or capacity.
+        Plans foresee neither the constraints of such claims, nor which device of a node has how much left.
+        Pods leave so soon only once: a claim that no node can serve would have them try one after the other.
         """
         known = self.core.known
 
@@ -191,7 +192,8 @@ class Bindings:
             return left and NOT_ALLOCATED in pod.unbound and not pod.nominated
 
         unserved = {pod.uid: pod.pinned for pod in waiting if pod.pinned and is_unserved(pod)}
-        return self._leaving(gang, waiting, unserved, now)
+        again = bool(unserved) and self.refused.has_learned(gang.workload, now)
+        return set() if again else self._leaving(gang, waiting, unserved, now)
 
     def _leaving(
         self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], slow: dict[str, str], now: float
@@ -270,7 +272,13 @@ class Bindings:
         assert gang.released_at is not None
         judged = any(names.GATE in pod.gates or messages.is_refused(pod) for pod in waiting)
         bind_s = self._bind_s(gang, waiting)
-        if judged or self._group_lacks(gang, waiting) or self._unprovisioned(waiting):
+        if judged or self._group_lacks(gang, waiting):
+            return gang.released_at + bind_s
+        claims = self.core.known.store["volumeclaims"]
+        used = (claims.get((pod.namespace, volume.claim)) for pod in waiting for volume in pod.volumes)
+        if any(claim is not None and claim.selected for claim in used):
+            bind_s = max(bind_s, PROVISION_S)  # also once it is made: kube-scheduler needs a moment to see that
+        if self._unprovisioned(waiting):  # kube-scheduler says nothing while it waits
             return gang.released_at + bind_s
         began = self.signs.working_since(waiting[0].scheduler, gang.released_at)
         return max(gang.released_at, began) + bind_s
@@ -327,6 +335,7 @@ class Bindings:
         if not why and now >= late:
             why = messages.unheard(waiting, self.patience.bind_s)
             late = now + self.patience.bind_s
+        late = late if now < late else max(self._due(gang, waiting), now + patience.SAY_S)
         if now >= said:  # until then a pod that has just come may get a plan, and with it its pin
             why = self._open_groups(waiting) or why
         gang.explained(bool(why), now)

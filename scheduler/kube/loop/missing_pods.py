@@ -145,10 +145,11 @@ class MissingPods:
         if not lacks and not all(map(messages.is_refused, waiting)):  # their scheduler may be away
             return False
         patience_s = max(self.patience.bind_s, self._kept_s(gang))
-        if now < gang.incomplete_since + patience_s:
-            self.core.registry.look_at(gang, gang.incomplete_since + patience_s)
+        released_at = gang.incomplete_since if gang.released_at is None else gang.released_at
+        if now < (due := max(gang.incomplete_since, released_at) + patience_s):
+            self.core.registry.look_at(gang, due)
             return False
-        problem = messages.unbound(waiting, now - gang.incomplete_since, cause=lacks and f"they wait for {lacks}")
+        problem = messages.unbound(waiting, now - released_at, cause=lacks and f"they wait for {lacks}")
         self.core.executor.give_up(gang, waiting, problem, alone=True)
         return True
 

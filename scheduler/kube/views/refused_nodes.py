@@ -207,6 +207,10 @@ class RefusedNodes:
         """Return the nodes that are closed to a gang."""
         return self._closed(_key(workload), now)
 
+    def has_learned(self, workload: observed_gangs.ObservedGang, now: float) -> bool:
+        """Return whether a refusal still decides where the pods of a gang go."""
+        return bool(self.closed(workload, now)) or now < self._apart_until(_key(workload)) < math.inf
+
     def avoided(self, workload: observed_gangs.ObservedGang, now: float) -> tuple[str, float]:
         """Say which nodes are not tried for a gang, why and how long, and for which pod nobody is evicted for it.
 

@@ -282,7 +282,9 @@ def test_a_slow_volume_is_not_blamed_on_the_scheduler_and_its_node_opens_once_it
         await asyncio.sleep(5)
         node = truths.given(town)["w-0"][0].partition("/")[0]
         town.patch("persistentvolumeclaims", "data", {"metadata": {"annotations": {volumes.SELECTED_NODE: node}}})
-        await asyncio.sleep(310)
+        await asyncio.sleep(580)
+        assert town.pods() and "PersistentVolumeClaim default/data" in said(town, "w-0", "GangNotBound")
+        await asyncio.sleep(30)
         assert not town.pods() and "PersistentVolumeClaim default/data" in said(town, "w-0", "GangNotBound")
         test_anchored_gangs.make(town, "w-1", 1, 8, spec)
         await asyncio.sleep(60)
@@ -307,19 +309,19 @@ def test_a_pod_whose_pod_group_does_not_exist_is_told_what_helps(lived: Live) ->
     lived(play)
 
 
-def test_a_lone_pod_gets_no_event_for_each_node_that_comes(lived: Live) -> None:
+def test_a_lone_pod_gets_no_event_where_only_a_number_of_its_refusal_changes(lived: Live) -> None:
+    """A pod with a volume is refused anew with each node that comes."""
+
     async def play(town: towns.Town) -> None:
-        first, *others = nodes(town)
-        for name in others:
-            town.remove(name)
-        for name in ("runs", "waits"):
-            pod(town, name, gpus=8, nodeSelector={levels.HOSTNAME: first})
-            await asyncio.sleep(100)
-        before = sum(event["reason"] == "GangWaiting" for event in town.of("events"))
-        for name in others:
-            town.bring_back(name)
-            await asyncio.sleep(10)
-        assert sum(event["reason"] == "GangWaiting" for event in town.of("events")) == before + 1, "names the selector"
+        town.submit(Gang("full", "bare", 3, 8))
+        await asyncio.sleep(5)
+        pod(town, "waits")
+        await asyncio.sleep(100)
+        assert town.home.scheduler and (loop := town.home.scheduler.loop) and (refusal := loop.why("default/pod-waits"))
+        for missing in range(2, 6):
+            loop.executor.say_waiting(loop.tracked[refusal.gang], replace(refusal, missing=missing))
+            await asyncio.sleep(5)
+        assert sum(event["reason"] == "GangWaiting" for event in town.of("events")) <= 2
 
     lived(play)
 

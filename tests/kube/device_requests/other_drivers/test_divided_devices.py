@@ -3,13 +3,11 @@
 import asyncio
 import itertools
 import random
-from fractions import Fraction
 
 import pytest
 
-from scheduler.kube.device_requests.other_drivers import divided_devices
+from scheduler.kube.device_requests.other_drivers import shared_counters
 from scheduler.kube.objects import resource_slices
-from scheduler.model import claims
 from tests.kube import live
 from tests.kube.cluster.node_choice.test_other_drivers import DRIVER
 from tests.kube.days import test_later_runs, towns
@@ -45,16 +43,16 @@ def publish(town, *devices):
     return nodes
 
 
-def asking(town, name="", bandwidth=0):
-    """Return the claims of a pod with one GPU and one device of the other driver."""
-    template = live.template(f"port-{name}-{bandwidth}", 1, DRIVER)
+def asking(town, name="", bandwidth=0, count=1, gpus=1):
+    """Return the claims of a pod with GPUs, and devices of the other driver."""
+    template = live.template(f"port-{name}-{bandwidth}", count, DRIVER)
     exactly = template["spec"]["spec"]["devices"]["requests"][0]["exactly"]
     if name:
         exactly["selectors"] = [{"cel": {"expression": f"device.attributes['{DRIVER}'].name == '{name}'"}}]
     if bandwidth:
         exactly["capacity"] = {"requests": {"bandwidth": str(bandwidth)}}
     town.create(f"resourceclaimtemplates{GROUP}", template)
-    templates = {"gpu": "gpus-1", "port": template["metadata"]["name"]}
+    templates = {"gpu": f"gpus-{gpus}", "port": template["metadata"]["name"]}
     return {"resourceClaims": [{"name": key, "resourceClaimTemplateName": value} for key, value in templates.items()]}
 
 
@@ -111,7 +109,7 @@ def test_a_node_gets_as_many_pods_as_the_bandwidth_of_its_device_serves(tmp_path
         make(town, "less-0", 1, 1, asking(town, bandwidth=20))
         await asyncio.sleep(5)
         assert pins(town, "more") == [None] != pins(town, "less")
-        assert f"of class {DRIVER} with bandwidth 30" in message(town, "gang-more")
+        assert f"lacks 10 % of the bandwidth of a device of class {DRIVER}" in message(town, "gang-more")
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
 
@@ -142,40 +140,69 @@ def test_pods_whose_claim_can_not_be_allocated_start_anew_if_other_nodes_have_ro
 
 
 def test_pods_get_nodes_of_their_own_when_a_second_node_takes_none_and_are_told_so(tmp_path, monkeypatch):
+    """Only the first try is cut short."""
+
     async def play(town):
         publish(town, device("a"), device("b"))
         port = asking(town)
-        for turn in range(3):
+        for turn, (stays_s, gone_s) in enumerate([(30, 40), (280, 50), (30, 0)]):
             for rank in range(2):
                 make(town, f"web-{turn}{rank}", 2, 1, port)
-            await asyncio.sleep(70)
+            await asyncio.sleep(stays_s)
+            assert len(pins(town, "web")) == 2
+            await asyncio.sleep(gone_s)
         said = message(town, "gang-web")
         assert "lacks 1 node without another pod of it" in said and "its pods get nodes of their own until" in said
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
-@pytest.mark.parametrize("seed", range(50))
-def test_the_room_of_a_pool_is_what_an_allocator_gives_out_one_by_one(seed):
+def test_a_gang_is_evicted_for_one_that_asks_for_another_amount(tmp_path, monkeypatch):
+    async def play(town):
+        [node] = publish(town, device("nic", bandwidth=128))
+        make(town, "low-0", 1, 1, asking(town, bandwidth=96))
+        await asyncio.sleep(5)
+        allocate(town, "low-0", "nic", 96)
+        make(town, "high-0", 1, 1, asking(town, bandwidth=64) | {"priority": 1000})
+        await asyncio.sleep(60)
+        assert (pins(town, "low"), pins(town, "high")) == ([], [node])
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_unequal_requests_that_start_together_count_against_each_other(tmp_path, monkeypatch, shared):
+    async def play(town):
+        nodes = publish(town, device("nic", bandwidth=100) | {"allowMultipleAllocations": shared})
+        for rank, amount in enumerate((50, 60)):
+            make(town, f"web-{rank}", 2, 1, asking(town, bandwidth=amount))
+        await asyncio.sleep(5)
+        assert sorted(pins(town, "web")) == nodes
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize(
+    ("devices", "starts"),
+    [([device("whole", 4), *(device(f"s{i}", 1) for i in range(4))], True), ([device("nic", bandwidth=100)], False)],
+    ids=["partitions behind the whole", "one shared device"],
+)
+def test_a_request_for_two_devices_needs_two(tmp_path, monkeypatch, devices, starts):
+    async def play(town):
+        publish(town, *devices)
+        make(town, "web-0", 1, 1, asking(town, bandwidth=0 if starts else 10, count=2))
+        await asyncio.sleep(5)
+        assert (pins(town, "web") != [None]) == starts
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_a_device_is_blocked_if_it_and_the_allocated_ones_overdraw_the_counter(seed):
     draw = random.Random(seed)
-    cores, asked = draw.randint(1, 8), draw.randint(1, 4)
-    sizes = {f"d{i}": (draw.randint(1, 4), draw.choice((0, 0, 3, 8))) for i in range(5)}
-    published = slices("n", [device(name, *size) for name, size in sizes.items()], cores)
-    [layout] = divided_devices.by_node(map(resource_slices.read, published))["n"]["n"]
-    given: list[tuple[str, int]] = []
-
-    def give(names, amount):
-        for name in names:
-            own, bandwidth = [each for other, each in given if other == name], sizes[name][1]
-            fits = sum(own) + amount <= bandwidth if bandwidth else not own
-            if fits and sum(sizes[each][0] for each in {name, *dict(given)}) <= cores:
-                given.append((name, amount))
-                return True
-        return False
-
-    for name in draw.choices(list(sizes), k=2):
-        give([name], draw.randint(1, 4))
-    held = [claims.Allocation(DRIVER, "n", name, "r", "", (("bandwidth", amount),)) for name, amount in given]
-    suiting = sorted(draw.sample(list(sizes), 3))
-    room = layout.room({(DRIVER, name) for name in suiting}, [("bandwidth", Fraction(asked))], held)
-    assert room == sum(give(suiting, asked) for _ in range(50))
+    cores, sizes = draw.randint(4, 8), {f"d{i}": draw.randint(1, 4) for i in range(6)}
+    published = slices("n", [device(name, size) for name, size in sizes.items()], cores)
+    [layout] = shared_counters.layouts(map(resource_slices.read, published)).values()
+    held = frozenset(draw.sample(list(sizes), draw.randint(0, 2)))
+    over = {name for name in sizes.keys() - held if sum(sizes[each] for each in {name, *held}) > cores}
+    assert shared_counters.blocked(layout, held) == over

@@ -107,3 +107,29 @@ def test_a_pod_is_told_when_it_starts_without_its_group(tmp_path, monkeypatch, e
         assert any("3 pods of its gang have succeeded" in str(each) for each in town.of("events")) == (len(ended) == 3)
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+def test_a_successor_has_its_own_time_in_a_gang_that_has_long_lacked_pods(tmp_path, monkeypatch):
+    bind = controllers.Controllers._bind
+    monkeypatch.setattr(
+        controllers.Controllers,
+        "_bind",
+        lambda self, pod: "busy" if pod["metadata"]["name"] == "e-3" else bind(self, pod),
+    )
+
+    async def play(town):
+        for rank in range(3):
+            make(town, f"e-{rank}", 3, 8, {})
+        await asyncio.sleep(20)
+        for rank in (1, 2):
+            town.delete("pods", f"e-{rank}", 0)
+        await asyncio.sleep(900)
+        make(town, "e-3", 3, 8, {})
+        await asyncio.sleep(6)
+        town.delete("pods", "e-0", 0)
+        await asyncio.sleep(280)
+        assert town.pods()
+        await asyncio.sleep(30)
+        assert not town.pods()
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
