@@ -133,7 +133,8 @@ class GangReports:
             text = _waiting(gang, rejection, closed)
             self._say_seldom(gang, kubernetes_events.Reason.GANG_WAITING, rejection.reason.value, text, again=True)
             return
-        if _lacks_a_part(gang) or (same and (gang.lone or gang.plan is not None)):
+        again = gang.lone and gang.said.startswith(f"{rejection.reason.value}:")  # it has no status with a reason
+        if _lacks_a_part(gang) or again or (same and gang.plan is not None):
             self.renew_waiting(gang, rejection, closed)
             return
         text = _waiting(gang, rejection, closed)

@@ -317,7 +317,8 @@ def test_a_lone_pod_gets_no_event_where_only_a_number_of_its_refusal_changes(liv
         await asyncio.sleep(5)
         pod(town, "waits")
         await asyncio.sleep(100)
-        assert town.home.scheduler and (loop := town.home.scheduler.loop) and (refusal := loop.why("default/pod-waits"))
+        loop = town.home.scheduler.loop  # type: ignore[union-attr]
+        refusal = loop.why("default/pod-waits")
         for missing in range(2, 6):
             loop.executor.say_waiting(loop.tracked[refusal.gang], replace(refusal, missing=missing))
             await asyncio.sleep(5)
