@@ -330,6 +330,8 @@ class Decisions:
             holders += device_holders.too_few(self.machine, asked)
         if asked and refusal.reason is reasons.Reason.RESOURCE:
             holders += foreign_devices.doubles_text(self.known, asked)
+        if asked and refusal.reason in (reasons.Reason.CPU, reasons.Reason.MEMORY):
+            holders += device_holders.companions_text(self.machine, asked, self.view.companions(gang.workload))
         holders += share_advice.rounding(self.known, gang.workload, refusal)
         empty = empty_domains.text(self.known, self.machine, asked, refusal) if asked else ""
         overdue = self.overdue.in_the_way(asked, self.compiled.topology) if asked else self.overdue.text()
@@ -447,6 +449,8 @@ class Decisions:
         same = gang.workload.complete and gang.workload.gang == gang.placement.gang
         first = gang.plan is None and any(names.GATE in pod.gates for pod in self.view.companions(gang.workload))
         first |= gang.plan is None and gang.workload.share is not None  # it starts only with other gangs of its group
+        # The room may come from a member of its own that has just gone, and the gang was not read since.
+        first |= gang.plan is None and not gang.reserver and gang.key in self.known.gangs.dirty
         if first:
             self.registry.look_again(gang)  # pods without devices go first: kube-scheduler may have no room for them
         if same and not first and self.view.writable(gang, self.compiled):

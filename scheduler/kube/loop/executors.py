@@ -276,7 +276,7 @@ class Executor(gang_reports.GangReports):
 
     # Pods.
 
-    def let_go(self, pod: pods.Pod) -> None:
+    def let_go(self, pod: pods.Pod, avoided: tuple[str, ...] = ()) -> None:
         """Take our gate off a pod that has nothing of ours; its gang is looked at again a while after that fails.
 
         A policy of somebody else may refuse every update of the pod. No status tells of such a pod, so it gets an Event.
@@ -284,7 +284,7 @@ class Executor(gang_reports.GangReports):
 
         async def release() -> None:
             try:
-                await self.writer.pods.let_go(pod)
+                await self.writer.pods.let_go(pod, avoided)
             except plan_writer.FAILED as error:
                 text = f"the pod keeps the gate {names.GATE}, which can't be taken off: {fenced_client.in_words(error)}"
                 self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_NOT_BOUND, text)

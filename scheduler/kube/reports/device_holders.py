@@ -120,6 +120,18 @@ def ending_text(machine: decision_machine.Machine, gang: gangs.Gang) -> str:
     return "; the GPUs of pods that were ending at this try count as taken, and the next try counts anew" * counts
 
 
+def companions_text(machine: decision_machine.Machine, gang: gangs.Gang, companions: Sequence[pods.Pod]) -> str:
+    """Name a member without devices on a node that has free GPUs for the gang; "" for none."""
+    fleet = machine.scoring.topology
+    bound = [pod for pod in companions if pod.node in fleet.row and (pod.cpu_milli or pod.memory_mib)]
+    free = machine.snapshot.free_mask & _suiting(machine, gang) if bound else ()
+    there = next((pod for pod in bound if free[fleet.row[pod.node]]), None)
+    if there is None:
+        return ""
+    remedy = "if the others need that, have it made anew for another node"
+    return f"; its own pod {there.name} has CPU and memory of {there.node}: {remedy}"
+
+
 def _kept(machine: decision_machine.Machine, gang: gangs.Gang, held: Mapping[str, Grants]) -> Iterator[tuple[str, str]]:
     """Yield the other gangs that keep GPUs which suit a gang, each with words for how many."""
     if not held:

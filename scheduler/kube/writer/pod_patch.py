@@ -1,6 +1,6 @@
 """What a plan changes of a pod: the one node that it may run on, its rank and devices, and the gate."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from scheduler.apiserver.json_objects import JsonDict
 from scheduler.kube.gangs import plans
@@ -69,6 +69,14 @@ def ungate(pod: JsonDict) -> None:
     """Take our gate off, in place."""
     gates = pod["spec"].get("schedulingGates") or ()
     pod["spec"]["schedulingGates"] = [gate for gate in gates if gate["name"] != names.GATE]
+
+
+def avoid(spec: JsonDict, nodes: Sequence[str]) -> None:
+    """Have a pod prefer other nodes than some, which the API allows while it is gated."""
+    affinity = spec.setdefault("affinity", {}).setdefault("nodeAffinity", {})
+    fields = [{"key": "metadata.name", "operator": "NotIn", "values": [name]} for name in nodes]
+    wish = {"weight": 100, "preference": {"matchFields": fields}}
+    affinity.setdefault("preferredDuringSchedulingIgnoredDuringExecution", []).append(wish)
 
 
 def node(spec: JsonDict, name: str) -> None:

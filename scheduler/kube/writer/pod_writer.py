@@ -37,8 +37,8 @@ class PodWriter:
         """
         await self.api.all(self._release(whole, pod) for pod in planned)
 
-    async def let_go(self, pod: pods.Pod) -> None:
-        """Take our gate off a pod and change nothing else of it; one that is gone or leaves needs nothing.
+    async def let_go(self, pod: pods.Pod, avoided: tuple[str, ...] = ()) -> None:
+        """Take our gate off a pod, and have it prefer other nodes than the `avoided`; one that is gone or leaves needs nothing.
 
         Raises
         ------
@@ -48,6 +48,8 @@ class PodWriter:
 
         def change(item: JsonDict) -> bool:
             was_gated = pod_patch.gated(item)
+            if was_gated and avoided:
+                pod_patch.avoid(item["spec"], avoided)
             pod_patch.ungate(item)
             return was_gated
 

@@ -128,6 +128,7 @@ async def test_a_head_waits_for_room_for_its_workers_and_then_goes_first(tmp_pat
         await home.api.delete("/api/v1/namespaces/default/pods/other-0", grace_s=0)
         await asyncio.sleep(0.5)
         assert not await is_gated(home, "head") and await is_gated(home, "w")
+        assert "affinity" not in (await home.pods())["head"]["spec"]
         if verdict == "refused":
             await home.refuse("head", FULL)
             await asyncio.sleep(60)
@@ -150,9 +151,29 @@ async def test_workers_go_elsewhere_when_their_head_fills_their_node(tmp_path: P
         loop = home.scheduler.loop
         [grant] = loop.machine.held["default/gang-ray"].placement.grants
         kept = loop.machine.snapshot.topology.nodes[grant.node].name
+        wishes = (await home.pods())["head"]["spec"]["affinity"]["nodeAffinity"]
+        [wish] = wishes.pop("preferredDuringSchedulingIgnoredDuringExecution")
+        assert wish["preference"] == {"matchFields": [{"key": "metadata.name", "operator": "NotIn", "values": [kept]}]}
+        assert not wishes
         await bind(home, "head", kept)
         await home.bound("w")
         assert (await home.pods())["w"]["spec"]["nodeName"] != kept
+
+
+@clocks.virtual
+async def test_a_head_on_the_only_node_of_its_worker_is_named_and_its_end_starts_no_half_gang(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await home.start()
+        [only] = (await home.api.list("/api/v1/nodes"))[0]
+        large = gated_head()
+        large["spec"]["containers"][0]["resources"]["requests"]["cpu"] = only["status"]["allocatable"]["cpu"]
+        await home.create(large, live.pod("w", "ray", 2))
+        await asyncio.sleep(0.5)
+        await bind(home, "head", only["metadata"]["name"])
+        await home.until(status(home, "gang-ray", "its own pod head has CPU and memory of"))
+        await home.api.delete("/api/v1/namespaces/default/pods/head", grace_s=0)
+        await asyncio.sleep(200)
+        assert await is_gated(home, "w") and free_gpus(home) == 8
 
 
 @pytest.mark.parametrize("others", ["made-by-it", "beside-it", "without-devices"])
@@ -176,7 +197,7 @@ async def test_a_head_that_its_gang_needs_first_does_not_wait(tmp_path: Path, ot
 async def test_a_gate_that_a_policy_protects_is_tried_again_after_pauses(tmp_path: Path, monkeypatch) -> None:
     tries, original = [], pod_writer.PodWriter.let_go
 
-    async def refuse(self, pod):
+    async def refuse(self, pod, avoided):
         tries.append(pod.name)
         await asyncio.sleep(0.1)
         raise errors.ApiError(403, "Forbidden", "label team is missing")

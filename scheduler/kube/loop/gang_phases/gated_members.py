@@ -11,6 +11,9 @@ from scheduler.model import names
 GROUPS = (marks.SIGS_POD_GROUP, marks.MARKED_GROUP)
 """Gangs of which their own schedulers start no pod below the minimum, not even one without devices."""
 
+MOST_AVOIDED = 256
+"""Nodes that a member is asked to keep off: each is a term of its spec."""
+
 KUEUE_GATES = frozenset({marks.KUEUE_ADMISSION_GATE, marks.KUEUE_TOPOLOGY_GATE})
 """Kueue takes these off whether or not other pods of the gang run. Of other gates that is not known."""
 
@@ -37,7 +40,17 @@ def release(core: decisions.Decisions, identity: observed_gangs.Identity, now: f
             core.registry.look_for(identity, now + min(left_s, patience.BEHIND_S))
             return
     for pod in gated:
-        core.executor.let_go(pod)
+        core.executor.let_go(pod, _too_full(core, identity.key, pod))
+
+
+def _too_full(core: decisions.Decisions, key: str, member: pods.Pod) -> tuple[str, ...]:
+    """Return the nodes that are kept for a gang, and on which a member would take the CPU or memory of the others."""
+    if key not in core.machine.held:
+        return ()
+    room = core.machine.snapshot
+    rows = sorted(set(core.machine.held[key].placement.nodes))
+    full = [row for row in rows if room.cpu_free[row] < member.cpu_milli or room.memory_free[row] < member.memory_mib]
+    return tuple(room.topology.nodes[row].name for row in full[:MOST_AVOIDED])
 
 
 def _can_wait(workload: observed_gangs.ObservedGang) -> bool:
