@@ -177,6 +177,11 @@ class Workload:
         return f"{self.namespace}/{self.name}"
 
     @property
+    def of_plain_pods(self) -> bool:
+        """Return whether Kueue writes into pods that have passed the webhooks, and not into a template."""
+        return self.owner.kind == "Pod" or self.annotations.get(f"{GROUP}/is-group-workload") == "true"
+
+    @property
     def reserved(self) -> bool:
         """Return whether it has quota and nothing is about to take that away."""
         ending = {"Evicted", "Finished", "DeactivationTarget"} & self.true

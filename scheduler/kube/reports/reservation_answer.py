@@ -1,7 +1,7 @@
 """The planner's answer about a Workload of Kueue, and the entry of ``status.admissionChecks`` that says it."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from scheduler.apiserver import timestamps
@@ -119,6 +119,9 @@ def entry(answer: Answer, workload: kueue.Workload, now: float, retried: bool = 
     if isinstance(answer, Start) and not answer.provisional:
         counted = answer.podsets - {answer.late}
         size = sum(podset.count for podset in workload.podsets if podset.name in counted)
+        if workload.of_plain_pods:
+            # They have both from the webhook, and no template shows that. Another value would end the Workload for good.
+            answer = replace(answer, gang="", decision_id="")
         status["podSetUpdates"] = [_update(podset, answer, size) for podset in workload.podsets]
     return status
 

@@ -406,9 +406,14 @@ def former_pods(former: list[pods.Pod]) -> str:
     """Say which pods from before a restart keep a JobSet from making the next ones; "" for none."""
     if not former:
         return ""
-    left = reasons.counted(len(former), "pod from before the restart has", "pods from before the restart have")
-    which = _some(sorted(pod.name for pod in former))
-    return f"{left} not ended, {which}: the JobSet makes a Job anew only when its old pods are gone"
+    living = [pod for pod in former if not pod.finished]
+    left = reasons.counted(
+        len(living or former), "pod from before the restart has", "pods from before the restart have"
+    )
+    rule = "the JobSet makes a Job anew only when its old pods are gone"
+    if not living:
+        return f"{left} ended and not gone, and {rule}: {_why_they_stay(former)}"
+    return f"{left} not ended, {_some(sorted(pod.name for pod in living))}: {rule}"
 
 
 def blocked_names(members: list[pods.Pod]) -> str:
@@ -417,14 +422,17 @@ def blocked_names(members: list[pods.Pod]) -> str:
     if not stay:
         return ""
     ended = reasons.counted(len(stay), "deleted pod has ended and stays", "deleted pods have ended and stay")
+    return f"; {ended}, and a StatefulSet makes no successor meanwhile: {_why_they_stay(stay)}"
+
+
+def _why_they_stay(stay: list[pods.Pod]) -> str:
+    """Say what keeps deleted pods that have ended."""
     free = [pod for pod in stay if not pod.awaits_dependents]  # the others would stay without any finalizer too
     if retained := sorted(pod.name for pod in free if pod.retained):
-        cause = f"look at the finalizers of {_some(retained)}"
-    elif free:
-        cause = f"the kubelet has still to remove {_some(sorted(pod.name for pod in free))}"
-    else:
-        cause = f"Kubernetes first deletes what belongs to {_some(sorted(pod.name for pod in stay))}"
-    return f"; {ended}, and a StatefulSet makes no successor meanwhile: {cause}"
+        return f"look at the finalizers of {_some(retained)}"
+    if free:
+        return f"the kubelet has still to remove {_some(sorted(pod.name for pod in free))}"
+    return f"Kubernetes first deletes what belongs to {_some(sorted(pod.name for pod in stay))}"
 
 
 def kept(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float) -> str:

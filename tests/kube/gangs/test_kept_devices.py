@@ -206,3 +206,5 @@ async def test_a_jobset_that_restarts_names_the_old_pods_for_which_it_waits(
 
         await home.until(lambda: says("1 pod from before the restart has not ended, job-1-attempt-0: the JobSet"))
         await home.until(lambda: says("pod default/job-1-attempt-0 should have ended at"), wait_s=120)
+        await home.api.patch(f"{PODS}/job-1-attempt-0/status", {"status": {"phase": "Failed"}})
+        await home.until(lambda: says("its old pods are gone: the kubelet has still to remove job-1-attempt-0"))

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, strategies
 
 from scheduler.kube.kueue_admission import admission_check
-from scheduler.kube.objects import kueue
+from scheduler.kube.objects import kueue, pods
 from scheduler.kube.reports import reservation_answer
 from scheduler.model import names, node_admission
 
@@ -229,6 +229,17 @@ def test_start_makes_the_check_ready_with_what_the_pods_get(desk: admission_chec
         ],
     }
     assert desk.changed(workload(READY, version="2"), 2) == []
+
+
+@pytest.mark.parametrize(
+    "plain",
+    [{"owner": pods.Owner("v1", "Pod", "p", "1")}, {"annotations": {"kueue.x-k8s.io/is-group-workload": "true"}}],
+)
+def test_plain_pods_get_nothing_that_the_webhook_may_have_written_otherwise(desk, plain) -> None:
+    """The pods of two Deployments have two decision ids, and Kueue ends a Workload whose update contradicts a pod."""
+    desk.changed(dataclasses.replace(workload(), **plain), 0)
+    [entry] = entries(desk.answered("u", START, 1))
+    assert entry["podSetUpdates"] == [{"name": "main", "labels": {}, "annotations": {names.DOMAIN: "rack r3"}}]
 
 
 def test_what_the_template_says_stays_and_nothing_is_said_emptily(desk: admission_check.CheckedWorkloads) -> None:

@@ -152,13 +152,13 @@ def _followed(
 
 
 def former(members: Sequence[pods.Pod], uid: str) -> list[pods.Pod]:
-    """Return the pods of a JobSet's earlier attempts that have not ended.
+    """Return the pods of a JobSet's earlier attempts that have not ended, or that stay although they were deleted.
 
     The JobSet deletes their Jobs in the foreground, and the next Jobs need the same names.
     """
     current = {pod.uid for pod in _current(members, uid)}
     own = (pod for pod in members if pod.labels.get(marks.JOBSET_UID, uid) == uid)
-    return [pod for pod in own if pod.uid not in current and not pod.finished]
+    return [pod for pod in own if pod.uid not in current and (pod.deleting or not pod.finished)]
 
 
 def failed_leaders(item: JsonObject, members: Sequence[pods.Pod], follower: pods.Pod) -> list[pods.Pod]:
