@@ -18,6 +18,7 @@ from scheduler.gang.node_choice import (
     faster_places,
     followed_gangs,
     growing_gangs,
+    joining_pods,
     label_values,
     plain_gpus,
     separate_roles,
@@ -647,7 +648,16 @@ class Machine(machine_state.MachineState):
     def _fill_as_wished(
         self, room: snapshots.Snapshot, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], chosen: Mapping[int, int]
     ) -> placements.Placement | reasons.Rejection:
-        """Ask the engine for missing pods; the wishes of the gang decide as at its start."""
+        """Ask the engine for missing pods; the wishes of the gang decide as at its start, also among these pods."""
+        answer = self._fill_beside_own(room, gang, kept, chosen)
+        if self.config.edition <= 21 or not kept or isinstance(answer, reasons.Rejection):
+            return answer
+        return joining_pods.parted(self._fill_beside_own, room, gang, kept, chosen, answer)
+
+    def _fill_beside_own(
+        self, room: snapshots.Snapshot, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], chosen: Mapping[int, int]
+    ) -> placements.Placement | reasons.Rejection:
+        """Ask the engine for missing pods, whose wishes count the pods that stay."""
         asked = self.asked(gang)
         answer = self._fill_in(room, asked, kept, chosen)
         if self.config.edition <= (13 if kept else 12) or isinstance(answer, reasons.Rejection):

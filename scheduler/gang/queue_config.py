@@ -14,7 +14,7 @@ are expected to end soon, and keeps nodes for the first gang that is due.
 Way = Literal["preempt", "defragment"]
 """How room is made for a gang: others go, or others move."""
 
-EDITION = 21
+EDITION = 22
 """Of the rules that this program follows by default."""
 
 
@@ -118,6 +118,7 @@ class QueueConfig:
         - up to 19: missing pods that have no place within their topology spread take one outside it. They do not try the
           nodes of lost pods where the search role by role fails.
           Pods of different sizes wait where they fit only if they are not placed role by role.
+        - up to 21: a wish to spread or to keep apart does not part the pods that join a gang together.
     """
 
     mode: Mode = "skip"

@@ -243,6 +243,17 @@ def test_pods_that_join_a_gang_keep_off_its_nodes_if_they_wish_to(edition: int, 
     assert len(set(machine.held["g"].placement.nodes)) == nodes
 
 
+@pytest.mark.parametrize("wish", [{"most": 1}, {"skew": 1}])
+@pytest.mark.parametrize(("edition", "size"), [(21, 4), (22, 4), (22, len(NAMES)), (22, 2 * len(NAMES))])
+def test_pods_that_join_a_gang_together_keep_off_each_other_if_they_wish_to(edition: int, size: int, wish) -> None:
+    machine, rules = core(edition=edition), (gangs.Balance("node", "web", soft=True, **wish),)
+    machine.handle(events.GangSubmitted(gang("g", 1, 1, balances=rules)), 0)
+    machine.handle(events.GangChanged(gang("g", size, 1, balances=rules), (0, *[-1] * (size - 1))), 1)
+    nodes = [grant.node for grant in machine.held["g"].placement.grants]
+    assert len(nodes) == size
+    assert (max(map(nodes.count, nodes)) == -(-size // len(NAMES))) == (edition > 21)
+
+
 def test_each_role_has_its_own_wishes() -> None:
     wish = node_admission.Admission(preferred=((100, (SPOT,)),))
     for wishing in ("driver", "worker", "both"):

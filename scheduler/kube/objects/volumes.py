@@ -198,6 +198,8 @@ class StorageClass:
         It makes volumes, instead of taking those that exist.
     driver : str
         Storage driver of the volumes that it makes.
+    uid : str
+        Its parameters can only be mended by making it anew.
     """
 
     nodes: Terms = ()
@@ -205,6 +207,7 @@ class StorageClass:
     waits: bool = False
     makes: bool = True
     driver: str = ""
+    uid: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -330,6 +333,7 @@ def read_class(item: JsonObject) -> StorageClass:
         waits=item.get("volumeBindingMode") == "WaitForFirstConsumer",
         makes=provisioner != NO_PROVISIONER,
         driver=MIGRATED.get(provisioner, ("", provisioner))[1],
+        uid=item["metadata"].get("uid", ""),
     )
 
 

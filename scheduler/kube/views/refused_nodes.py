@@ -3,8 +3,8 @@
 Volumes, pod affinity and other rules are judged by kube-scheduler alone. A node is closed to the gang until a pod leaves it,
 which may be what was in the way, and for `FORGET_S` at most. If the node was to host several pods of the gang, they may be
 in each other's way: then they get nodes of their own first, where the fleet allows that. The first node that takes none of
-them is only closed. A node for which a volume was still being made opens when that exists. What a kubelet refuses is
-always blamed on its node.
+them is only closed. It opens to pods with volumes when these, their classes or its labels change. What a kubelet refuses
+is always blamed on its node.
 """
 
 import math
@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 
 from scheduler.apiserver import backoffs, timestamps
 from scheduler.kube.cluster import world
+from scheduler.kube.cluster.storage import storage_grounds
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.objects import pods
@@ -57,8 +58,8 @@ class ClosedNode:
         It had not admitted the pod before that one either.
     reopens : str
         When `until` is, for people.
-    unmade : frozenset of (namespace, name)
-        The PersistentVolumeClaims of the pods whose volumes were still being made for the node.
+    storage : Grounds or None
+        What decided whether the pods could have their volumes there; None for pods without any.
     """
 
     until: float
@@ -66,7 +67,7 @@ class ClosedNode:
     rejected: bool = False
     again: bool = False
     reopens: str = ""
-    unmade: frozenset[tuple[str, str]] = frozenset()
+    storage: storage_grounds.Grounds | None = None
 
 
 @dataclass(slots=True, eq=False)
@@ -114,8 +115,11 @@ class RefusedNodes:
         again = any(not node.rejected for node in self._closed_nodes.get(key, {}).values())
         for name in dict.fromkeys(pod.node for pod in planned if pod.uid in late and pod.node):
             there = {pod.uid for pod in planned if pod.node == name}
-            unmade = self._unmade(gang, there & late, name)
-            if may_part and not unmade and len(there) > 1 and (again or not there <= late):
+            refused = [
+                member.pod for member in gang.workload.members if member.pod.uid in there & late and not rejected
+            ]
+            storage = storage_grounds.of(refused, name, self.known)
+            if may_part and not (storage and storage.unmade) and len(there) > 1 and (again or not there <= late):
                 self._apart[key] = now + for_s, timestamps.timestamp(time.time() + for_s)
                 if len(there & late) == 1:
                     continue
@@ -126,15 +130,7 @@ class RefusedNodes:
                 reopens = timestamps.timestamp(time.time() + closed_s)
                 node = ClosedNode(now + closed_s, frozenset(), rejected, count > 1, reopens)
             beside = self._pods_on(name) - late
-            self._closed_nodes.setdefault(key, {})[name] = replace(node, beside=beside, unmade=unmade)
-
-    def _unmade(self, gang: tracked_gangs.TrackedGang, uids: set[str], node: Node) -> frozenset[tuple[str, str]]:
-        """Return the claims of some pods, by UID, whose volumes are being made for a node."""
-        claims, members = self.known.store["volumeclaims"], (member.pod for member in gang.workload.members)
-        used = ((pod.namespace, volume.claim) for pod in members if pod.uid in uids for volume in pod.volumes)
-        return frozenset(
-            key for key in used if key in claims and claims[key].selected == node and not claims[key].volume
-        )
+            self._closed_nodes.setdefault(key, {})[name] = replace(node, beside=beside, storage=storage)
 
     def learn_displaced(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Remember the node of a lone pod whose claim kube-scheduler has freed, from the second time on.
@@ -223,6 +219,10 @@ class RefusedNodes:
         for why, by_kubelet in whys:
             until = [f"{name} until {node.reopens}" for name, node in nodes.items() if node.rejected is by_kubelet]
             said += f"; not tried, since {why}: {', '.join(until)}" if until else ""
+        unmade = sorted({claim for node in nodes.values() if node.storage for claim in node.storage.unmade})
+        if unmade:
+            mends = "its Events say why, and a change of it or of its StorageClass ends this"
+            said += f"; the volume of PersistentVolumeClaim {unmade[0]} was not made: {mends}"
         if now < self._apart_until(_key(workload)) < math.inf:
             until_then = self._apart[_key(workload)][1]
             said += f"; its pods get nodes of their own until {until_then}, since some were not bound beside each other"
@@ -256,9 +256,8 @@ class RefusedNodes:
         return tuple(sorted(left))
 
     def _is_closed(self, name: Node, node: ClosedNode, now: float) -> bool:
-        claims = self.known.store["volumeclaims"]
-        made = bool(node.unmade) and all(key in claims and claims[key].volume for key in node.unmade)
-        return now < node.until and not made and node.beside <= self._pods_on(name)
+        mended = node.storage is not None and node.storage.have_changed(self.known)
+        return now < node.until and not mended and node.beside <= self._pods_on(name)
 
     def _pods_on(self, node: Node) -> frozenset[str]:
         return frozenset(pod.uid for pod in self.known.indexed.on_node(node) if not pod.finished)

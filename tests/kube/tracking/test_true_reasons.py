@@ -274,7 +274,8 @@ def test_a_scheduler_has_its_time_anew_once_the_volume_is_made(lived: Live) -> N
     lived(play)
 
 
-def test_a_slow_volume_is_not_blamed_on_the_scheduler_and_its_node_opens_once_it_is_made(lived: Live) -> None:
+@pytest.mark.parametrize("mended", ["volume", "class", "labels"])
+def test_a_slow_volume_is_not_blamed_on_the_scheduler_and_its_node_opens_with_a_mend(lived: Live, mended: str) -> None:
     async def play(town: towns.Town) -> None:
         disk_class(town, "disks.example.com")
         spec = {"volumes": claim(town, "data"), "schedulerName": "slow"}
@@ -288,10 +289,16 @@ def test_a_slow_volume_is_not_blamed_on_the_scheduler_and_its_node_opens_once_it
         assert not town.pods() and "PersistentVolumeClaim default/data" in said(town, "w-0", "GangNotBound")
         test_anchored_gangs.make(town, "w-1", 1, 8, spec)
         await asyncio.sleep(60)
-        assert "w-1" not in truths.given(town)
-        disk(town, node)
-        bound = {"annotations": {"pv.kubernetes.io/bind-completed": "yes"}}
-        town.patch("persistentvolumeclaims", "data", {"metadata": bound, "spec": {"volumeName": node}})
+        assert "w-1" not in truths.given(town) and "default/data was not made" in said(town, "w-1")
+        if mended == "volume":
+            disk(town, node)
+            bound = {"annotations": {"pv.kubernetes.io/bind-completed": "yes"}}
+            town.patch("persistentvolumeclaims", "data", {"metadata": bound, "spec": {"volumeName": node}})
+        elif mended == "class":
+            town.delete("storageclasses.storage.k8s.io", "disks")
+            disk_class(town, "disks.example.com")
+        else:
+            town.patch("nodes", node, {"metadata": {"labels": {"disks.example.com/pool": "a"}}})
         await asyncio.sleep(10)
         assert truths.given(town)["w-1"][0].startswith(node)
 
