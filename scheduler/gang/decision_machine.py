@@ -652,7 +652,11 @@ class Machine(machine_state.MachineState):
         answer = self._fill_beside_own(room, gang, kept, chosen)
         if self.config.edition <= 21 or not kept or isinstance(answer, reasons.Rejection):
             return answer
-        return joining_pods.parted(self._fill_beside_own, room, gang, kept, chosen, answer)
+        parted = joining_pods.parted(self._fill_beside_own, room, gang, kept, chosen, answer)
+        others = (holding for holding in self.held if holding.gang.name != gang.name)
+        return (
+            answer if parted is answer or even_domains.broken(self.scoring.topology, gang, parted, others) else parted
+        )
 
     def _fill_beside_own(
         self, room: snapshots.Snapshot, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], chosen: Mapping[int, int]

@@ -111,9 +111,9 @@ PARTS = "parts of "
 DEVICE_PARTS = 1_000_000
 
 
-def parts_of_devices(name: str, capacity: str, each: int) -> str:
-    """Return the name of a capacity of another driver's devices as a resource; "" stands for any number of shares."""
-    return f"{PARTS}{f'the {capacity} of ' if capacity else ''}a device of class {name}{ALIKE}{each}"
+def parts_of(what: str, each: int) -> str:
+    """Return the name of a capacity of another driver's devices, or of such a device, as a resource."""
+    return f"{PARTS}{what}{ALIKE}{each}"
 
 
 DISK_USES = "uses of disk "

@@ -9,7 +9,7 @@ from scheduler.model import gangs, reasons
 from scheduler.placement import placements
 from scheduler.snapshot import bulk, snapshots
 
-MOST = 32
+MOST = 15
 """Pods that are placed one by one: each costs a search for all the rest."""
 
 Fill = Callable[

@@ -7,13 +7,13 @@ claims leave too few counters.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from scheduler.kube.cluster import world
 from scheduler.kube.device_requests import claim_drivers
 from scheduler.kube.device_requests.other_drivers import shared_counters
 from scheduler.kube.objects import claims
-from scheduler.model import gangs
+from scheduler.model import gangs, requests
 
 Counted = Callable[[str], tuple[tuple[str, int], ...]]
 """Returns the resources that the machine counts with a pod, by its UID."""
@@ -25,24 +25,41 @@ Device = tuple[str, str, str]
 def missing(known: world.World, counted: Counted) -> dict[str, Counter[str]]:
     """Return by node how much of each such resource no pod can get."""
     by_node = dict[str, Counter[str]]()
-    supplies = {(supply.shares or supply).resource: supply for supply in _supplies(known)}
+    supplies = list(_supplies(known))
     staying = list(_staying(known)) if supplies else []
     blocked = list(_blocked(known, (claim for claim, _ in staying)))
-    for resource, supply in supplies.items():
-        shares, taken = supply.shares, Counter[str]()
-        for claim, users in staying:
-            suiting = supply.devices.get(claim.node, ())
-            rows = [row for row in claim.rows or () if (row.driver, row.device) in suiting]
-            if rows and not any(resource in dict(counted(uid)) for uid in users):
-                taken[claim.node] += sum(map(shares.taken_by, rows)) if shares else len(rows)
-        for node, driver, names in blocked:
-            own = [(driver, name) for name in names if (driver, name) in supply.devices.get(node, ())]
-            taken[node] += sum(shares.sizes[name] for name in own) if shares else len(own)
-        taken.update(node for _, node in _copies(supply, known) if not shares)
-        for node, count in (shares.totals if shares else supply.counts).items():
-            if count and (lacking := (shares or supply).each - count + taken[node]):
+
+    def uncounted(resource: str) -> Iterator[claims.Claim]:
+        return (claim for claim, users in staying if not any(resource in dict(counted(uid)) for uid in users))
+
+    def note(resource: str, totals: Mapping[str, int], taken: Counter[str]) -> None:
+        each = requests.unstated(resource)
+        for node, count in totals.items():
+            if count and (lacking := each - count + taken[node]):
                 by_node.setdefault(node, Counter())[resource] = lacking
+
+    for supply in (supply for supply in supplies if supply.resource):
+        taken = _gone(supply, blocked)
+        taken.update(node for _, node in _copies(supply, known))
+        for claim in uncounted(supply.resource):
+            suiting = supply.devices.get(claim.node, ())
+            taken[claim.node] += sum((row.driver, row.device) in suiting for row in claim.rows or ())
+        note(supply.resource, supply.counts, taken)
+    for supply, shares in {shares.resource: (each, shares) for each in supplies for shares in each.shares}.values():
+        taken = Counter[str]()
+        if shares.capacity:
+            for claim in uncounted(shares.resource):
+                taken[claim.node] += sum(map(shares.taken_by, claim.rows or ()))
+        else:
+            taken.update({node: count * requests.DEVICE_PARTS for node, count in _gone(supply, blocked).items()})
+        note(shares.resource, shares.totals, taken)
     return by_node
+
+
+def _gone(supply: claim_drivers.Supply, blocked: Iterable[tuple[str, str, frozenset[str]]]) -> Counter[str]:
+    """Return by node how many suiting devices are among the blocked ones."""
+    there = supply.devices
+    return Counter(node for node, driver, names in blocked for name in names if (driver, name) in there.get(node, ()))
 
 
 def doubles_text(known: world.World, gang: gangs.Gang) -> str:

@@ -6,7 +6,7 @@ pinned to. The plan takes only nodes that publish such devices, and puts no more
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import cast
 
 from scheduler.kube.device_requests import cel, cel_device, device_catalog, needs, passthrough_requests
@@ -119,8 +119,12 @@ class Supply:
         What the machine counts them as; "" where it does not.
     tainted : bool
         Taints keep the request from some devices.
-    shares : Shares or None
-        What the machine counts instead where all these devices have consumable capacity.
+    divided : tuple of SharedDevice
+        Those that have consumable capacity, or are shared and take counters.
+    able : mapping of node to int, or None
+        How many could serve the request if they were free; None unless all are `divided`.
+    shares : tuple of Shares
+        What the machine then counts in the place of `resource`.
     """
 
     counts: Mapping[str, int]
@@ -129,7 +133,9 @@ class Supply:
     each: int = 0
     resource: str = ""
     tainted: bool = False
-    shares: device_shares.Shares | None = None
+    divided: tuple[device_shares.SharedDevice, ...] = ()
+    able: Mapping[str, int] | None = None
+    shares: tuple[device_shares.Shares, ...] = ()
 
 
 def kind_of(request: claims.Request) -> DeviceKind:
@@ -153,12 +159,12 @@ def limits(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> L
             closed += _closed(set.intersection(*each), " or ".join(way.device_class for way in request.alternatives))
         elif request.admin:
             continue
-        elif shares := (there := supply(kind_of(request), classes, catalog)).shares:
+        elif (there := supply(kind_of(request), classes, catalog)).able is not None:
             lacking = {
-                node for node in there.counts if shares.able.get(node, 0) < request.count
+                node for node in there.counts if there.able.get(node, 0) < request.count
             }  # each is another device
             closed += _closed(lacking, request.device_class, there.tainted)
-            resources[shares.resource] += shares.takes * request.count
+            resources.update({shares.resource: shares.takes * request.count for shares in there.shares})
         else:
             wanted[kind_of(request), request.mode == "All"] += request.count
     most = 0
@@ -190,11 +196,11 @@ def supply(kind: DeviceKind, classes: Classes, catalog: device_catalog.Catalog) 
     """Return the devices of other drivers that suit a class, a request's own selectors and its tolerations."""
     selectors = device_classes.selectors_of(kind, classes)
     if (selectors, kind) not in catalog.supplies:
-        catalog.supplies[selectors, kind] = _supply(kind, selectors, catalog)
+        catalog.supplies[selectors, kind] = _supply(kind, selectors, classes, catalog)
     return cast(Supply, catalog.supplies[selectors, kind])
 
 
-def _supply(kind: DeviceKind, selectors: tuple[str, ...], catalog: device_catalog.Catalog) -> Supply:
+def _supply(kind: DeviceKind, selectors: tuple[str, ...], classes: Classes, catalog: device_catalog.Catalog) -> Supply:
     counts, published, unclear = dict.fromkeys(catalog.nodes, 0), Counter[str](), False
     devices: dict[str, frozenset[tuple[str, str]]] = {}
     groups, asker = [], node_admission.Admission(tolerations=kind.tolerations)
@@ -216,13 +222,7 @@ def _supply(kind: DeviceKind, selectors: tuple[str, ...], catalog: device_catalo
         names = frozenset((device.driver, device.name) for device in usable)
         groups += [group] if usable else []
         whole |= any(device.name not in group.divided for device in suiting)
-        divided += (
-            device_shares.SharedDevice(
-                (each.driver, each.name), group.divided[each.name], group.nodes, each.name not in barred
-            )
-            for each in suiting
-            if each.name in group.divided
-        )
+        divided += _divided(group, suiting, barred)
         for node in group.nodes if suiting else ():
             counts[node] = counts.get(node, 0) + (device_catalog.MANY if shared else len(usable))
             published[node] += device_catalog.MANY if shared else len(suiting)
@@ -233,10 +233,32 @@ def _supply(kind: DeviceKind, selectors: tuple[str, ...], catalog: device_catalo
     tolerated = (f"toleration of {toleration.key or 'any taint'}" for toleration in kind.tolerations)
     least = (f"at least {amount} {name}" for name, amount in kind.capacity if narrowed)
     called = " with ".join((kind.device_class, *kind.selectors, *tolerated, *least))
-    shares = device_shares.of(called, divided, asked) if divided and not whole else None
     resource = requests.devices_of_class(called, each) if 0 < each < device_catalog.MANY else ""
     tainted = any(counts[node] < number for node, number in published.items())
-    return Supply(counts, devices, tuple(groups), each, resource, tainted, shares)
+    there = Supply(counts, devices, tuple(groups), each, resource, tainted, tuple(divided))
+    if whole or not divided:
+        return there
+    plain = DeviceKind(kind.device_class)
+    every = there.divided if kind == plain else supply(plain, classes, catalog).divided
+    capacities = device_shares.of_capacities(kind.device_class, every, divided, asked)
+    # Of fewer devices only requests of this kind count: no eviction would free what others hold under another name.
+    own = device_shares.of_capacities(called, divided, divided, asked) if len(divided) < len(every) else ()
+    shares = (
+        *capacities,
+        *(replace(each, names=frozenset()) for each in own),
+        *device_shares.of_counters(called, divided),
+    )
+    return replace(there, able=device_shares.able(divided, asked), shares=shares)
+
+
+def _divided(
+    group: device_catalog.ForeignDevices, suiting: Sequence[cel_device.Device], barred: set[str]
+) -> Iterator[device_shares.SharedDevice]:
+    for device in (device for device in suiting if device.name in group.divided):
+        name, usable = (device.driver, device.name), device.name not in barred
+        yield device_shares.SharedDevice(
+            name, group.divided[device.name], group.nodes, usable, device.name in group.counted
+        )
 
 
 def _suits(selectors: tuple[str, ...], device: cel_device.Device) -> bool | None:

@@ -107,6 +107,8 @@ class ForeignDevices:
         Those that keep pods off.
     divided : mapping of device to Capacities
         Of the devices on single nodes that have consumable capacity, or are shared and take counters.
+    counted : frozenset of str
+        The devices that take counters.
     """
 
     devices: tuple[cel_device.Device, ...]
@@ -114,6 +116,7 @@ class ForeignDevices:
     remote: bool = False
     taints: Taints = ()
     divided: Mapping[str, request_policies.Capacities] = field(default_factory=dict)
+    counted: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -324,13 +327,14 @@ def _foreign(slices: Iterable[resource_slices.ResourceSlice]) -> Iterator[Foreig
     for (driver, content, taints), names in nodes.items():
         entries = content.entries()
         devices = tuple(cel_device.device(driver, entry) for entry in entries)
+        counted = frozenset(entry["name"] for entry in entries if entry.get("basic", entry).get("consumesCounters"))
         divided = {
             device.name: capacities
             for device, entry in zip(devices, entries, strict=True)
             for capacities in (request_policies.read(driver, entry),)
-            if device.multiple and (capacities or entry.get("basic", entry).get("consumesCounters"))
+            if device.multiple and (capacities or device.name in counted)
         }
-        yield ForeignDevices(devices, tuple(sorted(names)), taints=taints, divided=divided)
+        yield ForeignDevices(devices, tuple(sorted(names)), taints=taints, divided=divided, counted=counted)
 
 
 def _remote(

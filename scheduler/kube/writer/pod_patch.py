@@ -75,8 +75,10 @@ def avoid(spec: JsonDict, nodes: Sequence[str]) -> None:
     """Have a pod prefer other nodes than some, which the API allows while it is gated."""
     affinity = spec.setdefault("affinity", {}).setdefault("nodeAffinity", {})
     fields = [{"key": "metadata.name", "operator": "NotIn", "values": [name]} for name in nodes]
-    wish = {"weight": 100, "preference": {"matchFields": fields}}
-    affinity.setdefault("preferredDuringSchedulingIgnoredDuringExecution", []).append(wish)
+    wishes = affinity.setdefault("preferredDuringSchedulingIgnoredDuringExecution", [])
+    # kube-scheduler scales the sums of weights, so a greater one would only drown the pod's own wishes.
+    weight = max((wish["weight"] for wish in wishes), default=1)
+    wishes.append({"weight": weight, "preference": {"matchFields": fields}})
 
 
 def node(spec: JsonDict, name: str) -> None:

@@ -1,12 +1,15 @@
 """What decides whether pods can have their volumes on a node: a refusal for them says nothing once that has changed."""
 
-from collections.abc import Iterable
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from scheduler.kube.cluster import world
 from scheduler.kube.objects import pods, volumes
 
 Key = tuple[str, str]
+
+PLUGIN = 'plugin "VolumeBinding"'
+"""In the refusal of a pod whose volume a provisioner has failed to make: that takes the selected node off the claim."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,42 +18,57 @@ class Grounds:
 
     Attributes
     ----------
-    claims : tuple of (namespace, name)
-        Without those that go with their pods: each next pod would count as a change.
-    classes : tuple of str or None
-        As the claims name them.
+    claims : mapping of (namespace, name)
+        What each claim was bound to.
+    classes : mapping of name to (str, StorageClass or None)
+        By the names in the claims.
     unmade : tuple of str
-        The claims that had no volume.
+        The claims whose volumes kube-scheduler has asked for in vain.
     """
 
     node: str
-    claims: tuple[Key, ...]
-    classes: tuple[str | None, ...]
+    labels: object
+    claims: Mapping[Key, object]
+    classes: Mapping[str | None, object]
     unmade: tuple[str, ...]
-    state: tuple[object, ...]
 
     def have_changed(self, known: world.World) -> bool:
-        """Return whether a claim, its volume, a class or the labels of the node are others now."""
-        return _state(self.node, self.claims, self.classes, known) != self.state
+        """Return whether a claim, its volume, a class or the labels of the node are others now.
+
+        A claim that is gone tells nothing: many owners make one for each pod.
+        """
+        there = ((known.store["volumeclaims"].get(key), before) for key, before in self.claims.items())
+        return (
+            _labels(self.node, known) != self.labels
+            or any(claim is not None and _binding(claim, known) != before for claim, before in there)
+            or any(_class(name, known) != before for name, before in self.classes.items())
+        )
 
 
-def of(refused: Iterable[pods.Pod], node: str, known: world.World) -> Grounds | None:
+def of(refused: Sequence[pods.Pod], node: str, known: world.World) -> Grounds | None:
     """Return the grounds of this moment; None for pods without volumes."""
-    used = {(pod.namespace, volume.claim): pod.uid for pod in refused for volume in pod.volumes}
+    used = {(pod.namespace, volume.claim): pod for pod in refused for volume in pod.volumes}
     there = {key: claim for key in sorted(used) if (claim := known.store["volumeclaims"].get(key)) is not None}
     if not there:
         return None
-    claims = tuple(key for key, claim in there.items() if claim.owner != used[key])
-    classes = tuple(dict.fromkeys(claim.storage_class for claim in there.values()))
-    unmade = tuple("/".join(key) for key, claim in there.items() if not claim.volume)
-    return Grounds(node, claims, classes, unmade, _state(node, claims, classes, known))
-
-
-def _state(node: str, claims: Iterable[Key], classes: Iterable[str | None], known: world.World) -> tuple[object, ...]:
-    store, there = known.store, known.live.node(node)
-    bound = (claim and (claim.volume, claim.storage_class) for claim in map(store["volumeclaims"].get, claims))
-    return (
-        there and there.labels,
-        *((each, each and store["volumes"].get(("", each[0]))) for each in bound),
-        *(volumes.storage_class(name, store["storageclasses"]) for name in classes),
+    asked = (key for key, claim in there.items() if claim.selected == node or PLUGIN in used[key].unbound)
+    return Grounds(
+        node,
+        _labels(node, known),
+        {key: _binding(claim, known) for key, claim in there.items()},
+        {claim.storage_class: _class(claim.storage_class, known) for claim in there.values()},
+        tuple("/".join(key) for key in asked if not there[key].volume),
     )
+
+
+def _labels(node: str, known: world.World) -> object:
+    there = known.live.node(node)
+    return there and there.labels
+
+
+def _binding(claim: volumes.VolumeClaim, known: world.World) -> object:
+    return claim.volume, claim.storage_class, known.store["volumes"].get(("", claim.volume))
+
+
+def _class(name: str | None, known: world.World) -> object:
+    return volumes.storage_class(name, known.store["storageclasses"])

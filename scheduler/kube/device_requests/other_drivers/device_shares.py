@@ -1,13 +1,13 @@
-"""The consumable capacity of another driver's devices as one resource of each node.
+"""Each consumable capacity of a class of another driver's devices as one resource of the nodes.
 
-Requests for different amounts draw on the same resource, so they count against each other before they are allocated, and an
-eviction frees it for all. A count of places for each amount would do neither. The sum over a node's devices may promise a share
-that no single device has left, and never denies one that kube-scheduler would give.
+All requests of the class draw on the same resource, whatever their amounts and selectors. So they count against each other
+before they are allocated, and an eviction frees it for all. The sum over a node's devices may promise a share that no suiting
+device has left, and never denies one that kube-scheduler would give.
 """
 
 import math
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 
@@ -17,74 +17,95 @@ from scheduler.model import claims, requests
 Name = tuple[str, str]
 """Of the driver and of the device."""
 
+Asked = Sequence[tuple[str, Fraction]]
+"""The capacities that a request names."""
+
 
 @dataclass(frozen=True, slots=True)
 class SharedDevice:
-    """A device that several claims can have, as the `nodes` publish it; `usable` if no taint keeps the request off."""
+    """A device that several claims can have, as the `nodes` publish it.
+
+    Attributes
+    ----------
+    usable : bool
+        No taint keeps the request off.
+    counted : bool
+        It takes counters, so other devices can block it.
+    """
 
     name: Name
     capacities: request_policies.Capacities
     nodes: tuple[str, ...]
     usable: bool
+    counted: bool
 
 
 @dataclass(frozen=True, slots=True)
 class Shares:
-    """What the nodes have for a kind of request, in parts: the largest device has `requests.DEVICE_PARTS`.
+    """What the nodes have of a capacity, in parts: the largest device has `requests.DEVICE_PARTS`.
 
     Attributes
     ----------
     capacity : str
-        The one of which the request takes most; "" where the devices have none in common.
+        "" for the devices that suit one kind of request, which are whole or blocked.
     part : Fraction
         So much of it is one part.
-    each : int
-        What the richest node has, with the tainted devices.
     takes : int
         The least that one allocation takes.
     totals : mapping of node to int
-    sizes : mapping of (driver, device) to int
-    able : mapping of node to int
-        Its devices that could serve the request if they were free.
+    names : frozenset of (driver, device)
+        Whose allocations count also where the machine does not have them under this name.
     """
 
     resource: str
     capacity: str
     part: Fraction
-    each: int
     takes: int
     totals: Mapping[str, int]
-    sizes: Mapping[Name, int]
-    able: Mapping[str, int]
+    names: frozenset[Name]
 
     def taken_by(self, row: claims.Allocation) -> int:
         """Return the parts that an allocation has."""
-        for name, amount in row.consumed:
+        for name, amount in row.consumed if (row.driver, row.device) in self.names else ():
             if name == self.capacity or name == f"{row.driver}/{self.capacity}":
-                return (
-                    amount * self.part.denominator // self.part.numerator
-                )  # a division of fractions takes ten times as long
+                return amount * self.part.denominator // self.part.numerator  # faster than a division of fractions
         return 0
 
 
-def of(called: str, devices: Sequence[SharedDevice], asked: Sequence[tuple[str, Fraction]]) -> Shares | None:
-    """Return what some devices have for a request; None where a node has too many to count."""
-    taken = [request_policies.consumed(device.capacities, asked) for device in devices]
-    serving = [(device, amounts) for device, amounts in zip(devices, taken, strict=True) if amounts is not None]
-    common = set.intersection(*({name for name, each in device.capacities.items() if each.value} for device in devices))
-    largest = {name: max(device.capacities[name].value for device in devices) for name in sorted(common)}
-    least = {name: min((amounts[name] for _, amounts in serving), default=Fraction(0)) for name in largest}
-    capacity = max(largest, key=lambda name: least[name] / largest[name], default="")
-    part = largest.get(capacity, Fraction(1)) / requests.DEVICE_PARTS
-    published, totals, sizes = Counter[str](), Counter[str](), dict[Name, int]()
-    for device in devices:
-        size = math.ceil(device.capacities[capacity].value / part) if capacity else requests.DEVICE_PARTS
-        sizes[device.name] = min(size, sizes.get(device.name, size))
-        for node in device.nodes:
-            published[node] += size
-            totals[node] += size * device.usable
-    able = Counter(node for device, _ in serving if device.usable for node in device.nodes)
-    each, takes = max(published.values()), max(1, least.get(capacity, 0) // part)
-    if each > requests.UNBOUNDED:
-        return None
-    return Shares(requests.parts_of_devices(called, capacity, each), capacity, part, each, takes, totals, sizes, able)
+def able(suiting: Sequence[SharedDevice], asked: Asked) -> Counter[str]:
+    """Return by node how many devices could serve a request if they were free."""
+    serving = (
+        each for each in suiting if each.usable and request_policies.consumed(each.capacities, asked) is not None
+    )
+    return Counter(node for device in serving for node in device.nodes)
+
+
+def of_capacities(
+    name: str, every: Sequence[SharedDevice], suiting: Sequence[SharedDevice], asked: Asked
+) -> Iterator[Shares]:
+    """Yield the capacities of `every` device of a class of which a request takes some, whichever suiting device it gets."""
+    taken = [each for device in suiting if (each := request_policies.consumed(device.capacities, asked)) is not None]
+    for capacity in sorted(set.intersection(*map(set, taken))) if taken else ():
+        having = [device for device in every if capacity in device.capacities]
+        largest = max(device.capacities[capacity].value for device in having)
+        part = largest / requests.DEVICE_PARTS
+        if not part or not (takes := min(each[capacity] for each in taken) // part):
+            continue
+        totals = Counter[str]()
+        for device in having:
+            totals.update(dict.fromkeys(device.nodes, math.ceil(device.capacities[capacity].value / part)))
+        # The size is in the name, since the parts that pods hold mean another amount once a larger device has come.
+        called = f"the {capacity} ({float(largest):g}) of a device of class {name}"
+        if (most := max(totals.values())) <= requests.UNBOUNDED:
+            names = frozenset(device.name for device in having)
+            yield Shares(requests.parts_of(called, most), capacity, part, takes, totals, names)
+
+
+def of_counters(called: str, suiting: Sequence[SharedDevice]) -> Iterator[Shares]:
+    """Yield the devices of a kind of request as a resource that only runs out where all of them are blocked."""
+    usable = [device for device in suiting if device.usable]
+    if any(device.counted for device in usable):
+        totals = Counter(node for device in usable for node in device.nodes)
+        parts = {node: count * requests.DEVICE_PARTS for node, count in totals.items()}
+        if (each := max(parts.values())) <= requests.UNBOUNDED:
+            yield Shares(requests.parts_of(f"a device of class {called}", each), "", Fraction(1), 1, parts, frozenset())

@@ -13,6 +13,7 @@ from tests.kube.cluster.node_choice.test_other_drivers import DRIVER
 from tests.kube.days import test_later_runs, towns
 from tests.kube.loop.gang_phases.test_anchored_gangs import make
 from tests.kube.loop.gang_phases.test_kept_gpus import message
+from tests.kube.tracking import test_true_reasons
 from tests.testbed.embedded import controllers
 
 GROUP = ".resource.k8s.io"
@@ -109,20 +110,22 @@ def test_a_node_gets_as_many_pods_as_the_bandwidth_of_its_device_serves(tmp_path
         make(town, "less-0", 1, 1, asking(town, bandwidth=20))
         await asyncio.sleep(5)
         assert pins(town, "more") == [None] != pins(town, "less")
-        assert f"lacks 10 % of the bandwidth of a device of class {DRIVER}" in message(town, "gang-more")
+        assert f"lacks 10 % of the bandwidth (100) of a device of class {DRIVER}" in message(town, "gang-more")
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize(("nodes", "bound"), [(2, 0), (2, 1), (1, 0)])
 def test_pods_whose_claim_can_not_be_allocated_start_anew_if_other_nodes_have_room(tmp_path, monkeypatch, nodes, bound):
-    """They share a node again unless one of them was bound beside the other."""
+    """They share a node again unless one of them was bound beside the other. Their volume is not to blame."""
 
     async def play(town):
         publish(town, device("a"), device("b"))
-        port = asking(town)
+        test_true_reasons.disk_class(town, "disks.example.com")
+        ports = [asking(town)] * 2
+        ports = [port | {"volumes": test_true_reasons.claim(town, f"data-{rank}")} for rank, port in enumerate(ports)]
         for rank in range(2):
-            make(town, f"web-{rank}", 2, 1, port)
+            make(town, f"web-{rank}", 2, 1, ports[rank])
         await asyncio.sleep(5)
         [first] = set(pins(town, "web"))
         if bound:
@@ -130,8 +133,8 @@ def test_pods_whose_claim_can_not_be_allocated_start_anew_if_other_nodes_have_ro
         await asyncio.sleep(60)
         assert len(pins(town, "web")) == (2 if nodes == 1 else 0)
         if nodes > 1:
-            for rank in (2, 3):
-                make(town, f"web-{rank}", 2, 1, port)
+            for rank in range(2):
+                make(town, f"web-{rank + 2}", 2, 1, ports[rank])
             await asyncio.sleep(20)
             chosen = set(pins(town, "web"))
             assert (len(chosen - {None}), first in chosen) == (1 + bound, bool(bound))
@@ -157,17 +160,66 @@ def test_pods_get_nodes_of_their_own_when_a_second_node_takes_none_and_are_told_
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
-def test_a_gang_is_evicted_for_one_that_asks_for_another_amount(tmp_path, monkeypatch):
+@pytest.mark.parametrize("selected", ["", "nic"])
+def test_a_gang_is_evicted_for_one_that_asks_for_another_amount(tmp_path, monkeypatch, selected):
     async def play(town):
         [node] = publish(town, device("nic", bandwidth=128))
         make(town, "low-0", 1, 1, asking(town, bandwidth=96))
         await asyncio.sleep(5)
         allocate(town, "low-0", "nic", 96)
-        make(town, "high-0", 1, 1, asking(town, bandwidth=64) | {"priority": 1000})
+        make(town, "high-0", 1, 1, asking(town, selected, bandwidth=64) | {"priority": 1000})
         await asyncio.sleep(60)
         assert (pins(town, "low"), pins(town, "high")) == ([], [node])
 
     test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+
+
+def test_a_claim_that_goes_with_its_pod_opens_no_node_that_has_refused_it(tmp_path, monkeypatch):
+    async def play(town):
+        publish(town, device("a"))
+        test_true_reasons.disk_class(town, "disks.example.com")
+        port = asking(town)
+        make(town, "web-0", 1, 1, port | {"volumes": test_true_reasons.claim(town, "first")})
+        await asyncio.sleep(5)
+        refusing = pins(town, "web")
+        await asyncio.sleep(60)
+        town.delete("persistentvolumeclaims", "first")
+        make(town, "web-1", 1, 1, port | {"volumes": test_true_reasons.claim(town, "second")})
+        await asyncio.sleep(20)
+        assert pins(town, "web") not in (refusing, [None], [])
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_a_share_keeps_its_size_when_a_larger_device_comes(tmp_path, monkeypatch):
+    async def play(town):
+        first, second = publish(town, device("nic", bandwidth=100))
+        town.patch(f"resourceslices{GROUP}", f"{second}-devices", {"spec": {"devices": []}})
+        half = asking(town, bandwidth=50) | {"nodeSelector": {"kubernetes.io/hostname": first}}
+        make(town, "first-0", 1, 1, half)
+        await asyncio.sleep(5)
+        allocate(town, "first-0", "nic", 50)
+        town.patch(f"resourceslices{GROUP}", f"{second}-devices", {"spec": {"devices": [device("nic", bandwidth=400)]}})
+        for name in ("second", "third"):
+            await asyncio.sleep(5)
+            make(town, f"{name}-0", 1, 1, half)
+        await asyncio.sleep(5)
+        assert (pins(town, "second"), pins(town, "third")) == ([first], [None])
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_a_request_that_takes_nothing_leaves_all(tmp_path, monkeypatch):
+    async def play(town):
+        nic = device("nic", bandwidth=100)
+        nic["capacity"]["bandwidth"]["requestPolicy"] = {"default": "0", "validRange": {"min": "0"}}
+        nodes = publish(town, nic)
+        for rank, amount in enumerate((0, 100)):
+            make(town, f"web-{rank}", 2, 1, asking(town, bandwidth=amount))
+        await asyncio.sleep(5)
+        assert pins(town, "web") == nodes * 2
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize("shared", [False, True])
