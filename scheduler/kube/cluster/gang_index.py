@@ -497,4 +497,5 @@ def _concerns_pods(before: kueue.Workload, after: kueue.Workload | None) -> bool
     """Return whether a Workload has got another priority, or has lost the quota on which its pods run."""
     if after is None:
         return before.admitted and "Finished" not in before.true
-    return before.priority != after.priority or (before.admitted and after.without_quota and not before.without_quota)
+    lost = before.admitted and after.without_quota and not before.without_quota
+    return before.priority != after.priority or lost or (after.ended and not before.ended)

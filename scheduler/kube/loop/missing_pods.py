@@ -50,7 +50,8 @@ class MissingPods:
         if waits and kept_s and not gang.workload.missing and not self._any_left(gang):  # the owner's pause is over
             kept_s, kept_until = patience.REMAKE_S, gang.misses_places(now) + patience.REMAKE_S
         # Nothing is kept for successors that can't run.
-        barred = gang.workload.unbindable or self.has_lost_quota(gang.workload)
+        job_ended = self._has_ended(gang.workload)
+        barred = gang.workload.unbindable or job_ended or self.has_lost_quota(gang.workload)
         ending_until = gang.incomplete_since + patience.ENDING_S
         ends = now >= ending_until and self._ends(gang.workload.identity)
         if now < ending_until:
@@ -80,6 +81,8 @@ class MissingPods:
             overdue = self.core.overdue.text(member.pod for member in gang.workload.members)
             if ends:
                 self.say_end(gang, overdue)
+            elif job_ended:
+                self.core.executor.say_short(gang, messages.JOB_ENDED + overdue)
             else:
                 held_up = remade_gangs.suspended_job(self.core.view, gang.workload.identity)
                 held_up = held_up or self.former_pods(gang) or self._vain_successors(gang, lost)
@@ -414,6 +417,12 @@ class MissingPods:
         """Return whether the owner makes no pods now, as a suspended Job: nothing is kept for the next ones."""
         remade = identity.kind in model_gangs.REMADE
         return remade and not remade_gangs.comes_back(self.core.view, identity)
+
+    def _has_ended(self, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether Kueue says that the job of some pods has ended: Muster does not read such kinds as PyTorchJob."""
+        named = {member.pod.annotations.get(marks.KUEUE_WORKLOAD, "") for member in workload.members}
+        stored = [self.core.known.store[kueue.WORKLOADS].get((workload.identity.namespace, name)) for name in named]
+        return bool(stored) and all(each is not None and each.ended for each in stored)
 
     def has_lost_quota(self, workload: observed_gangs.ObservedGang, last_pod: pods.Pod | None = None) -> bool:
         """Return whether the pods have lost their quota: the next ones wait in Kueue, or are not made before their turn.

@@ -148,6 +148,8 @@ class Workload:
         See `is_unclaimed`.
     requeue_overruled : bool
         Kueue has turned the condition Requeued False, and Muster is still one of its field managers.
+    ended : bool
+        Its job has succeeded or failed. A Workload also finishes when its job goes on with another one.
     """
 
     namespace: str
@@ -170,6 +172,7 @@ class Workload:
     completed: frozenset[str] = frozenset()
     unclaimed: bool = False
     requeue_overruled: bool = False
+    ended: bool = False
 
     @property
     def key(self) -> str:
@@ -271,6 +274,7 @@ def read_workload(item: JsonObject) -> Workload:
         completed=frozenset(each["name"] for each in spec["podSets"] if 0 < each["count"] <= done.get(each["name"], 0)),
         unclaimed=is_unclaimed(metadata),
         requeue_overruled="Requeued" not in true and _manages_requeued(metadata),
+        ended=true.get("Finished", {}).get("reason") in ("Succeeded", "Failed"),
     )
 
 

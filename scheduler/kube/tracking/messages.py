@@ -43,6 +43,10 @@ NOT_REMADE = "no controller makes them anew: apply them again, or run them by a 
 
 ONE_NOT_REMADE = "no controller makes it anew: apply it again, or run it by a Job"
 
+JOB_ENDED = (
+    "the job has ended, as its Workload in Kueue says; the pods that still run keep their devices until they end"
+)
+
 RUNS_WITHOUT = "the gang runs without"
 """Begins what is said of its pods without devices that have no node."""
 

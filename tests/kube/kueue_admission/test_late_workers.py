@@ -1,5 +1,7 @@
 """Kueue assigns hosts to a whole LeaderWorkerSet replica, whose workers are made only when its leader is ready."""
 
+import asyncio
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -11,6 +13,7 @@ from scheduler.kube.loop import patience
 from scheduler.kube.objects import kueue
 from scheduler.model import names
 from tests.kube import live
+from tests.kube.days import clocks
 from tests.kube.gangs.test_kept_devices import created, define_sets, member
 from tests.kube.kueue_admission.test_kueue_whole import (
     CHECK,
@@ -25,6 +28,7 @@ from tests.kube.kueue_admission.test_kueue_whole import (
     template,
     workload_path,
 )
+from tests.kube.loop import test_kinds_live
 from tests.kube.loop.test_members_and_bindings import status
 from tests.kube.objects.test_node_selection import change, nodes
 from tests.patience import until
@@ -233,3 +237,27 @@ async def test_a_leader_gets_the_node_that_was_kept_for_it(home: live.Cluster) -
     leader["metadata"]["annotations"][names.DECISION] = "7f3a"
     await home.create(leader)
     assert await home.bound("first-1") == {"first-1": shell(home).compiled.topology.nodes[grant.node].name}
+
+
+@pytest.mark.parametrize(("reason", "kept"), [("Failed", False), ("WorkloadSliceReplaced", True)])
+@clocks.virtual
+async def test_nothing_is_kept_for_the_lost_pod_of_a_job_that_has_ended(
+    tmp_path: Path, reason: str, kept: bool
+) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=2") as cluster:
+        await test_kinds_live.install(cluster, VERSION, "Workload")
+        body = {"apiVersion": VERSION, "kind": "Workload", "metadata": {"name": "job-t"}, "spec": {"podSets": []}}
+        await cluster.api.create(paths.of(VERSION, "workloads", "default"), body)
+        await cluster.start()
+        for name in ("master", "worker"):
+            pod = live.pod(name, "t", 2)
+            pod["metadata"]["annotations"][marks.KUEUE_WORKLOAD] = "job-t"
+            await cluster.create(pod)
+        await cluster.bound("master", "worker")
+        await cluster.api.patch(paths.of("v1", "pods", "default", "worker", "status"), {"status": {"phase": "Failed"}})
+        await asyncio.sleep(30)
+        finished = {"type": "Finished", "status": "True", "reason": reason}
+        await cluster.api.patch(workload_path("t"), {"status": {"conditions": [finished]}})
+        await asyncio.sleep(2)
+        assert shell(cluster).machine.snapshot.free_gpus == (0 if kept else 8)
+        assert ("the job has ended" in (await cluster.placement("gang-t"))["status"]["message"]) != kept
