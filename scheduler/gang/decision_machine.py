@@ -242,6 +242,7 @@ class Machine(machine_state.MachineState):
             room |= self.foreign.put(self.snapshot, holder, node, event.use, event.device_taints, event.waits)
             self.foreign.rank(holder, event.yields)
             self.foreign.narrow(holder, event.profile)
+            self.foreign.join(holder, event.member_of)
         return room
 
     def _submit(self, event: events.GangSubmitted, now: float) -> bool:

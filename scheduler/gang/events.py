@@ -181,6 +181,8 @@ class Occupied:
         The MIG profile of a partition that taints close: partitions of other profiles may have its slices.
     also_there : tuple of (holder, node)
         More holders of which all that is true, each on its own node: a burst of pods is one event.
+    member_of : str
+        The gang with which a pod without devices leaves, such as a head; "" for none.
     """
 
     holder: str
@@ -191,6 +193,7 @@ class Occupied:
     yields: int | None = None
     profile: str = ""
     also_there: tuple[tuple[str, str], ...] = ()
+    member_of: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -60,6 +60,8 @@ class ForeignPods:
         Holders that are taints.
     _rows : dict of node to int
         In the fleet of the last `move`.
+    members : dict of holder to str
+        Pods without devices, with the gangs that they leave with.
     """
 
     short: set[str] = field(default_factory=set)
@@ -71,6 +73,7 @@ class ForeignPods:
     profiles: dict[str, str] = field(default_factory=dict)
     _tainted: set[str] = field(default_factory=set)
     _rows: dict[str, int] = field(default_factory=dict)
+    members: dict[str, str] = field(default_factory=dict)
 
     def __len__(self) -> int:
         return len(self._by_holder)
@@ -79,7 +82,8 @@ class ForeignPods:
         """Return holders of their own."""
         by_node = {node: dict(holders) for node, holders in self._by_node.items()}
         marks = set(self.short), dict(self._by_holder), by_node, set(self.ending), set(self.waiting)
-        return ForeignPods(*marks, self._yields.copy(), dict(self.profiles), set(self._tainted), self._rows)
+        more = self._yields.copy(), dict(self.profiles), set(self._tainted), self._rows, dict(self.members)
+        return ForeignPods(*marks, *more)
 
     @property
     def least(self) -> float:
@@ -129,6 +133,13 @@ class ForeignPods:
         """Note that a holder keeps its slices from partitions of one MIG profile only; "" for one that keeps them from all."""
         if profile:
             self.profiles[holder] = profile
+
+    def join(self, holder: str, gang: str) -> None:
+        """Note with which gang a holder leaves; "" for none."""
+        if gang:
+            self.members[holder] = gang
+        else:
+            self.members.pop(holder, None)
 
     def of_other_profiles(self, gang: gangs.Gang) -> set[str]:
         """Return the tainted partitions that keep nothing from a gang: it asks for partitions, and none of their profile."""
@@ -230,6 +241,7 @@ class ForeignPods:
         self.ending.discard(holder)
         self.waiting.discard(holder)
         self.profiles.pop(holder, None)
+        self.members.pop(holder, None)
         self._tainted.discard(holder)
         if pod is None:
             return False

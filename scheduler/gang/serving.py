@@ -43,6 +43,8 @@ class Service:
         When moves are to be looked for again, infinite for never.
     left_quota_to : set of str
         Gangs for which others did not start that their tenants' quotas allow.
+    _members : dict of holder to str
+        Pods without devices that a search takes for gone, with the gangs that have to leave for that.
     """
 
     state: machine_state.MachineState
@@ -52,6 +54,7 @@ class Service:
     search_again_at: float = math.inf
     left_quota_to: set[str] = field(default_factory=set)
     _decisions: int = -1
+    _members: dict[str, str] = field(default_factory=dict)
 
     def run(self) -> None:
         """Start the gangs that may start.
@@ -379,7 +382,46 @@ class Service:
         if pressing or enough_ends:
             return False
         moved = state.config.defragment and not (followed or holders.held_back) and self._move(entry)
-        return moved or (state.config.preempt and state.press(gang, everywhere=True) and self._make_room(entry, True))
+        if moved or not state.config.preempt:
+            return moved
+        if state.press(gang, everywhere=True) and self._make_room(entry, True):
+            return True
+        return not followed and self._evict_with_members(entry, gang, holders)
+
+    def _evict_with_members(self, entry: queues.Waiting, gang: gangs.Gang, holders: room_search.Holders) -> bool:
+        """Make room once more, as if the pods without devices had left with the gangs that may; return whether it started."""
+        state = self.state
+        if not state.foreign.members:
+            return False
+        weaker = {each.gang.name for _, able in room_search.victim_sets(gang, holders, widely=True) for each in able}
+        state.press(gang, everywhere=True)
+        members = state.foreign.members.items()
+        self._members = {holder: name for holder, name in members if name in weaker and holder not in state.pressed}
+        state.pressed |= self._members.keys()
+        started = bool(self._members) and self._make_room(entry, True)
+        state.pressed -= self._members.keys()
+        self._members = {}
+        return started
+
+    def _lacks_room_of_members(self, gang: gangs.Gang, plan: preemption.Preemption) -> bool:
+        """Return whether a plan counts on the room of pods whose gangs stay. From now on these pods stay too."""
+        state = self.state
+        whole = {
+            each.gang.name
+            for each in plan.victims
+            if len(each.grants) == len(state.held[each.gang.name].placement.grants)
+        }
+        staying = {holder for holder, name in self._members.items() if name not in whole} & state.pressed
+        if not staying:
+            return False
+        state.pressed -= staying
+        try:
+            room = state.open_soon(gang, [grant for victim in plan.victims for grant in victim.grants]).copy()
+            bulk.take_all(room, plan.placement.grants)
+        except snapshots.InvariantError:
+            state.pressed |= {holder for holder in staying if not _is_on(state, holder, plan.placement.nodes)}
+            return True
+        return False
 
     def _take_soon(self, entry: queues.Waiting, gang: gangs.Gang) -> bool:
         """Give a gang the places that pods still have which end now, if less important gangs wait; return whether it got them.
@@ -429,6 +471,8 @@ class Service:
             if not room_search.is_fair(gang, plan.victims, holders):
                 break
             plan = plan if opens else room_search.borrowing(search, gang, plan, holders)
+            if self._lacks_room_of_members(gang, plan):
+                continue
             if (not followed and self._is_free_soon(entry, plan)) or self._stands(entry, plan):
                 return plan
             contested = {state.snapshot.topology.nodes[row].name for row in plan.placement.nodes} & state.foreign.short
@@ -582,3 +626,8 @@ def starts_soon(state: machine_state.MachineState, entry: queues.Waiting, but: S
     if not (whole and (gang.roles_apart or gang.balances or gang.label_rules)):
         return True
     return isinstance(separate_roles.place(state.search.on(room), gang, state.held), placements.Placement)
+
+
+def _is_on(state: machine_state.MachineState, holder: str, nodes: Collection[int]) -> bool:
+    taken = state.foreign.taken(holder)
+    return taken is not None and taken.node in nodes

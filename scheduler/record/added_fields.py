@@ -63,7 +63,7 @@ ADDED: dict[type, tuple[str, ...]] = {
     events.GangHidden: ("held_as", "ran_s"),
     events.GangSubmitted: ("waited_s", "queued_us", "lasts_s", "instead_of"),
     events.NodeCordoned: ("entrance",),
-    events.Occupied: ("device_taints", "waits", "yields", "profile", "also_there"),
+    events.Occupied: ("device_taints", "waits", "yields", "profile", "also_there", "member_of"),
     events.Vacated: ("also_gone",),
     queue_config.QueueConfig: ("patience_s", "least_bandwidth", "shrink", "awaits_pods"),
 }

@@ -77,8 +77,8 @@ class ForeignUsage:
         for holder in self.reported:
             self._by_kind.setdefault(_kind(holder), {})[holder] = None
 
-    def pod(self, pod: pods.Pod, ours: bool, live: fleet.Fleet | None = None) -> Iterator[events.Event]:
-        """Yield what changed about a pod; `ours` for a pod of a gang that the machine holds, and for one that is gone.
+    def pod(self, pod: pods.Pod, ours: bool, live: fleet.Fleet | None = None, gang: str = "") -> Iterator[events.Event]:
+        """Yield what changed about a pod of a `gang`, or of none; `ours` if the machine holds it with that, or it is gone.
 
         A pod that has GPUs of a device plugin, on a node whose driver publishes them too, holds all GPUs of the node that
         no other pod has: which ones it has is known to its kubelet alone.
@@ -94,7 +94,8 @@ class ForeignUsage:
             log.warning("GPUs are given out by a device plugin beside the driver", node=pod.node, pod=pod.key)
             use = replace(use, mask=(1 << len(machine.topology.gpus)) - 1, milli=WHOLE_GPU_MILLI)
         yields = pod.priority if pod.node and not use.mask and not pod.claims else None
-        yield from self._there(name, node, use, waits=None if pod.node else pod.priority, yields=yields)
+        waits, member_of = None if pod.node else pod.priority, "" if yields is None else gang
+        yield from self._there(name, node, use, waits=waits, yields=yields, member_of=member_of)
         if self.coming and self.coming.pop(stand_in := _stand_in(node, pod), None) is not None:
             yield from self._gone(stand_in)
 
@@ -300,7 +301,7 @@ def together(follows: Iterable[events.Event]) -> Iterator[events.Event]:
 def _what_is_held(event: events.Event) -> Hashable:
     if not isinstance(event, events.Occupied):
         return None
-    return event.use, event.device_taints, event.waits, event.yields, event.profile
+    return event.use, event.device_taints, event.waits, event.yields, event.profile, event.member_of
 
 
 def _kind(holder: str) -> str:

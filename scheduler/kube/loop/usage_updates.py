@@ -157,7 +157,9 @@ class UsageUpdates:
 
     def _changes(self, pod: pods.Pod, ours: bool, now: float) -> Iterator[events.Event]:
         """Yield what the machine has to learn of a pod."""
-        yield from self.foreign.pod(attached_volumes.counted(pod, self.known), ours, self.known.live)
+        identity = self.known.gangs.gang_of((pod.namespace, pod.name))
+        gang = identity.key if identity is not None and identity.kind != "Pod" else ""
+        yield from self.foreign.pod(attached_volumes.counted(pod, self.known), ours, self.known.live, gang)
         if pod.uid in self.core.victims:  # before the next event has a gang look for victims
             yield from self.foreign.ends((pod.uid,), self._leaves, now)
 

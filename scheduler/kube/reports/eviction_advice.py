@@ -11,6 +11,7 @@ from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.reports import true_reasons
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine
+from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import admissions
 
 NAMED = 3
@@ -32,7 +33,42 @@ def text(
         return ""
     cooling = _cooling(machine, gang, ends_at) if refusal.reason in LACKS_ROOM and not _has_room(machine, gang) else ""
     staying = _less_important(machine, workload, refusal, objects) or _borrowers(machine, gang, refusal)
-    return staying + cooling + _above_minimum(machine, workload, refusal, objects)
+    return (staying + cooling or _in_vain(machine, gang, refusal)) + _above_minimum(machine, workload, refusal, objects)
+
+
+def _in_vain(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:
+    """Say what a gang that lacks GPUs would still lack of other things if all had left that may; "" for nothing."""
+    if (
+        refusal.reason is not reasons.Reason.GPUS
+        or not (machine.config.preempt and gang.preempts)
+        or gang.name in machine.held
+    ):
+        return ""
+    leaving = _yielding(machine, gang)
+    if not leaving:
+        return ""
+    grants = [grant for name in sorted(leaving) for grant in machine.held[name].placement.grants]
+    own = {holder for holder, name in machine.foreign.members.items() if name in leaving}
+    nodes = (node.name for node in machine.scoring.topology.nodes) if machine.foreign.least < gang.in_pods else ()
+    gone = own | machine.foreign.ending | machine.foreign.pressed(nodes, gang.in_pods)
+    room = machine.foreign.without(machine.snapshot, gone, grants)
+    left = refusals.refuse(room, gang, [machine.scoring.demand(role.request) for role in gang.roles])
+    if left.reason not in (reasons.Reason.CPU, reasons.Reason.MEMORY) or not left.missing:
+        return ""
+    lacks = f"{left.nearest} would still lack {reasons.amount(left.missing, left.resource)}"
+    return f"; nobody is evicted for it: {lacks}, which other pods keep"
+
+
+def _yielding(machine: decision_machine.Machine, gang: gangs.Gang) -> set[str]:
+    """Return the gangs that are less important than one, or borrow what its tenant may take back."""
+    ledger = machine.ledger
+
+    def yields(other: gangs.Gang) -> bool:
+        if not ledger.quotas or other.tenant == gang.tenant:
+            return other.as_victim < gang.priority
+        return other.as_victim <= gang.priority and ledger.entitled(gang) and ledger.borrows(other.tenant)
+
+    return {each.gang.name for each in machine.held if each.ending or (each.gang.preemptible and yields(each.gang))}
 
 
 def _above_minimum(
@@ -56,9 +92,11 @@ def _above_minimum(
         said = "; that is for all pods that wait: the next one has quota, and lacks room"
     elif lacks_quota:
         return ""
-    weaker = ledger.quotas or any(other.gang.priority < gang.priority for other in machine.held)
-    would_evict = machine.config.preempt and weaker and any(member.pod.place for member in workload.members)
-    if would_evict and batch_pod_groups.is_of_volcano((each.pod for each in workload.members[:1]), objects):
+    would_evict = machine.config.preempt and any(member.pod.place for member in workload.members)
+    if not (would_evict and batch_pod_groups.is_of_volcano((each.pod for each in workload.members[:1]), objects)):
+        return said
+    larger = replace(gangs.first(gang, runs + 1), min_member=0)
+    if (weaker := _yielding(machine, larger)) and _fits_without(machine, larger, weaker):
         said += "; above its minimum a PodGroup of Volcano evicts nobody, not even a borrower: raise its minMember"
     return said
 
@@ -134,17 +172,11 @@ def _cooling(machine: decision_machine.Machine, gang: gangs.Gang, ends_at: Calla
     """
     if not (machine.config.preempt and gang.preempts) or not any(each.hangs for each in machine.held):
         return ""
-    ledger, usable = machine.ledger, admissions.of_any_pod(machine.scoring.topology, gang).both
-
-    def yields(other: gangs.Gang) -> bool:
-        if not ledger.quotas or other.tenant == gang.tenant:
-            return other.as_victim < gang.priority
-        return other.as_victim <= gang.priority and ledger.entitled(gang) and ledger.borrows(other.tenant)
-
-    leaving = [each for each in machine.held if each.ending or (each.gang.preemptible and yields(each.gang))]
+    usable, names = admissions.of_any_pod(machine.scoring.topology, gang).both, _yielding(machine, gang)
+    leaving = [each for each in machine.held if each.gang.name in names]
     near = (each for each in leaving if each.hangs and any(usable[grant.node] for grant in each.placement.grants))
     ends = {name: at for name in (each.gang.name for each in near) if (at := ends_at(name)) > time.time()}
-    if not ends or not _fits_without(machine, gang, {each.gang.name for each in leaving}):
+    if not ends or not _fits_without(machine, gang, names):
         return ""
     listed = [f"{name} until {timestamps.timestamp(at)}" for name, at in sorted(ends.items())]
     return f"; gangs stay for their cooldown: {reasons.some(listed, NAMED)}"
