@@ -19,6 +19,7 @@ import msgspec
 import orjson
 
 from scheduler.apiserver import access, credentials, errors
+from scheduler.apiserver.wire import metadata_fields
 
 PAGE = 500  # objects for each page of a list, as kubectl and client-go ask
 AT_ONCE = 100  # objects of a page that are decoded before other tasks run
@@ -163,7 +164,8 @@ class Client:
     ) -> tuple[aiohttp.ClientResponse, tuple[str, str]]:
         """Return the response, and the header and certificate by which the user was known."""
         assert self._session is not None, "the client is used outside its context"
-        headers = [*await self._headers(), ("Accept", JSON), *self.added_headers.items()]
+        accepted = metadata_fields.CONTENT if body is None and content == metadata_fields.CONTENT else JSON
+        headers = [*await self._headers(), ("Accept", accepted), *self.added_headers.items()]
         if body is not None:
             headers.append(("Content-Type", content))
         response = await self._session.request(

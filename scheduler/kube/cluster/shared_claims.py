@@ -238,18 +238,25 @@ def _may_leave(other: pods.Pod, least: int, known: world.World) -> bool:
 
 
 def given_up(pod: pods.Pod, known: world.World) -> str:
-    """Return a claim of a waiting pod whose users are all evicted or gone, "" for none.
+    """Return a claim of a waiting pod whose users are all evicted or gone, or all end on a node that is closed to it; or "".
 
-    A pod that joined them would keep the devices from the gang for which they leave.
+    A pod that joined them would keep the devices from the gang for which they leave, or the claim on that node.
     """
 
-    def leaves(uid: str) -> bool:
+    def leaves(uid: str, closed: bool) -> bool:
         user = known.pod_of(uid)
-        return "/" not in uid and uid != pod.uid and (user is None or bool(user.evicted) or uid in known.leaving)
+        if "/" in uid or uid == pod.uid:
+            return False
+        return user is None or bool(user.evicted) or uid in known.leaving or (closed and not stays(user))
 
     for claim in (_common(pod, ref, known) for ref in pod.claims if not pod.node):
-        used = claim.reserved if claim is not None and claim.rows else ()
-        if claim is not None and used and all(map(leaves, used)) and ownership.concerns(claim.spec, known) is True:
+        if claim is None or not (claim.rows and claim.reserved):
+            continue
+        node = known.live.node(claim.node)
+        closed = node is not None and (
+            node.unschedulable or not pod.nodes.tolerates(each.plain for each in node.taints)
+        )
+        if all(leaves(uid, closed) for uid in claim.reserved) and ownership.concerns(claim.spec, known) is True:
             return claim.key
     return ""
 

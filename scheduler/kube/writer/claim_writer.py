@@ -113,7 +113,7 @@ class ClaimWriter:
 
         A strategic patch adds to the finalizers that others have, and changes nothing where ours is there.
         """
-        item: JsonDict = await self.api.patch(path, change, client.STRATEGIC)
+        item: JsonDict = await self.api.patch_claim(path, change, client.STRATEGIC)
         faultpoint.reach("claim-protected")
         await self.api.drop_foreign_stamp(item)
         self.api.same(path, item, claim.uid)
@@ -193,7 +193,7 @@ class ClaimWriter:
         finalizers = item["metadata"].get("finalizers") or []
         if names.CLAIM_FINALIZER in finalizers:
             item["metadata"]["finalizers"] = [name for name in finalizers if name != names.CLAIM_FINALIZER]
-            await self.api.replace(path, item)
+            await self.api.replace_claim(path, item)
             faultpoint.reach("claim-unprotected")
 
 

@@ -26,8 +26,10 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import aiohttp
+import orjson
 
 from scheduler.apiserver import backoffs, client, errors
+from scheduler.apiserver.wire import metadata_fields
 from scheduler.model import names
 
 TERM = names.TERM
@@ -75,6 +77,12 @@ def in_words(error: BaseException) -> str:
 def refused(error: BaseException) -> bool:
     """Return whether the API server has refused a write, and would do so again."""
     return isinstance(error, errors.ApiError) and not error.passing
+
+
+def _changes_spec(error: errors.ApiError) -> bool:
+    """Return whether the API server takes a write of metadata for a change of the spec."""
+    causes = error.details.get("causes") if isinstance(error.details, dict) else None
+    return error.status == 422 and any(cause.get("field") == "spec" for cause in causes or ())
 
 
 def always() -> bool:
@@ -145,6 +153,39 @@ class FencedClient:
 
     async def patch(self, path: str, change: Any, content: str = client.MERGE) -> Any:
         return await self._write(lambda: self.api.patch(path, change, content))
+
+    async def patch_claim(self, path: str, change: Mapping[str, Any], content: str = client.MERGE) -> Any:
+        """Set annotations of a ResourceClaim and add finalizers, also where its opaque config allows no write in JSON."""
+        try:
+            return await self.patch(path, change, content)
+        except errors.ApiError as error:
+            if not _changes_spec(error):
+                raise
+            wanted, metadata = change["metadata"], (await self.get(path))["metadata"]
+            if metadata["uid"] != wanted["uid"]:
+                raise
+        notes = (metadata.get("annotations") or {}) | wanted.get("annotations", {})
+        finalizers = list(dict.fromkeys((*metadata.get("finalizers", ()), *wanted.get("finalizers", ()))))
+        return await self._rewrite(path, metadata | wanted | {"annotations": notes, "finalizers": finalizers})
+
+    async def replace_claim(self, path: str, item: Mapping[str, Any]) -> Any:
+        """Write other annotations and finalizers of a ResourceClaim, as `patch_claim` does."""
+        try:
+            return await self.replace(path, item)
+        except errors.ApiError as error:
+            if not _changes_spec(error):
+                raise
+        return await self._rewrite(path, item["metadata"])
+
+    async def _rewrite(self, path: str, metadata: Mapping[str, Any]) -> Any:
+        """Write annotations and finalizers in protobuf, over the version that they name."""
+        body = await self._ask(lambda: self.api.request("GET", path, content=metadata_fields.CONTENT))
+        try:
+            fields = metadata["resourceVersion"], metadata.get("annotations") or {}, metadata.get("finalizers") or ()
+            body = metadata_fields.changed(body, *fields)
+        except ValueError as problem:
+            raise Refused(f"{path.rpartition('namespaces/')[2]} takes no write in JSON, and {problem}") from problem
+        return orjson.loads(await self._write(lambda: self.api.request("PUT", path, body, metadata_fields.CONTENT)))
 
     async def apply(self, path: str, item: Mapping[str, Any], manager: str) -> Any:
         return await self._write(lambda: self.api.apply(path, item, manager))

@@ -314,8 +314,9 @@ async def _stamp(api: fenced_client.FencedClient, path: str, seen: claims.Claim 
     stamp = str(api.term)
     if (seen.annotations or {}).get(fenced_client.TERM) == stamp:
         stamp = f"0{stamp}"  # a restored object may bear this number, and the same text would make no new version
+    patch = api.patch_claim if isinstance(seen, claims.Claim) else api.patch
     try:
-        await api.patch(path, {"metadata": {"uid": seen.uid, "annotations": {fenced_client.TERM: stamp}}})
+        await patch(path, {"metadata": {"uid": seen.uid, "annotations": {fenced_client.TERM: stamp}}})
         faultpoint.reach("recovery-stamped")
     except errors.ApiError as error:
         another = error.status == 422  # what the API server says of another UID

@@ -1,0 +1,1 @@
+"""The protobuf form of API objects, where JSON does not do."""
