@@ -49,7 +49,7 @@ def missing(known: world.World, counted: Counted) -> dict[str, Counter[str]]:
         taken = Counter[str]()
         if shares.capacity:
             for claim in uncounted(shares.resource):
-                taken[claim.node] += sum(map(shares.taken_by, claim.rows or ()))
+                taken[claim.node] += sum(shares.taken_by(claim.node, row) for row in claim.rows or ())
         else:
             taken.update({node: count * requests.DEVICE_PARTS for node, count in _gone(supply, blocked).items()})
         note(shares.resource, shares.totals, taken)

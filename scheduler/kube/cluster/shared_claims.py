@@ -14,8 +14,11 @@ from scheduler.kube.cluster import ownership, world
 from scheduler.kube.cluster.node_choice import pod_affinity
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.gangs.owners import batch_pod_groups
-from scheduler.kube.objects import claims, pods, volumes
+from scheduler.kube.objects import claims, nodes, pods, volumes
 from scheduler.model import names, node_admission, reasons
+
+GIVEN_UP = "whose pods have still to end"
+"""Said of a claim that `given_up` returns."""
 
 NAMED = 3
 """Pods that a message names."""
@@ -179,14 +182,14 @@ def _sum(*several: Iterable[tuple[str, int]]) -> tuple[tuple[str, int], ...]:
     return tuple(sorted(total.items()))
 
 
-def _both(nodes: node_admission.Admission, others: node_admission.Admission) -> node_admission.Admission:
+def _both(own: node_admission.Admission, others: node_admission.Admission) -> node_admission.Admission:
     """Return what is left of the nodes of two pods that have to share one."""
-    shared = volumes.joined(nodes, [others.terms])
+    shared = volumes.joined(own, [others.terms])
     return replace(
         shared,
         selector=tuple(sorted({*shared.selector, *others.selector})),
-        tolerations=node_admission.tolerated_by_each([nodes.tolerations, others.tolerations]),
-        closed=tuple(sorted({*nodes.closed, *others.closed})),
+        tolerations=node_admission.tolerated_by_each([own.tolerations, others.tolerations]),
+        closed=tuple(sorted({*own.closed, *others.closed})),
     )
 
 
@@ -253,9 +256,7 @@ def given_up(pod: pods.Pod, known: world.World) -> str:
         if claim is None or not (claim.rows and claim.reserved):
             continue
         node = known.live.node(claim.node)
-        closed = node is not None and (
-            node.unschedulable or not pod.nodes.tolerates(each.plain for each in node.taints)
-        )
+        closed = node is not None and not pod.nodes.tolerates(nodes.barring(node))
         if all(leaves(uid, closed) for uid in claim.reserved) and ownership.concerns(claim.spec, known) is True:
             return claim.key
     return ""

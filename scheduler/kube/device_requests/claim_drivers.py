@@ -245,7 +245,7 @@ def _supply(kind: DeviceKind, selectors: tuple[str, ...], classes: Classes, cata
     own = device_shares.of_capacities(called, divided, divided, asked) if len(divided) < len(every) else ()
     shares = (
         *capacities,
-        *(replace(each, names=frozenset()) for each in own),
+        *(replace(each, names={}) for each in own),
         *device_shares.of_counters(called, divided),
     )
     return replace(there, able=device_shares.able(divided, asked), shares=shares)

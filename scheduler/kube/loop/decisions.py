@@ -413,10 +413,12 @@ class Decisions:
                 self.executor.say_rejected(gang, rejection, left_out + advice)
                 text = messages.refusal_text(rejection) + advice
                 self._answer(gang, reservation_answer.Wait(text))  # another fleet may hold it
-            case effects.Evict() if gang.plan is None:
+            case effects.Evict() if gang.plan is None and not self._is_member_displaced(gang):
                 gang.waits()  # its pods have nothing yet, and go on waiting
                 self.registry.look_again(gang)
-            case effects.Evict() if self._ends_anyway(gang) or _only_successors(gang):
+            case effects.Evict() if self._ends_anyway(gang) or (
+                _only_successors(gang) and not self._is_member_displaced(gang)
+            ):
                 self._dropped(gang.evicted(now))
                 self.executor.reword(gang.promised, reservation_answer.EVICTED)
                 self.registry.look_again(gang)
@@ -438,6 +440,10 @@ class Decisions:
         return (
             gang.plan is None and not gang.reserver and self.view.awaits_devices(gang.workload.identity, self.compiled)
         )
+
+    def _is_member_displaced(self, gang: tracked_gangs.TrackedGang) -> bool:
+        """Return whether the room of a member without devices has been given away with that of its gang."""
+        return any(pod.node in self.machine.foreign.short for pod in self.view.companions(gang.workload))
 
     def _ends_anyway(self, gang: tracked_gangs.TrackedGang) -> bool:
         """Return whether others are deleting all pods of a gang, and nothing says that more will come."""

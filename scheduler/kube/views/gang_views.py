@@ -367,7 +367,7 @@ class GangView:
         if claim := shared_claims.being_deleted(pod, self.known):
             raise outlines.NotYet(f"ResourceClaim {claim}, which is being deleted, to be made anew")
         if claim := shared_claims.given_up(pod, self.known):
-            raise outlines.NotYet(f"ResourceClaim {claim}, whose pods have still to end")
+            raise outlines.NotYet(f"ResourceClaim {claim}, {shared_claims.GIVEN_UP}")
         if room := allocated_claims.full(pod, self.known):
             raise outlines.NotYet(room)
         if (first := shared_claims.awaited(pod, self.known)) is not None:

@@ -161,12 +161,19 @@ class FencedClient:
         except errors.ApiError as error:
             if not _changes_spec(error):
                 raise
-            wanted, metadata = change["metadata"], (await self.get(path))["metadata"]
+            refusal, wanted = error, change["metadata"]
+        for _ in range(TRIES):
+            metadata = (await self.get(path))["metadata"]
             if metadata["uid"] != wanted["uid"]:
-                raise
-        notes = (metadata.get("annotations") or {}) | wanted.get("annotations", {})
-        finalizers = list(dict.fromkeys((*metadata.get("finalizers", ()), *wanted.get("finalizers", ()))))
-        return await self._rewrite(path, metadata | wanted | {"annotations": notes, "finalizers": finalizers})
+                raise refusal
+            notes = (metadata.get("annotations") or {}) | wanted.get("annotations", {})
+            finalizers = list(dict.fromkeys((*metadata.get("finalizers", ()), *wanted.get("finalizers", ()))))
+            try:
+                return await self._rewrite(path, metadata | wanted | {"annotations": notes, "finalizers": finalizers})
+            except errors.ApiError as error:
+                if not error.conflict or "resourceVersion" in wanted:  # a patch that names no version has no conflict
+                    raise
+        raise Contended(f"{path.rpartition('namespaces/')[2]} changed under every try")
 
     async def replace_claim(self, path: str, item: Mapping[str, Any]) -> Any:
         """Write other annotations and finalizers of a ResourceClaim, as `patch_claim` does."""

@@ -7,7 +7,7 @@ device has left, and never denies one that kube-scheduler would give.
 
 import math
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from fractions import Fraction
 
@@ -53,7 +53,7 @@ class Shares:
     takes : int
         The least that one allocation takes.
     totals : mapping of node to int
-    names : frozenset of (driver, device)
+    names : mapping of node to set of (driver, device)
         Whose allocations count also where the machine does not have them under this name.
     """
 
@@ -62,11 +62,11 @@ class Shares:
     part: Fraction
     takes: int
     totals: Mapping[str, int]
-    names: frozenset[Name]
+    names: Mapping[str, Set[Name]]
 
-    def taken_by(self, row: claims.Allocation) -> int:
-        """Return the parts that an allocation has."""
-        for name, amount in row.consumed if (row.driver, row.device) in self.names else ():
+    def taken_by(self, node: str, row: claims.Allocation) -> int:
+        """Return the parts that an allocation on a node has."""
+        for name, amount in row.consumed if (row.driver, row.device) in self.names.get(node, ()) else ():
             if name == self.capacity or name == f"{row.driver}/{self.capacity}":
                 return amount * self.part.denominator // self.part.numerator  # faster than a division of fractions
         return 0
@@ -91,13 +91,14 @@ def of_capacities(
         part = largest / requests.DEVICE_PARTS
         if not part or not (takes := min(each[capacity] for each in taken) // part):
             continue
-        totals = Counter[str]()
+        totals, names = Counter[str](), dict[str, set[Name]]()
         for device in having:
             totals.update(dict.fromkeys(device.nodes, math.ceil(device.capacities[capacity].value / part)))
+            for node in device.nodes:
+                names.setdefault(node, set()).add(device.name)
         # The size is in the name, since the parts that pods hold mean another amount once a larger device has come.
-        called = f"the {capacity} ({float(largest):g}) of a device of class {name}"
+        called = f"the {capacity} ({largest}) of a device of class {name}"
         if (most := max(totals.values())) <= requests.UNBOUNDED:
-            names = frozenset(device.name for device in having)
             yield Shares(requests.parts_of(called, most), capacity, part, takes, totals, names)
 
 
@@ -108,4 +109,4 @@ def of_counters(called: str, suiting: Sequence[SharedDevice]) -> Iterator[Shares
         totals = Counter(node for device in usable for node in device.nodes)
         parts = {node: count * requests.DEVICE_PARTS for node, count in totals.items()}
         if (each := max(parts.values())) <= requests.UNBOUNDED:
-            yield Shares(requests.parts_of(f"a device of class {called}", each), "", Fraction(1), 1, parts, frozenset())
+            yield Shares(requests.parts_of(f"a device of class {called}", each), "", Fraction(1), 1, parts, {})

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from scheduler.apiserver import timestamps
 from scheduler.gang import effects, events
+from scheduler.kube.cluster import shared_claims
 from scheduler.kube.device_requests import needs
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.gangs.owners import marked_groups
@@ -41,6 +42,8 @@ class IncompleteGangs:
             if gang.workload.unbindable and gang.plan and {pod.uid for pod in gang.plan.pods} <= set(gang.uids):
                 self.running.write_on(gang, now)  # claims may be allocated; only released pods are given up in time
             return
+        if shared_claims.GIVEN_UP in gang.workload.waiting_for:  # its node may open again, which marks no gang
+            self.core.registry.look_at(gang, now + patience.SAY_S)
         for key in self.holders().leaving(gang, now):
             self._leave_volume(self.core.registry.gangs[key], gang.key, now)
         overdue = self.core.overdue.text(member.pod for member in gang.workload.members)

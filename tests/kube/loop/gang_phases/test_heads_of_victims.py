@@ -16,6 +16,7 @@ def pod(town, name, gang, gpus, cpu, node=""):
     item = live.pod(name, gang, size, f"gpus-{gpus or 1}")
     item["metadata"]["labels"] = {"gang": gang, names.TENANT: tenant}
     item["spec"]["containers"][0]["resources"]["requests"]["cpu"] = str(cpu)
+    item["spec"]["priority"] = -5 if gang == "lower" else 0
     if not gpus:
         del item["spec"]["resourceClaims"], item["spec"]["schedulingGates"]
         item["spec"]["nodeName"] = node
@@ -81,3 +82,22 @@ def test_nobody_leaves_for_the_cpu_of_a_head_whose_gang_stays(lived):
         assert running(town) == {"head", "worker", "near"} and "wanted" not in truths.given(town)
 
     lived(play, 2)
+
+
+def test_a_head_leaves_too_whose_worker_still_waits_for_its_gpus(lived):
+    async def play(town, node):
+        pod(town, "old", "old", 8, 1)
+        pod(town, "head", "low", 0, 200, node)
+        await asyncio.sleep(20)
+        town.patch("pods", "old", {"metadata": {"finalizers": ["example.com/hold"]}})
+        town.delete("pods", "old", 100)
+        pod(town, "worker", "low", 8, 1)
+        pod(town, "lower", "lower", 8, 1)
+        await asyncio.sleep(1)
+        pod(town, "wanted", "own", 8, 100)
+        await asyncio.sleep(20)
+        town.patch("pods", "old", {"metadata": {"finalizers": None}})
+        await asyncio.sleep(120)
+        assert running(town) == {"wanted"}
+
+    lived(play, 1)

@@ -133,3 +133,31 @@ def test_a_successor_has_its_own_time_in_a_gang_that_has_long_lacked_pods(tmp_pa
         assert not town.pods()
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+@pytest.mark.parametrize("cordoned", [False, True])
+def test_a_successor_does_not_keep_a_shared_claim_on_a_closed_node(tmp_path, monkeypatch, cordoned):
+    """The claim stays reserved for a moment after its last pod has ended."""
+
+    def sharing(town, name):
+        pod = live.pod(name)
+        pod["metadata"]["labels"] = {"gang": name}
+        pod["spec"]["resourceClaims"] = [{"name": pod["spec"]["resourceClaims"][0]["name"], "resourceClaimName": "own"}]
+        town.create("pods", pod)
+
+    async def play(town):
+        town.create(towns.CLAIMS, {"metadata": {"name": "own"}, "spec": live.template("own", 1)["spec"]["spec"]})
+        sharing(town, "old")
+        await asyncio.sleep(5)
+        town.taint(town.store.get("pods", "default", "old")["spec"]["nodeName"], towns.CORDONED, cordoned)
+        town.delete("pods", "old", 60)
+        await asyncio.sleep(1)
+        sharing(town, "next")
+        await asyncio.sleep(10)
+        assert bool(town.store.get("pods", "default", "next")["spec"].get("schedulingGates")) == cordoned
+        town.taint(town.store.get("pods", "default", "old")["spec"]["nodeName"], towns.CORDONED, False)
+        await asyncio.sleep(15)
+        assert not town.store.get("pods", "default", "next")["spec"].get("schedulingGates")
+
+    monkeypatch.setattr(towns, "END_S", 60.0)
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
