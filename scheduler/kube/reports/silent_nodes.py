@@ -5,6 +5,8 @@ Nodes of a device plugin are named too: their GPUs look free.
 
 from functools import lru_cache
 
+import numpy as np
+
 from scheduler.kube.cluster import fleet
 from scheduler.kube.reports import device_holders
 from scheduler.model import gangs, names, reasons, requests
@@ -22,8 +24,22 @@ def text(live: fleet.Fleet, topology: topologies.Topology, gang: gangs.Gang, ref
         return ""
     lacks = refusal.reason in device_holders.LACKING or refusal.reason is reasons.Reason.TOO_LARGE
     plugged = _plugged(live, topology, gang) if lacks or refusal.reason is reasons.Reason.NO_SUCH_NODE else ""
+    if refusal.reason is reasons.Reason.NO_SUCH_NODE and not plugged:
+        return _selected_in_vain(live, topology, gang)
     # Where it has a selector, its refusal names the others.
     return plugged + (_silent(live, topology, gang) if lacks and "no such devices" not in refusal.detail else "")
+
+
+def _selected_in_vain(live: fleet.Fleet, topology: topologies.Topology, gang: gangs.Gang) -> str:
+    """Name the nodes of a role that selects only such without GPUs, as the first of a pool is before its driver runs."""
+    for role in (role for role in gang.roles if role.request.gpus):
+        selected = admissions.admitted(topology, role.request.nodes).selected
+        nodes = filter(None, (live.node(topology.nodes[row].name) for row in np.flatnonzero(selected)))
+        if not topology.gpus[selected].any() and (some := reasons.first([each.name for each in nodes], NAMED)):
+            return (
+                f"; the nodes that it selects publish no GPUs, see whether they have any and their driver runs: {some}"
+            )
+    return ""
 
 
 def _plugged(live: fleet.Fleet, topology: topologies.Topology, gang: gangs.Gang) -> str:

@@ -305,6 +305,19 @@ def test_a_slow_volume_is_not_blamed_on_the_scheduler_and_its_node_opens_with_a_
     lived(play)
 
 
+def test_the_first_node_of_a_pool_is_named_until_it_publishes_gpus(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        pod(town, "w-0", "train", nodeSelector={"pool": "new"})
+        await asyncio.sleep(10)
+        assert "driver" not in said(town, "w-0", "GangRejected")
+        node = {"metadata": {"name": "first", "labels": {"pool": "new"}}, "status": town.of("nodes")[0]["status"]}
+        town.create("nodes", node)
+        await asyncio.sleep(10)
+        assert "their driver runs: first" in truths.records(town)["gang-train"][2]
+
+    lived(play)
+
+
 def test_a_pod_whose_pod_group_does_not_exist_is_told_what_helps(lived: Live) -> None:
     async def play(town: towns.Town) -> None:
         item = live.pod("w-0", claim="gpus-1")
