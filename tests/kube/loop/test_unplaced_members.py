@@ -98,6 +98,29 @@ async def test_a_gang_makes_room_for_its_head_too(tmp_path: Path) -> None:
         await home.bound("w")
 
 
+@pytest.mark.parametrize("lacks", ["labels", "cpu"])
+@clocks.virtual
+async def test_nobody_is_evicted_for_a_gang_whose_head_would_have_no_node(tmp_path: Path, lacks) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await home.start(preempt="execute")
+        await home.create(live.pod("low"))
+        await home.bound("low")
+        worker, first = live.pod("w", "ray", 2), gated_head(priority=10)
+        worker["spec"]["priority"] = 10
+        if lacks == "labels":
+            first["spec"]["nodeSelector"] = {"pool": "heads"}
+        else:
+            first["spec"]["containers"][0]["resources"]["requests"]["cpu"] = "1000"
+        await home.create(first, worker)
+        await asyncio.sleep(60)
+        await home.until(status(home, "gang-ray", "room for pod head, which needs no devices; no eviction would"))
+        assert "deletionTimestamp" not in (await home.pods())["low"]["metadata"]
+        assert await is_gated(home, "w") and not await is_gated(home, "head")
+        if lacks == "labels":
+            await bind(home, "head", (await nodes(home))[0])
+            await home.bound("w")
+
+
 def gated_head(size=2, **spec):
     return head(size, schedulingGates=[{"name": names.GATE}], **spec)
 

@@ -801,6 +801,15 @@ def test_the_level_of_a_parent_holds_for_all_pods_below_it(
     assert ("topologyConstraint" in "".join(marked_groups.unread(seen, cluster.find))) == unread
 
 
+@pytest.mark.parametrize(("outer", "middle"), [("block", "rack"), ("rack", "block"), ("rack", "rack")])
+def test_of_a_pod_group_and_a_parent_of_all_the_narrower_level_is_that_of_the_gang(outer: str, middle: str) -> None:
+    listed = [subgroup("p", "", f"muster.dev/{middle}"), subgroup("a", "p", "node"), subgroup("b", "p", "node")]
+    whole = {"topologyConstraint": subgroup("", "", f"muster.dev/{outer}")["topologyConstraint"], "subGroups": listed}
+    seen = bodies.Cluster(group(KAI, whole)).gang(*of_tasks(KAI, "ab"))
+    assert seen.gang and seen.gang.constraint.required == "muster.dev/rack"
+    assert [role.constraint.required for role in seen.gang.roles] == ["node", "node"]
+
+
 def test_the_children_of_a_subgroup_start_and_stay_in_its_domain(lived: Play) -> None:
     def create(town: towns.Town, name: str) -> None:
         pod = live.pod(name, claim="four")

@@ -18,7 +18,7 @@ from scheduler.apiserver.json_objects import JsonDict, JsonObject
 from scheduler.kube.gangs import marks, outlines, topology_requests
 from scheduler.kube.gangs.owners import group_marks
 from scheduler.kube.objects import node_selection, pods
-from scheduler.model import names
+from scheduler.model import levels, names
 
 VERSIONS = {
     marks.VOLCANO_POD_GROUP: "scheduling.volcano.sh/v1beta1",
@@ -150,16 +150,20 @@ class Group:
     @property
     def level(self) -> str:
         """Return the node label of which all its pods have to share a value, "" for none; KAI needs a topology for it."""
-        return self._level(self.spec) or self._level(self._parent_of_all())
+        return self._level(self._parent_of_all()) or self._level(self.spec)
 
     def _parent_of_all(self) -> JsonObject:
-        """Return the subgroup of KAI whose level is that of the gang: it has all pods, and some require another level."""
-        if self.kind != marks.KAI_POD_GROUP or self._level(self.spec):
+        """Return the subgroup of KAI whose level is that of the gang: it has all pods, and some require another level.
+
+        Its domain lies inside that of the PodGroup, so it stands for both.
+        """
+        if self.kind != marks.KAI_POD_GROUP:
             return {}
+        outer = self._level(self.spec)
         listed, parent = {each["name"]: each for each in self._subgroups()}, self._tree()
         while parent is not None and len(parent.children) == 1:
             [parent] = parent.children
-            if level := self._level(listed[parent.name]):
+            if (level := self._level(listed[parent.name])) and not _holds(level, outer):
                 differs = any(self._level(listed[each.name]) not in ("", level) for each in parent.below())
                 return listed[parent.name] if differs else {}
         return {}
@@ -192,12 +196,12 @@ class Group:
 
         A role shares one domain with others. So the level of a parent gives way where one below it requires another.
         """
-        levels = {each["name"]: self._level(each) for each in self._subgroups()}
-        near = {name: outlines.Neighbours(name, levels[name]) for name in self.tasks() if levels[name]}
+        own = {each["name"]: self._level(each) for each in self._subgroups()}
+        near = {name: outlines.Neighbours(name, own[name]) for name in self.tasks() if own[name]}
         for parent in reversed(list(root.below())) if (root := self._tree()) else ():
             below = [each.name for each in parent.below()]
-            level = levels[parent.name]
-            if below and level and all(levels[name] in ("", level) for name in below):
+            level = own[parent.name]
+            if below and level and all(own[name] in ("", level) for name in below):
                 near |= dict.fromkeys((parent.name, *below), outlines.Neighbours(parent.name, level, nested=True))
         return near
 
@@ -408,6 +412,12 @@ class Group:
             # The user has written only a number, so a name that is no level is no reason to refuse the gang.
             return "" if level in known.get("unknown", ()) else level
         return str(network.get("highestTierName") or "")
+
+
+def _holds(level: str, other: str) -> bool:
+    """Return whether the domains of a level are known to be those of another one, or to hold them."""
+    order = (*levels.COARSE, *levels.FINE, levels.HOSTNAME)
+    return level == other or (level in order and other in order and order.index(level) < order.index(other))
 
 
 def _level_of_tier(highest: int, tiers: Collection[Tier]) -> str:

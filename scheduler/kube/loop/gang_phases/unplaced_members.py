@@ -9,10 +9,14 @@ from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
-from scheduler.model import names
+from scheduler.model import gangs, names
+from scheduler.snapshot import admissions, snapshots
 
 VERDICT_S = 2.0
 """kube-scheduler binds or refuses a new pod within milliseconds, and the time of its creation is in whole seconds."""
+
+AGAIN_S = 30.0
+"""A gang whose member has no node is looked at so often: no pod of it changes when less important ones take that room."""
 
 NO_ROOM = re.compile(r"0/\d+ nodes are available: \d+ ")
 """kube-scheduler counts nodes by reason where its filters have refused them. What it refuses before it looks at nodes, as
@@ -33,8 +37,10 @@ def awaited(
         return replace(workload, waiting_for=f"its {late}")
     unplaced = [pod for pod in living if _waits_alone(pod)]
     spare = max(0, len(living) - _least(workload, living)) if unplaced else 0
-    if len(unplaced) <= spare or _may_evict(core, workload):
+    if len(unplaced) <= spare:
         return workload
+    if _may_evict(core, workload):
+        return _beyond_evictions(core, gang, workload, unplaced, spare, now)
     refused = [pod for pod in unplaced if NO_ROOM.match(pod.unbound)]
     if len(refused) > spare:
         why = f"room for pod {refused[0].name}, which needs no devices; kube-scheduler says: {refused[0].unbound}"
@@ -49,6 +55,54 @@ def awaited(
         return workload
     core.registry.look_at(gang, now + left_s)
     return replace(workload, waiting_for="nodes for its pods without devices")
+
+
+def _beyond_evictions(
+    core: decisions.Decisions,
+    gang: tracked_gangs.TrackedGang,
+    workload: observed_gangs.ObservedGang,
+    unplaced: list[pods.Pod],
+    spare: int,
+    now: float,
+) -> observed_gangs.ObservedGang:
+    """Return a gang that may evict as one that waits, if members would have no node whoever left.
+
+    kube-scheduler can't be asked: it sees these pods only after the evictions.
+    """
+    if workload.identity in core.known.leaving.values():
+        return workload
+    if [pod for pod in unplaced if core.known.look_for(pod.nodes)]:  # the next turn has the labels that they select
+        core.registry.look_at(gang, now + patience.LOOK_S)
+        core.known.wake.set()
+        return replace(workload, waiting_for="nodes for its pods without devices")
+    assert workload.gang is not None
+    hopeless = [pod for pod in unplaced if _has_no_node(core, workload.gang, pod)]
+    if len(hopeless) <= spare:
+        return workload
+    core.registry.look_at(gang, now + AGAIN_S)
+    why = f"room for pod {hopeless[0].name}, which needs no devices; no eviction would make that"
+    said = hopeless[0].unbound and f"; kube-scheduler says: {hopeless[0].unbound}"
+    return replace(workload, waiting_for=why + said, unbindable=True)
+
+
+def _has_no_node(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod) -> bool:
+    """Return whether no node admits a member and has its CPU and memory, even without all that may leave for its gang."""
+    machine, fleet = core.machine, core.compiled.topology
+    if len(fleet.nodes) < len(core.known.store["nodes"]):
+        return False
+    admitted = admissions.admitted(fleet, pod.nodes).both
+
+    def fits(room: snapshots.Snapshot) -> bool:
+        return bool((admitted & (room.cpu_free >= pod.cpu_milli) & (room.memory_free >= pod.memory_mib)).any())
+
+    if not admitted.any() or fits(machine.snapshot):
+        return not admitted.any()
+    # Borrowers as important as the gang may leave too.
+    leaving = {each.gang.name for each in machine.held if each.gang.as_victim <= gang.priority or each.ending}
+    grants = [grant for name in sorted(leaving) for grant in machine.held[name].placement.grants]
+    gone = machine.foreign.pressed((node.name for node in fleet.nodes), pod.priority) | machine.foreign.ending
+    gone |= machine.foreign.waiting | {holder for holder, name in machine.foreign.members.items() if name in leaving}
+    return not fits(machine.foreign.without(machine.snapshot, gone, grants))
 
 
 def is_in_the_way(core: decisions.Decisions, gang: tracked_gangs.TrackedGang) -> bool:
