@@ -406,6 +406,8 @@ class Service:
     def _lacks_room_of_members(self, gang: gangs.Gang, plan: preemption.Preemption) -> bool:
         """Return whether a plan counts on the room of pods whose gangs stay. From now on these pods stay too."""
         state = self.state
+        if not self._members:
+            return False
         whole = {
             each.gang.name
             for each in plan.victims

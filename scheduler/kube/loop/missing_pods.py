@@ -111,11 +111,8 @@ class MissingPods:
         if identity.kind not in pod_groups.KINDS or gang.plan is None or gang.incomplete_since is None:
             return False
         exists = self.core.view.object(identity.kind, identity.namespace, identity.owner) is not None
-        if (
-            (identity.kind != marks.POD_GROUP or not gang.workload.missing)
-            if exists
-            else gang.workload.gang is not None
-        ):
+        lacks_living = identity.kind == marks.POD_GROUP and gang.workload.missing > 0
+        if not (lacks_living if exists else gang.workload.gang is None):
             return False
         planned = (self.core.known.pod_of(pod.uid) for pod in gang.plan.pods)
         ended = [pod for pod in planned if pod is None or pod.gone]

@@ -399,9 +399,8 @@ def _held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None, suspe
         if LACKS_PODS in workload.true:
             return "its pods have to be made anew, by their owner or by hand: Kueue makes none"
         why = "; if none come, look for Events FailedCreate or JobCreationFailed in the namespace"
-        why = (
-            ": Kueue has admitted the job and not resumed it yet; if that lasts, see Kueue's log" if suspended else why
-        )
+        if suspended:
+            why = ": Kueue has admitted the job and not resumed it yet; if that lasts, see Kueue's log"
         return f"its pods have still to be made{why}"
     if living and all(gate == names.GATE for pod in living for gate in pod.gates):
         return "some of its pods or their claims have still to be made"

@@ -138,10 +138,8 @@ def suspended_job(view: gang_views.GangView, identity: observed_gangs.Identity) 
     """Name a suspended Job of a JobSet that is not suspended itself; "" for none."""
     if identity.kind != marks.JOBSET or is_suspended(view, identity):
         return ""
-    roles = ((view.object(marks.JOBSET, identity.namespace, identity.owner) or {}).get("spec") or {}).get(
-        "replicatedJobs"
-    )
-    for role in roles or ():
+    owner = view.object(marks.JOBSET, identity.namespace, identity.owner) or {}
+    for role in (owner.get("spec") or {}).get("replicatedJobs") or ():
         for name in (f"{identity.owner}-{role.get('name')}-{index}" for index in range(role.get("replicas", 1))):
             if (job := view.object(marks.JOB, identity.namespace, name)) is None:
                 break
