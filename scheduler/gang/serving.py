@@ -417,13 +417,10 @@ class Service:
         if not staying:
             return False
         state.pressed -= staying
-        try:
-            room = state.open_soon(gang, [grant for victim in plan.victims for grant in victim.grants]).copy()
-            bulk.take_all(room, plan.placement.grants)
-        except snapshots.InvariantError:
-            state.pressed |= {holder for holder in staying if not _is_on(state, holder, plan.placement.nodes)}
-            return True
-        return False
+        if self._has_places_soon(gang, plan):
+            return False
+        state.pressed |= {holder for holder in staying if not _is_on(state, holder, plan.placement.nodes)}
+        return True
 
     def _take_soon(self, entry: queues.Waiting, gang: gangs.Gang) -> bool:
         """Give a gang the places that pods still have which end now, if less important gangs wait; return whether it got them.
@@ -522,7 +519,11 @@ class Service:
         state = self.state
         if state.config.edition < 5 or not (state.foreign.short and state.foreign.ending):
             return False
-        room = state.open_soon(entry.gang, [grant for victim in plan.victims for grant in victim.grants]).copy()
+        return self._has_places_soon(entry.gang, plan)
+
+    def _has_places_soon(self, gang: gangs.Gang, plan: preemption.Preemption) -> bool:
+        """Return whether the places of a plan are free once its victims are gone, and the pods that end now."""
+        room = self.state.open_soon(gang, [grant for victim in plan.victims for grant in victim.grants]).copy()
         try:
             bulk.take_all(room, plan.placement.grants)
         except snapshots.InvariantError:

@@ -33,8 +33,12 @@ def changed(body: bytes, version: str, annotations: Mapping[str, str], finalizer
     envelope = body[len(MAGIC) :]
     item = _value(envelope, RAW)
     entries = (_field(1, key.encode()) + _field(2, text.encode()) for key, text in annotations.items())
-    metadata = _with(_value(item, METADATA), {VERSION: [version.encode()], ANNOTATIONS: list(entries)})
-    metadata = _with(metadata, {FINALIZERS: [name.encode() for name in finalizers]})
+    values = {
+        VERSION: [version.encode()],
+        ANNOTATIONS: list(entries),
+        FINALIZERS: [name.encode() for name in finalizers],
+    }
+    metadata = _with(_value(item, METADATA), values)
     return MAGIC + _with(envelope, {RAW: [_with(item, {METADATA: [metadata]})]})
 
 

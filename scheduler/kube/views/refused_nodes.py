@@ -111,14 +111,12 @@ class RefusedNodes:
         """
         key, late, rejected = _key(gang.workload), set(unbound), for_s == REJECTED_S
         planned = gang.plan.pods if gang.plan else ()
+        refused = [] if rejected else [member.pod for member in gang.workload.members if member.pod.uid in late]
         may_part = not faulty and key not in self._apart
         again = any(not node.rejected for node in self._closed_nodes.get(key, {}).values())
         for name in dict.fromkeys(pod.node for pod in planned if pod.uid in late and pod.node):
             there = {pod.uid for pod in planned if pod.node == name}
-            refused = [
-                member.pod for member in gang.workload.members if member.pod.uid in there & late and not rejected
-            ]
-            storage = storage_grounds.of(refused, name, self.known)
+            storage = storage_grounds.of([pod for pod in refused if pod.uid in there], name, self.known)
             if may_part and not (storage and storage.unmade) and len(there) > 1 and (again or not there <= late):
                 self._apart[key] = now + for_s, timestamps.timestamp(time.time() + for_s)
                 if len(there & late) == 1:
@@ -193,7 +191,7 @@ class RefusedNodes:
             return workload
         closed = self._closed(key, now)
         gang = gangs.closed_to(workload.gang, closed)
-        if now < self._apart_until(key) < math.inf:
+        if self._is_apart(key, now):
             gang = apart(gang, key)
         else:
             self._apart.pop(key, None)
@@ -205,7 +203,7 @@ class RefusedNodes:
 
     def has_learned(self, workload: observed_gangs.ObservedGang, now: float) -> bool:
         """Return whether a refusal still decides where the pods of a gang go."""
-        return bool(self.closed(workload, now)) or now < self._apart_until(_key(workload)) < math.inf
+        return bool(self.closed(workload, now)) or self._is_apart(_key(workload), now)
 
     def avoided(self, workload: observed_gangs.ObservedGang, now: float) -> tuple[str, float]:
         """Say which nodes are not tried for a gang, why and how long, and for which pod nobody is evicted for it.
@@ -223,7 +221,7 @@ class RefusedNodes:
         if unmade:
             mends = "its Events say why, and a change of it or of its StorageClass ends this"
             said += f"; the volume of PersistentVolumeClaim {unmade[0]} was not made: {mends}"
-        if now < self._apart_until(_key(workload)) < math.inf:
+        if self._is_apart(_key(workload), now):
             until_then = self._apart[_key(workload)][1]
             said += f"; its pods get nodes of their own until {until_then}, since some were not bound beside each other"
         if self._spares_until(_key(workload)) > now:
@@ -241,6 +239,9 @@ class RefusedNodes:
         """Return when others may be evicted again for a gang that is held back; infinite for another one."""
         until = max(self._held_back.get(_key(workload), now), self._spares_until(_key(workload)))
         return until if until > now else math.inf
+
+    def _is_apart(self, key: str, now: float) -> bool:
+        return now < self._apart_until(key) < math.inf
 
     def _apart_until(self, key: str) -> float:
         """Return until when the pods of a gang get nodes of their own; infinite where they don't."""
