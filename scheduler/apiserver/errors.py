@@ -7,6 +7,8 @@ from typing import Any
 
 import orjson
 
+from scheduler.apiserver.wire import protobuf_fields
+
 PROBLEM = "application/problem+json"
 """What Muster's own server answers; `ApiError.details` is the whole document then, with a `type`."""
 
@@ -59,7 +61,7 @@ def from_response(status: int, headers: Mapping[str, str], body: bytes) -> ApiEr
     except orjson.JSONDecodeError:
         said = None
     if not isinstance(said, dict):
-        said = {"message": body[:300].decode(errors="replace").strip()}
+        said = protobuf_fields.status(body) or {"message": body[:300].decode(errors="replace").strip()}
     if headers.get("Content-Type", "").startswith(PROBLEM):
         said = {"reason": said.get("title"), "message": said.get("detail"), "details": said}
     return from_status(said | {"code": status}, _seconds(headers.get("Retry-After")))

@@ -6,6 +6,7 @@ from and to GPU masks live here, so that nothing else has to know how devices ar
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from fractions import Fraction
 from typing import Protocol
 
 from scheduler.model import nodes, requests
@@ -71,7 +72,9 @@ class Allocation:
     share_id : str
         Identity of the share of a device that may be allocated several times; "" for exclusive devices.
     consumed : tuple of (str, int)
-        Consumed capacity of such a device.
+        Consumed capacity of such a device, in whole units.
+    fractions : tuple of (str, Fraction)
+        What it consumes beyond these, as of the cores of another driver.
     """
 
     driver: str
@@ -80,6 +83,7 @@ class Allocation:
     request: str
     share_id: str = ""
     consumed: tuple[tuple[str, int], ...] = ()
+    fractions: tuple[tuple[str, Fraction], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

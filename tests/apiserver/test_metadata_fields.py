@@ -6,7 +6,8 @@ import random
 import pytest
 from google.protobuf import empty_pb2, unknown_fields
 
-from scheduler.apiserver.wire import metadata_fields
+from scheduler.apiserver import errors
+from scheduler.apiserver.wire import metadata_fields, protobuf_fields
 
 
 def fields(message):
@@ -15,7 +16,7 @@ def fields(message):
 
 
 def claim(draw):
-    spec, field = draw.randbytes(draw.choice((0, 5, 127, 128, 20000))), metadata_fields._field
+    spec, field = draw.randbytes(draw.choice((0, 5, 127, 128, 20000))), protobuf_fields.field
     generation = b"\x38\xac\x02"
     metadata = field(1, b"name") + field(6, b"7") + generation + field(12, field(1, b"old")) + field(14, b"old")
     return spec, b"k8s\x00" + field(1, b"kind") + field(2, field(1, metadata) + field(2, spec)) + field(4, b"")
@@ -46,3 +47,17 @@ def test_broken_bytes_raise_nothing_but_a_value_error(seed):
         broken[draw.randrange(len(broken))] = draw.randrange(256)
         with contextlib.suppress(ValueError):
             metadata_fields.changed(bytes(broken), "8", {}, [])
+
+
+def test_a_refusal_in_protobuf_is_said_in_its_words():
+    field = protobuf_fields.field
+    status = (
+        field(1, b"")
+        + field(2, b"Failure")
+        + field(3, b'claim "a" not found')
+        + field(4, b"NotFound")
+        + b"\x30\x94\x03"
+    )
+    body = b"k8s\x00" + field(1, b"kind") + field(2, status)
+    assert str(errors.from_response(404, {}, body)) == '404 NotFound: claim "a" not found'
+    assert all(errors.from_response(404, {}, body[:size]).missing for size in range(len(body)))

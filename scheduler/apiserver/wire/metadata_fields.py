@@ -4,20 +4,19 @@ The opaque config of a ResourceClaim is stored as its author wrote it, and may n
 so the API server refuses all of these where the author left a space or did not sort the keys.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+
+from scheduler.apiserver.wire import protobuf_fields
 
 CONTENT = "application/vnd.kubernetes.protobuf"
 
-MAGIC = b"k8s\x00"
+MAGIC = protobuf_fields.MAGIC
 
-RAW, METADATA = 2, 1
+RAW, METADATA = protobuf_fields.RAW, 1
 """Numbers of the object in its envelope, and of the metadata in the object."""
 
 VERSION, ANNOTATIONS, FINALIZERS = 6, 12, 14
 """Numbers in the metadata."""
-
-NUMBER, BYTES = 0, 2
-"""The only wire types of these three messages."""
 
 
 def changed(body: bytes, version: str, annotations: Mapping[str, str], finalizers: Sequence[str]) -> bytes:
@@ -30,57 +29,14 @@ def changed(body: bytes, version: str, annotations: Mapping[str, str], finalizer
     """
     if not body.startswith(MAGIC):
         raise ValueError("the API server did not answer in protobuf")
+    field, with_values = protobuf_fields.field, protobuf_fields.with_values
     envelope = body[len(MAGIC) :]
-    item = _value(envelope, RAW)
-    entries = (_field(1, key.encode()) + _field(2, text.encode()) for key, text in annotations.items())
+    item = protobuf_fields.value(envelope, RAW)
+    entries = (field(1, key.encode()) + field(2, text.encode()) for key, text in annotations.items())
     values = {
         VERSION: [version.encode()],
         ANNOTATIONS: list(entries),
         FINALIZERS: [name.encode() for name in finalizers],
     }
-    metadata = _with(_value(item, METADATA), values)
-    return MAGIC + _with(envelope, {RAW: [_with(item, {METADATA: [metadata]})]})
-
-
-def _value(message: bytes, number: int) -> bytes:
-    value = next((value for each, value, _ in _fields(message) if each == number), None)
-    if value is None:
-        raise ValueError(f"a message in protobuf lacks its field {number}")
-    return value
-
-
-def _with(message: bytes, values: Mapping[int, Sequence[bytes]]) -> bytes:
-    """Return a message with other values of some fields; their order means nothing."""
-    others = (whole for number, _, whole in _fields(message) if number not in values)
-    return b"".join((*others, *(_field(number, value) for number, several in values.items() for value in several)))
-
-
-def _fields(message: bytes) -> Iterator[tuple[int, bytes, bytes]]:
-    """Yield the number and the value of each field, and all its bytes."""
-    at = 0
-    while at < len(message):
-        key, start = _number(message, at)
-        size, start = _number(message, start)
-        end = start + size if key & 7 == BYTES else start
-        if key & 7 not in (NUMBER, BYTES) or end > len(message):
-            raise ValueError(f"a message in protobuf is broken at byte {at}")
-        yield key >> 3, message[start:end], message[at:end]
-        at = end
-
-
-def _number(message: bytes, at: int) -> tuple[int, int]:
-    """Return a number of seven bits in each byte, and where it ends."""
-    number = 0
-    for place, byte in enumerate(message[at : at + 10]):
-        number |= (byte & 0x7F) << 7 * place
-        if byte < 0x80:
-            return number, at + place + 1
-    raise ValueError(f"a message in protobuf is broken at byte {at}")
-
-
-def _field(number: int, value: bytes) -> bytes:
-    return _written(number << 3 | BYTES) + _written(len(value)) + value
-
-
-def _written(number: int) -> bytes:
-    return bytes([number]) if number < 0x80 else bytes([number & 0x7F | 0x80]) + _written(number >> 7)
+    metadata = with_values(protobuf_fields.value(item, METADATA), values)
+    return MAGIC + with_values(envelope, {RAW: [with_values(item, {METADATA: [metadata]})]})

@@ -175,24 +175,20 @@ def _exact(name: str, item: JsonObject) -> Request:
 
 def _rows(allocation: JsonObject) -> tuple[claims.Allocation, ...]:
     results = (allocation.get("devices") or {}).get("results") or ()
-    return tuple(
-        claims.Allocation(
-            driver=result["driver"],
-            pool=result["pool"],
-            device=result["device"],
-            request=result["request"],
-            share_id=result.get("shareID") or "",
-            consumed=tuple(
-                sorted((key, _number(value)) for key, value in (result.get("consumedCapacity") or {}).items())
-            ),
-        )
-        for result in results
-        if not result.get("adminAccess")
+    return tuple(_row(result) for result in results if not result.get("adminAccess"))
+
+
+def _row(result: JsonObject) -> claims.Allocation:
+    amounts = sorted((key, quantities.parse(text)) for key, text in (result.get("consumedCapacity") or {}).items())
+    return claims.Allocation(
+        driver=result["driver"],
+        pool=result["pool"],
+        device=result["device"],
+        request=result["request"],
+        share_id=result.get("shareID") or "",
+        consumed=tuple((key, int(amount)) for key, amount in amounts),
+        fractions=tuple((key, amount % 1) for key, amount in amounts if amount.denominator > 1),
     )
-
-
-def _number(text: object) -> int:
-    return int(quantities.parse(text))  # type: ignore[arg-type]
 
 
 def _node(allocation: JsonObject) -> str:

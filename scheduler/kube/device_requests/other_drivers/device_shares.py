@@ -68,7 +68,8 @@ class Shares:
         """Return the parts that an allocation on a node has."""
         for name, amount in row.consumed if (row.driver, row.device) in self.names.get(node, ()) else ():
             if name == self.capacity or name == f"{row.driver}/{self.capacity}":
-                return amount * self.part.denominator // self.part.numerator  # faster than a division of fractions
+                exact = amount + dict(row.fractions).get(name, 0)
+                return exact * self.part.denominator // self.part.numerator  # faster than a division of fractions
         return 0
 
 

@@ -65,12 +65,17 @@ def allocate(town, pod, name, bandwidth=0):
     """Do what kube-scheduler does with the claim for the other driver."""
     [claim] = [each for each in town.of(towns.CLAIMS) if each["metadata"]["name"].startswith(f"{pod}-port")]
     node = controllers.pinned(town.store.get("pods", "default", pod))
+    give(town, claim["metadata"]["name"], node, name, bandwidth)
+    return node
+
+
+def give(town, claim_name, node, name, bandwidth):
+    claim = town.store.get(towns.CLAIMS, "default", claim_name)
     row = {"request": claim["spec"]["devices"]["requests"][0]["name"], "driver": DRIVER, "pool": node, "device": name}
     row |= {"consumedCapacity": {"bandwidth": str(bandwidth)}} if bandwidth else {}
     there = {"nodeSelectorTerms": [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]}
     allocation = {"devices": {"results": [row]}, "nodeSelector": there, "allocationTimestamp": "2026-01-01T00:00:00Z"}
-    town.patch(towns.CLAIMS, claim["metadata"]["name"], {"status": {"allocation": allocation}}, "status")
-    return node
+    town.patch(towns.CLAIMS, claim_name, {"status": {"allocation": allocation}}, "status")
 
 
 @pytest.mark.parametrize("shared", [0, 2])
@@ -258,3 +263,22 @@ def test_a_device_is_blocked_if_it_and_the_allocated_ones_overdraw_the_counter(s
     held = frozenset(draw.sample(list(sizes), draw.randint(0, 2)))
     over = {name for name in sizes.keys() - held if sum(sizes[each] for each in {name, *held}) > cores}
     assert shared_counters.blocked(layout, held) == over
+
+
+def test_a_fraction_of_a_capacity_that_a_claim_has_is_not_planned_again(tmp_path, monkeypatch):
+    async def play(town):
+        [node] = publish(town, device("nic", bandwidth=1))
+        share = asking(town, bandwidth="600m")
+        spec = next(each for each in town.of(f"resourceclaimtemplates{GROUP}") if "port" in each["metadata"]["name"])[
+            "spec"
+        ]
+        town.create(towns.CLAIMS, {"metadata": {"name": "other-port"}, "spec": spec["spec"]})
+        give(town, "other-port", node, "nic", "600m")
+        make(town, "web-0", 1, 1, share)
+        await asyncio.sleep(5)
+        assert pins(town, "web") == [None]
+        town.delete(towns.CLAIMS, "other-port")
+        await asyncio.sleep(10)
+        assert pins(town, "web") == [node]
+
+    test_later_runs.live(tmp_path, monkeypatch, play)

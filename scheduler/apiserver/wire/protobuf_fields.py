@@ -1,0 +1,67 @@
+"""Reads and writes single fields of the API server's objects in protobuf, without their schemas."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+MAGIC = b"k8s\x00"
+
+RAW = 2
+"""Number of the object in its envelope."""
+
+MESSAGE, REASON = 3, 4
+"""Numbers in a ``Status``."""
+
+NUMBER, BYTES = 0, 2
+"""The only wire types of envelopes, of metadata and of the objects that are read here."""
+
+
+def status(body: bytes) -> dict[str, str]:
+    """Return the message and the reason of a ``Status``; nothing for other bytes."""
+    try:
+        item = value(body[len(MAGIC) :], RAW) if body.startswith(MAGIC) else b""
+        return {"message": value(item, MESSAGE).decode(), "reason": value(item, REASON).decode()}
+    except ValueError:
+        return {}
+
+
+def value(message: bytes, number: int) -> bytes:
+    first = next((own for each, own, _ in _split(message) if each == number), None)
+    if first is None:
+        raise ValueError(f"a message in protobuf lacks its field {number}")
+    return first
+
+
+def with_values(message: bytes, values: Mapping[int, Sequence[bytes]]) -> bytes:
+    """Return a message with other values of some fields; their order means nothing."""
+    others = (whole for number, _, whole in _split(message) if number not in values)
+    return b"".join((*others, *(field(number, each) for number, several in values.items() for each in several)))
+
+
+def _split(message: bytes) -> Iterator[tuple[int, bytes, bytes]]:
+    """Yield the number and the value of each field, and all its bytes."""
+    at = 0
+    while at < len(message):
+        key, start = _number(message, at)
+        size, start = _number(message, start)
+        end = start + size if key & 7 == BYTES else start
+        if key & 7 not in (NUMBER, BYTES) or end > len(message):
+            raise ValueError(f"a message in protobuf is broken at byte {at}")
+        yield key >> 3, message[start:end], message[at:end]
+        at = end
+
+
+def _number(message: bytes, at: int) -> tuple[int, int]:
+    """Return a number of seven bits in each byte, and where it ends."""
+    number = 0
+    for place, byte in enumerate(message[at : at + 10]):
+        number |= (byte & 0x7F) << 7 * place
+        if byte < 0x80:
+            return number, at + place + 1
+    raise ValueError(f"a message in protobuf is broken at byte {at}")
+
+
+def field(number: int, content: bytes) -> bytes:
+    return _written(number << 3 | BYTES) + _written(len(content)) + content
+
+
+def _written(number: int) -> bytes:
+    return bytes([number]) if number < 0x80 else bytes([number & 0x7F | 0x80]) + _written(number >> 7)
