@@ -190,6 +190,15 @@ class ForeignPods:
         """Return whether a holder on a node is being deleted."""
         return not self.ending.isdisjoint(self._by_node.get(node, ()))
 
+    def is_overfull(self, node: str) -> bool:
+        """Return whether holders on a node lack something beside devices, even when those that end now are gone."""
+        lacking = Counter[str]()
+        for holder in self._by_node.get(node, ()) if node in self.short else ():
+            pod = self._by_holder[holder]
+            lacking.update(() if holder in self.ending else _amounts(pod.wanted))
+            lacking.subtract(_amounts(pod.taken) if pod.taken else ())
+        return bool(+lacking)
+
     def crowding(
         self, snapshot: snapshots.Snapshot, gang: gangs.Gang, grant: snapshots.Grant, counts: Callable[[str], bool]
     ) -> frozenset[str]:

@@ -39,7 +39,7 @@ The names that are no level of the fleet are also in ``unknown``. ``layers`` has
 each with its level or "".
 """
 KAI_TOPOLOGY = "KaiTopology"
-"""By the name of a Topology of KAI: its node labels by their aliases."""
+"""By the name of a Topology of KAI: its node labels by their aliases, the widest first."""
 PRIORITY_CLASS = "PriorityClass"
 
 # JobSet; labels of its Jobs and their pods.

@@ -443,7 +443,7 @@ class Decisions:
 
     def _is_member_displaced(self, gang: tracked_gangs.TrackedGang) -> bool:
         """Return whether the room of a member without devices has been given away with that of its gang."""
-        return any(pod.node in self.machine.foreign.short for pod in self.view.companions(gang.workload))
+        return any(self.machine.foreign.is_overfull(pod.node) for pod in self.view.companions(gang.workload))
 
     def _ends_anyway(self, gang: tracked_gangs.TrackedGang) -> bool:
         """Return whether others are deleting all pods of a gang, and nothing says that more will come."""

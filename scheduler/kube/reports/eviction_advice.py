@@ -9,6 +9,7 @@ from scheduler.gang import decision_machine
 from scheduler.kube.gangs import marks, observed_gangs, outlines
 from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.reports import true_reasons
+from scheduler.kube.tracking import yielding_gangs
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine
 from scheduler.placement.feasibility import refusals
@@ -31,6 +32,8 @@ def text(
     gang = workload.gang
     if gang is None:
         return ""
+    if workload.nodeless:
+        return f"; nobody is evicted for it: no eviction would make room for pod {workload.nodeless}, which needs no devices"
     cooling = _cooling(machine, gang, ends_at) if refusal.reason in LACKS_ROOM and not _has_room(machine, gang) else ""
     staying = _less_important(machine, workload, refusal, objects) or _borrowers(machine, gang, refusal)
     return (staying + cooling or _in_vain(machine, gang, refusal)) + _above_minimum(machine, workload, refusal, objects)
@@ -44,31 +47,14 @@ def _in_vain(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reaso
         or gang.name in machine.held
     ):
         return ""
-    leaving = _yielding(machine, gang)
-    if not leaving:
+    if not yielding_gangs.names(machine, gang):
         return ""
-    grants = [grant for name in sorted(leaving) for grant in machine.held[name].placement.grants]
-    own = {holder for holder, name in machine.foreign.members.items() if name in leaving}
-    nodes = (node.name for node in machine.scoring.topology.nodes) if machine.foreign.least < gang.in_pods else ()
-    gone = own | machine.foreign.ending | machine.foreign.pressed(nodes, gang.in_pods)
-    room = machine.foreign.without(machine.snapshot, gone, grants)
+    room = yielding_gangs.room_without(machine, gang)
     left = refusals.refuse(room, gang, [machine.scoring.demand(role.request) for role in gang.roles])
     if left.reason not in (reasons.Reason.CPU, reasons.Reason.MEMORY) or not left.missing:
         return ""
     lacks = f"{left.nearest} would still lack {reasons.amount(left.missing, left.resource)}"
     return f"; nobody is evicted for it: {lacks}, which other pods keep"
-
-
-def _yielding(machine: decision_machine.Machine, gang: gangs.Gang) -> set[str]:
-    """Return the gangs that are less important than one, or borrow what its tenant may take back."""
-    ledger = machine.ledger
-
-    def yields(other: gangs.Gang) -> bool:
-        if not ledger.quotas or other.tenant == gang.tenant:
-            return other.as_victim < gang.priority
-        return other.as_victim <= gang.priority and ledger.entitled(gang) and ledger.borrows(other.tenant)
-
-    return {each.gang.name for each in machine.held if each.ending or (each.gang.preemptible and yields(each.gang))}
 
 
 def _above_minimum(
@@ -96,7 +82,7 @@ def _above_minimum(
     if not (would_evict and batch_pod_groups.is_of_volcano((each.pod for each in workload.members[:1]), objects)):
         return said
     larger = replace(gangs.first(gang, runs + 1), min_member=0)
-    if (weaker := _yielding(machine, larger)) and _fits_without(machine, larger, weaker):
+    if (weaker := yielding_gangs.names(machine, larger)) and _fits_without(machine, larger, weaker):
         said += "; above its minimum a PodGroup of Volcano evicts nobody, not even a borrower: raise its minMember"
     return said
 
@@ -172,7 +158,7 @@ def _cooling(machine: decision_machine.Machine, gang: gangs.Gang, ends_at: Calla
     """
     if not (machine.config.preempt and gang.preempts) or not any(each.hangs for each in machine.held):
         return ""
-    usable, names = admissions.of_any_pod(machine.scoring.topology, gang).both, _yielding(machine, gang)
+    usable, names = admissions.of_any_pod(machine.scoring.topology, gang).both, yielding_gangs.names(machine, gang)
     leaving = [each for each in machine.held if each.gang.name in names]
     near = (each for each in leaving if each.hangs and any(usable[grant.node] for grant in each.placement.grants))
     ends = {name: at for name in (each.gang.name for each in near) if (at := ends_at(name)) > time.time()}

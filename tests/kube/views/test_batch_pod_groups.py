@@ -810,6 +810,18 @@ def test_of_a_pod_group_and_a_parent_of_all_the_narrower_level_is_that_of_the_ga
     assert [role.constraint.required for role in seen.gang.roles] == ["node", "node"]
 
 
+@pytest.mark.parametrize(("order", "kept"), [([], "a"), (["b", "a"], "a"), (["a", "b"], "b")])
+def test_the_topology_says_which_of_two_own_labels_is_the_narrower(order: list[str], kept: str) -> None:
+    listed = [subgroup("p", "", "b"), subgroup("a", "p", "node"), subgroup("b", "p", "node")]
+    item = group(KAI, {"topologyConstraint": subgroup("", "", "a")["topologyConstraint"], "subGroups": listed})
+    cluster = bodies.Cluster(item)
+    labels = batch_pod_groups.read_aliases({"spec": {"levels": [{"nodeLabel": each} for each in order]}})
+    find = cluster.find
+    cluster.find = lambda kind, *key: labels if kind == marks.KAI_TOPOLOGY else find(kind, *key)
+    seen = cluster.gang(*of_tasks(KAI, "ab"))
+    assert seen.gang and seen.gang.constraint.required == kept
+
+
 def test_the_children_of_a_subgroup_start_and_stay_in_its_domain(lived: Play) -> None:
     def create(town: towns.Town, name: str) -> None:
         pod = live.pod(name, claim="four")

@@ -163,10 +163,19 @@ class Group:
         listed, parent = {each["name"]: each for each in self._subgroups()}, self._tree()
         while parent is not None and len(parent.children) == 1:
             [parent] = parent.children
-            if (level := self._level(listed[parent.name])) and not _holds(level, outer):
+            if (level := self._level(listed[parent.name])) and self._lies_inside(level, outer):
                 differs = any(self._level(listed[each.name]) not in ("", level) for each in parent.below())
                 return listed[parent.name] if differs else {}
         return {}
+
+    def _lies_inside(self, level: str, outer: str) -> bool:
+        """Return whether the domains of a level are known to be parts of those of the PodGroup's level, "" for none."""
+        topology = str((self.spec.get(CONSTRAINT) or {}).get("topology") or "")
+        own = list((self.objects(marks.KAI_TOPOLOGY, "", topology) or {}).values()) if outer else []
+        for order in (own, [*levels.COARSE, *levels.FINE]):
+            if level in order and outer in order:
+                return order.index(outer) < order.index(level)
+        return not outer or level == levels.HOSTNAME != outer
 
     def required(self, members: Iterable[pods.Pod]) -> str:
         """Return the level of its gang. The name of a tier of Volcano gives way to a level that is written for Muster."""
@@ -414,12 +423,6 @@ class Group:
         return str(network.get("highestTierName") or "")
 
 
-def _holds(level: str, other: str) -> bool:
-    """Return whether the domains of a level are known to be those of another one, or to hold them."""
-    order = (*levels.COARSE, *levels.FINE, levels.HOSTNAME)
-    return level == other or (level in order and other in order and order.index(level) < order.index(other))
-
-
 def _level_of_tier(highest: int, tiers: Collection[Tier]) -> str:
     """Return the name of the highest tier that a number allows; "" where its HyperNodes have none.
 
@@ -648,9 +651,9 @@ def read_class(item: dict[str, Any]) -> JsonDict:
 
 
 def read_aliases(item: dict[str, Any]) -> JsonDict:
-    """Project a Topology of KAI to its node labels by their aliases."""
-    levels = (item.get("spec") or {}).get("levels") or ()
-    return {each["alias"]: each["nodeLabel"] for each in levels if each.get("alias") and each.get("nodeLabel")}
+    """Project a Topology of KAI to its node labels by their aliases, the widest first; one without an alias is its own."""
+    listed = (item.get("spec") or {}).get("levels") or ()
+    return {each.get("alias") or each["nodeLabel"]: each["nodeLabel"] for each in listed if each.get("nodeLabel")}
 
 
 def read_state(item: dict[str, Any]) -> str:

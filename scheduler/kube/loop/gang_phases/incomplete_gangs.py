@@ -52,6 +52,8 @@ class IncompleteGangs:
         if late or (queued and gang.workload.unbindable):
             if late:
                 self.ends.pause(gang, now)
+            else:
+                self.core.places.keep(gang.key, now, now + patience.NODE_S)
             gang.waits()
             self.core.decide(events.GangCancelled(gang.key), now)  # in the queue it would get devices that stand idle
             self.core.room_appeared = True

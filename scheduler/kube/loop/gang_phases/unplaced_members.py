@@ -8,7 +8,7 @@ from scheduler.apiserver import timestamps
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import pods
-from scheduler.kube.tracking import tracked_gangs
+from scheduler.kube.tracking import tracked_gangs, yielding_gangs
 from scheduler.model import gangs, names
 from scheduler.snapshot import admissions, snapshots
 
@@ -39,9 +39,16 @@ def awaited(
     spare = max(0, len(living) - _least(workload, living)) if unplaced else 0
     if len(unplaced) <= spare:
         return workload
-    if _may_evict(core, workload):
-        return _beyond_evictions(core, gang, workload, unplaced, spare, now)
+    if workload.identity in core.known.leaving.values():
+        return workload
     refused = [pod for pod in unplaced if NO_ROOM.match(pod.unbound)]
+    workload = _sparing(core, gang, workload, unplaced, spare, now)
+    if _may_evict(core, workload):  # their CPUs may be what its member lacks
+        if not workload.nodeless or (len(refused) <= spare and core.holding(gang) is None):
+            return workload
+        said = next((f"; kube-scheduler says: {pod.unbound}" for pod in refused if pod.name == workload.nodeless), "")
+        why = f"room for pod {workload.nodeless}, which needs no devices; no eviction would make that{said}"
+        return replace(workload, waiting_for=why, unbindable=True)
     if len(refused) > spare:
         why = f"room for pod {refused[0].name}, which needs no devices; kube-scheduler says: {refused[0].unbound}"
         return replace(workload, waiting_for=why, unbindable=True)
@@ -57,7 +64,7 @@ def awaited(
     return replace(workload, waiting_for="nodes for its pods without devices")
 
 
-def _beyond_evictions(
+def _sparing(
     core: decisions.Decisions,
     gang: tracked_gangs.TrackedGang,
     workload: observed_gangs.ObservedGang,
@@ -65,24 +72,24 @@ def _beyond_evictions(
     spare: int,
     now: float,
 ) -> observed_gangs.ObservedGang:
-    """Return a gang that may evict as one that waits, if members would have no node whoever left.
+    """Return a gang as one that evicts nobody, if members would have no node whoever left. It keeps its place in the queue.
 
     kube-scheduler can't be asked: it sees these pods only after the evictions.
     """
-    if workload.identity in core.known.leaving.values():
+    asked = workload.gang
+    if asked is None or not (core.machine.config.preempt and asked.preempts):
         return workload
-    if [pod for pod in unplaced if core.known.look_for(pod.nodes)]:  # the next turn has the labels that they select
+    news = [pod for pod in unplaced if core.known.look_for(pod.nodes)]
+    hopeless = [pod for pod in unplaced if _has_no_node(core, asked, pod)]
+    if len(hopeless) <= spare and not news:
+        return workload
+    workload = replace(workload, gang=replace(asked, preempts=False))
+    if news or core.known.fleet_changed:  # the next turn has the labels that they select
         core.registry.look_at(gang, now + patience.LOOK_S)
         core.known.wake.set()
-        return replace(workload, waiting_for="nodes for its pods without devices")
-    assert workload.gang is not None
-    hopeless = [pod for pod in unplaced if _has_no_node(core, workload.gang, pod)]
-    if len(hopeless) <= spare:
         return workload
     core.registry.look_at(gang, now + AGAIN_S)
-    why = f"room for pod {hopeless[0].name}, which needs no devices; no eviction would make that"
-    said = hopeless[0].unbound and f"; kube-scheduler says: {hopeless[0].unbound}"
-    return replace(workload, waiting_for=why + said, unbindable=True)
+    return replace(workload, nodeless=hopeless[0].name if yielding_gangs.names(core.machine, asked) else "")
 
 
 def _has_no_node(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod) -> bool:
@@ -90,24 +97,21 @@ def _has_no_node(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod) -> 
     machine, fleet = core.machine, core.compiled.topology
     if len(fleet.nodes) < len(core.known.store["nodes"]):
         return False
-    admitted = admissions.admitted(fleet, pod.nodes).both
+    admitted = admissions.admitted(fleet, pod.nodes).both.copy()
+    admitted[[fleet.row[name] for name in core.known.live.unfit(pod.nodes) if name in fleet.row]] = False
 
     def fits(room: snapshots.Snapshot) -> bool:
         return bool((admitted & (room.cpu_free >= pod.cpu_milli) & (room.memory_free >= pod.memory_mib)).any())
 
     if not admitted.any() or fits(machine.snapshot):
         return not admitted.any()
-    # Borrowers as important as the gang may leave too.
-    leaving = {each.gang.name for each in machine.held if each.gang.as_victim <= gang.priority or each.ending}
-    grants = [grant for name in sorted(leaving) for grant in machine.held[name].placement.grants]
-    gone = machine.foreign.pressed((node.name for node in fleet.nodes), pod.priority) | machine.foreign.ending
-    gone |= machine.foreign.waiting | {holder for holder, name in machine.foreign.members.items() if name in leaving}
-    return not fits(machine.foreign.without(machine.snapshot, gone, grants))
+    pressed = machine.foreign.pressed((node.name for node in fleet.nodes), pod.priority)
+    return not fits(yielding_gangs.room_without(machine, gang, machine.foreign.waiting | pressed))
 
 
 def is_in_the_way(core: decisions.Decisions, gang: tracked_gangs.TrackedGang) -> bool:
     """Return whether a node that is kept for a gang has become too full, with one of its own members."""
-    taken = {pod.node for pod in core.view.companions(gang.workload)} & core.machine.foreign.short
+    taken = set(filter(core.machine.foreign.is_overfull, {pod.node for pod in core.view.companions(gang.workload)}))
     grants = gang.placement.grants if taken and gang.placement else ()
     return any(core.compiled.topology.nodes[grant.node].name in taken for grant in grants)
 
@@ -120,11 +124,9 @@ def _late_pod(living: list[pods.Pod]) -> tuple[str, float]:
 
 
 def _may_evict(core: decisions.Decisions, workload: observed_gangs.ObservedGang) -> bool:
-    """Return whether a gang makes others leave, or may: their CPUs may be what its member lacks."""
+    """Return whether less important gangs run, which may have to leave for a gang."""
     machine, gang = core.machine, workload.gang
     assert gang is not None
-    if workload.identity in core.known.leaving.values():
-        return True
     return machine.config.preempt and any(held.gang.priority < gang.priority for held in machine.held)
 
 

@@ -101,3 +101,22 @@ def test_a_head_leaves_too_whose_worker_still_waits_for_its_gpus(lived):
         assert running(town) == {"wanted"}
 
     lived(play, 1)
+
+
+def test_a_waiting_gang_stays_whose_head_is_in_nobody_s_way(lived):
+    async def play(town, node):
+        pod(town, "old", "old", 8, 1)
+        pod(town, "head", "low", 0, 1, node)
+        await asyncio.sleep(20)
+        town.patch("pods", "old", {"metadata": {"finalizers": ["example.com/hold"]}})
+        town.delete("pods", "old", 100)
+        pod(town, "worker", "low", 8, 1)
+        pod(town, "lower", "lower", 8, 1)
+        await asyncio.sleep(1)
+        pod(town, "wanted", "own", 8, 1)
+        await asyncio.sleep(20)
+        town.patch("pods", "old", {"metadata": {"finalizers": None}})
+        await asyncio.sleep(120)
+        assert running(town) == {"head", "wanted"} and len(town.pods("low")) == 2
+
+    lived(play, 1)

@@ -1,0 +1,35 @@
+"""Which gangs may have to leave for another one, now or after their cooldown, and what room that would make."""
+
+from collections.abc import Set
+
+from scheduler.gang import decision_machine
+from scheduler.model import gangs
+from scheduler.snapshot import snapshots
+
+
+def names(machine: decision_machine.Machine, gang: gangs.Gang, partly: bool = False) -> set[str]:
+    """Return the gangs that are less important than one, or borrow what its tenant may take back.
+
+    With `partly`, those count too of which only some pods may leave.
+    """
+    ledger = machine.ledger
+
+    def yields(other: gangs.Gang) -> bool:
+        if not ledger.quotas or other.tenant == gang.tenant:
+            return other.as_victim < gang.priority
+        return other.as_victim <= gang.priority and ledger.entitled(gang) and ledger.borrows(other.tenant)
+
+    able = (each.gang for each in machine.held if each.gang.preemptible or (partly and each.gang.protected_pods))
+    return {other.name for other in able if yields(other)} | {each.gang.name for each in machine.held if each.ending}
+
+
+def room_without(
+    machine: decision_machine.Machine, gang: gangs.Gang, holders: Set[str] = frozenset()
+) -> snapshots.Snapshot:
+    """Return the most room that there can be when all gangs and pods have gone that may for a gang, and some further holders."""
+    leaving, foreign = names(machine, gang, partly=True), machine.foreign
+    grants = [grant for name in sorted(leaving) for grant in machine.held[name].placement.grants]
+    own = {holder for holder, name in foreign.members.items() if name in leaving}
+    nodes = (node.name for node in machine.scoring.topology.nodes) if foreign.least < gang.in_pods else ()
+    gone = own | foreign.ending | foreign.pressed(nodes, gang.in_pods) | holders
+    return foreign.without(machine.snapshot, gone, grants)

@@ -1,0 +1,109 @@
+"""A gang evicts nobody while its head would have no node, and keeps its place in the queue meanwhile."""
+
+import asyncio
+
+import pytest
+
+from scheduler.model import names
+from tests.kube import live
+from tests.kube.days import test_later_runs, towns
+from tests.kube.loop.gang_phases.test_anchored_gangs import running
+from tests.kube.loop.gang_phases.test_kept_gpus import message
+
+IN_POOL = {"nodeSelector": {"pool": "heads"}}
+
+
+def pod(town, name, size, gpus, cpu=1, **spec):
+    """Make a pod of the gang that the first part of its name says; those of x and y are important."""
+    gang = name.partition("-")[0]
+    item = live.pod(name, gang, size, f"gpus-{gpus}")
+    item["metadata"]["labels"] = {"gang": gang, names.TENANT: "owner" if gang == "own" else "guest"}
+    item["spec"]["containers"][0]["resources"]["requests"]["cpu"] = str(cpu)
+    if not gpus:
+        del item["spec"]["resourceClaims"]
+        item["spec"]["schedulerName"] = "nobody"
+    item["spec"] |= {"priority": 10 * (gang in "xy")} | spec
+    town.create("pods", item)
+
+
+def head_node(town, **spec):
+    status = town.of("nodes")[0]["status"]
+    town.create("nodes", {"metadata": {"name": "cpu", "labels": {"pool": "heads"}}, "spec": spec, "status": status})
+    town.patch("nodes", "cpu", {"status": status}, "status")
+
+
+def is_gated(town, name):
+    return bool(town.store.get("pods", "default", name)["spec"].get("schedulingGates"))
+
+
+@pytest.mark.parametrize("cause", ["cordon", "taint", "equal", "reclaim"])
+def test_nobody_leaves_and_the_head_shows_to_autoscalers(tmp_path, monkeypatch, cause):
+    async def play(town):
+        gang = "own" if cause == "reclaim" else "x"
+        if cause == "reclaim":
+            tenants = "[{name: owner, nominal: 24}, {name: guest, nominal: 0, borrow: 24}]"
+            (tmp_path / "own.yaml").write_text(
+                f"apiVersion: muster.dev/v1alpha1\nkind: Quotas\nspec: {{tenants: {tenants}}}\n"
+            )
+            town.settings["quotas"] = str(tmp_path / "own.yaml")
+            await town.restart()
+        elif cause != "equal":
+            taint = towns.CORDONED if cause == "cordon" else {"key": "kept", "effect": "NoSchedule"}
+            head_node(town, unschedulable=cause == "cordon", taints=[taint])
+        pod(town, "y-0", 1, 4, 200)
+        pod(town, "low-0", 1, 4)
+        await asyncio.sleep(20)
+        pod(town, f"{gang}-head", 2, 0, 100, **({} if cause == "equal" else IN_POOL))
+        pod(town, f"{gang}-0", 2, 4)
+        await asyncio.sleep(60)
+        assert running(town) == {"y-0", "low-0"} and not is_gated(town, f"{gang}-head")
+        assert f"no eviction would make room for pod {gang}-head" in message(town, f"gang-{gang}")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+
+
+async def queue_with_head(town):
+    head_node(town)
+    pod(town, "top-0", 1, 8, priority=20)
+    pod(town, "small-0", 1, 1)
+    await asyncio.sleep(20)
+    pod(town, "x-head", 3, 0, 100, **IN_POOL)
+    for rank in range(2):
+        pod(town, f"x-{rank}", 3, 8)
+    await asyncio.sleep(60)
+
+
+def test_a_restart_leaves_the_gate_on_a_head_that_has_room(tmp_path, monkeypatch):
+    async def play(town):
+        await queue_with_head(town)
+        await town.restart()
+        await asyncio.sleep(60)
+        assert is_gated(town, "x-head")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+def test_a_gang_whose_head_was_refused_for_a_while_starts_before_a_later_one(tmp_path, monkeypatch):
+    async def play(town):
+        await queue_with_head(town)
+        for rank in range(2):
+            pod(town, f"y-{rank}", 2, 8)
+        pod(town, "other-0", 1, 0, 200, nodeName="cpu", schedulingGates=[], priority=10)
+        await asyncio.sleep(5)
+        town.patch("pods", "x-0", {"metadata": {"labels": {"some": "label"}}})
+        await asyncio.sleep(5)
+        refused = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
+        refused["message"] = "0/3 nodes are available: 3 Insufficient cpu."
+        town.patch("pods", "x-head", {"status": {"conditions": [refused]}}, "status")
+        await asyncio.sleep(60)
+        assert "kube-scheduler says" in message(town, "gang-x")
+        town.delete("pods", "other-0", 0)
+        town.server.objects.bind(
+            town.target("pods", "x-head", "binding"), {"target": {"kind": "Node", "name": "cpu"}}, "test"
+        )
+        await asyncio.sleep(60)
+        town.delete("pods", "top-0", 0)
+        await asyncio.sleep(60)
+        assert running(town) == {"x-head", "x-0", "x-1"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
