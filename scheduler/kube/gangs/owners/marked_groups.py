@@ -340,6 +340,8 @@ def _unread_fields(
         return  # the gang is refused for it
     if workload.gang is not None and workload.gang.tenant == group.queue:
         fields = [field for field in fields if field != QUEUE]
+    if are_executors(workload):
+        fields = [field for field in fields if field != "spec.minResources"]
     if group.priority_class(objects):
         fields.remove(PRIORITY)
     if fields:
@@ -348,6 +350,12 @@ def _unread_fields(
         if workload.identity.kind == marks.MARKED_GROUP and any(batch_pod_groups.NETWORK in field for field in fields):
             remedy += f"; {TIER_REMEDY}"
         yield f"of {group.where} Muster does not read {', '.join(fields)}; {INSTEAD}{remedy}"
+
+
+def are_executors(workload: observed_gangs.ObservedGang) -> bool:
+    """Return whether the pods with devices of a group are all executors of Spark."""
+    roles = {member.pod.labels.get(marks.SPARK_ROLE) for member in workload.members}
+    return workload.identity.kind == marks.MARKED_GROUP and roles == {"executor"}
 
 
 def disagreement(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> str:

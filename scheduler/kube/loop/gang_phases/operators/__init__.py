@@ -1,0 +1,1 @@
+"""What the operators of single frameworks mean by their PodGroups."""

@@ -1,0 +1,58 @@
+"""Starts the first executors of Spark together: its PodGroup has ``minMember: 1``, and counts them only in ``minResources``."""
+
+import time
+from collections.abc import Iterator
+from dataclasses import replace
+
+from scheduler.apiserver import timestamps
+from scheduler.apiserver.json_objects import JsonObject
+from scheduler.kube.gangs import observed_gangs
+from scheduler.kube.gangs.owners import batch_pod_groups, marked_groups
+from scheduler.kube.loop import decisions, patience
+from scheduler.kube.objects import pods
+from scheduler.kube.tracking import tracked_gangs
+from scheduler.model import quantities, requests
+
+GPUS = "nvidia.com/gpu"
+
+
+def together(
+    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, now: float
+) -> observed_gangs.ObservedGang:
+    """Return executors that have not started as a gang that needs as many of them as those amounts are for.
+
+    The driver makes them in batches, a second apart. Where it makes fewer, these suffice: people write the amounts too.
+    """
+    asked, members = workload.gang, [member.pod for member in workload.members]
+    if asked is None or gang.plan is not None or not (workload.complete and marked_groups.are_executors(workload)):
+        return workload
+    group = batch_pod_groups.of(members[0], core.view.object)
+    if group is None or any(pod.place for pod in members):
+        return workload
+    amounts = group.spec.get("minResources") or {}
+    count = min(_counts(amounts, core.view.companions(workload), members[0], asked.roles[0].request), default=0)
+    newest = pods.newest_created(members)
+    left_s = timestamps.seconds(newest) + patience.BEHIND_S - time.time() if newest and asked.size < count else 0.0
+    if left_s > 0:
+        core.registry.look_at(gang, now + min(left_s, patience.BEHIND_S))
+        return replace(workload, waiting_for=f"{count - asked.size} of {count} executors")
+    least = min(count, asked.size)
+    return replace(workload, gang=replace(asked, min_member=least)) if least > asked.minimum else workload
+
+
+def _counts(
+    amounts: JsonObject, drivers: list[pods.Pod], executor: pods.Pod, request: requests.PodRequest
+) -> Iterator[int]:
+    """Yield for how many executors each amount suffices beside the driver."""
+    known = (
+        ("cpu", 1000, sum(pod.cpu_milli for pod in drivers), executor.cpu_milli),
+        ("memory", 2**-20, sum(pod.memory_mib for pod in drivers), executor.memory_mib),
+        (GPUS, 1, 0, request.gpus),
+    )
+    for name, units, of_drivers, each in known:
+        try:
+            whole = int(quantities.parse(amounts.get(name, 0)) * units)
+        except quantities.QuantityError:
+            continue
+        if whole and each:
+            yield (whole - of_drivers) // each

@@ -1,0 +1,77 @@
+"""Pods of operators that name a PodGroup of Volcano: the executors of Spark, and a job whose pods are all made anew."""
+
+import asyncio
+
+import pytest
+
+from tests.kube import live
+from tests.kube.days import test_later_runs
+from tests.kube.loop.gang_phases.test_anchored_gangs import running
+from tests.kube.views.test_batch_pod_groups import STORAGE, VOLCANO, make, marked, serve
+
+
+def member(town, name, role="", claim="gpus-1"):
+    pod = live.pod(name, claim=claim)
+    uid = town.of("nodes")[0]["metadata"]["uid"]  # pods are collected unless some object has the UID
+    owner = {"apiVersion": "example.com/v1", "kind": "App", "name": "app", "uid": uid, "controller": True}
+    pod["metadata"] |= marked(VOLCANO) | {"labels": {"gang": "g", "spark-role": role}, "ownerReferences": [owner]}
+    pod["spec"]["containers"][0]["resources"]["requests"] = {"cpu": "1", "memory": "1Gi"}
+    if role == "driver":
+        del pod["spec"]["resourceClaims"], pod["spec"]["schedulingGates"]
+        pod["spec"]["nodeName"] = town.of("nodes")[0]["metadata"]["name"]
+    town.create("pods", pod)
+
+
+@pytest.mark.parametrize(
+    ("amounts", "made", "started"),
+    [
+        ({"nvidia.com/gpu": "10"}, 10, 0),
+        ({"cpu": "11", "memory": "11Gi"}, 10, 0),
+        ({"cpu": "100", "memory": "9Gi"}, 10, 8),
+        ({"cpu": "100"}, 6, 6),
+        ({"cpu": "much"}, 10, 8),
+    ],
+)
+def test_the_executors_that_the_amounts_are_for_start_together(tmp_path, monkeypatch, amounts, made, started):
+    async def play(town):
+        await serve(town, VOLCANO)
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 1, "minResources": amounts}})
+        member(town, "driver", "driver")
+        await asyncio.sleep(20)
+        for index in range(made):
+            member(town, f"e-{index}", "executor")
+            await asyncio.sleep(index % 3 == 2)
+        await asyncio.sleep(60)
+        first = running(town)
+        assert len(first - {"driver"}) == started and "driver" in first
+        if started:  # a driver gives up executors that it does not need
+            for name in ("e-1", "e-2"):
+                town.delete("pods", name, 0)
+            await town.restart()
+            await asyncio.sleep(300)
+            assert running(town) >= first - {"e-1", "e-2"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.parametrize("ends", [False, True])
+def test_the_gpus_of_a_job_are_kept_for_its_next_pods_while_its_pod_group_exists(tmp_path, monkeypatch, ends):
+    async def play(town):
+        await serve(town, VOLCANO)
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 2}})
+        for name in "ab":
+            member(town, name, claim="gpus-4")
+        await asyncio.sleep(20)
+        make(town, "other", {}, "other")
+        await asyncio.sleep(20)
+        for name in "ab":
+            town.delete("pods", name, 0)
+        await asyncio.sleep(3)
+        if ends:
+            town.delete(STORAGE[VOLCANO], "g")
+        for name in "" if ends else "ab":
+            member(town, name, claim="gpus-4")
+        await asyncio.sleep(10)
+        assert running(town) == ({"other"} if ends else {"a", "b"})
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
