@@ -39,6 +39,7 @@ from scheduler.kube.tracking import queue_places, tracked_gangs
 from scheduler.kube.views import (
     other_devices,
     refused_nodes,
+    remade_gangs,
     scheduler_signs,
     used_quotas,
     workload_priorities,
@@ -381,6 +382,8 @@ class GangUpdates:
         elif leaves and gang.plan is None:
             gang.misses_pods(short_since or now)  # a second wait would leave outdated words in its status
             self._missing.say_leaving(gang, now)
+        elif self._is_queued_in_vain(gang):
+            self.core.withdraw(gang, now)
         elif workload.problem:
             self._missing.check_places(gang, now)
             self._incomplete.refuse(gang, workload.problem + self._missing.kept_places(gang), now)
@@ -403,6 +406,11 @@ class GangUpdates:
             self._complete_again(gang)
         else:
             self._submit(gang, now)
+
+    def _is_queued_in_vain(self, gang: tracked_gangs.TrackedGang) -> bool:
+        """Return whether an evicted gang waits for devices although it will get no pods: it would keep these from others."""
+        queued = gang.plan is None and not gang.reserver and self.core.machine.knows(gang.key)
+        return queued and remade_gangs.is_evicted_for_good(self.core.view, gang.workload)
 
     def _stand_back(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Take a gang out of the queue that waits for another one to get a shared claim: it would keep that one's room."""

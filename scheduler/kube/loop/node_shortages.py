@@ -11,6 +11,8 @@ from scheduler.kube.loop import decisions, patience
 from scheduler.kube.loop.gang_phases import drawn_pods
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import messages, tracked_gangs
+from scheduler.kube.views import other_devices
+from scheduler.kube.writer import devices_free
 from scheduler.model import names
 
 SHOW_S = 30.0
@@ -38,6 +40,9 @@ class NodeShortages:
         unplanned = [pod for pod in gated if pod.uid not in planned]
         if gang.key in executor.late:  # pods that end still have its devices, and it would take those of a new node
             since = executor.late_since.setdefault(gang.key, now)
+            due_s = devices_free.due_s(self.core.known, gang.plan) if gang.plan else 0.0
+            if due_s <= other_devices.NEAR_S:  # they will be gone before a node can come, unless they hang
+                since = max(since, now + due_s + patience.SAY_S - SHOW_S)
             self._show(gang, [pod for pod in gated if pod.uid in planned], since, now)
         # An autoscaler would imagine a pod that keeps to others' volumes on any node, and then find none for those.
         if gang.lacks_nodes_since is None or drawn_pods.is_beside_volumes(gang.workload):

@@ -27,6 +27,8 @@ SHORTAGES = refusals.SCARCE | {Reason.SHAPE, Reason.PARTITION, Reason.ACCELERATO
 
 IN_VAIN = "they could not hold it even if nothing ran"
 
+EMPTY_TERM = "the required node affinity of a pod has only empty terms, which match no node: fill them, or remove it"
+
 LATER_STAGES = "with the pods of its later stages"
 
 OTHERS_FIRST = "; more important gangs still go first"
@@ -168,6 +170,8 @@ def selects_any(machine: decision_machine.Machine, gang: gangs.Gang, nodes: froz
 
 def _of_places(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> reasons.Rejection:
     """Return selectors or taints as the reason where pods may use no node of their assigned place, however empty it is."""
+    if refusal.reason is Reason.NO_SUCH_NODE and any(role.request.nodes.terms == ((),) for role in gang.roles):
+        return replace(refusal, detail=EMPTY_TERM)
     if refusal.reason not in SHORTAGES | {Reason.DOMAIN, Reason.TOO_LARGE} or gang.minimum < gang.size:
         return refusal
     fleet = machine.scoring.topology

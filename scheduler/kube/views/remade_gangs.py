@@ -71,6 +71,16 @@ def successors_of_ending(view: gang_views.GangView, workload: observed_gangs.Obs
         return None
     if workload.identity.kind not in model_gangs.REMADE and all(_is_scaled_away(view, pod) for pod in left):
         return Successors.NONE
+    return _by_owners(view, workload)
+
+
+def is_evicted_for_good(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> bool:
+    """Return whether all pods of an evicted gang are being deleted, and none will come in their place under its name."""
+    ending = workload.evicted and all(member.pod.deleting or member.pod.gone for member in workload.members)
+    return bool(ending) and _by_owners(view, workload) is Successors.NONE
+
+
+def _by_owners(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> Successors:
     owners = [member.pod.owner for member in workload.members]
     named = {(owner.kind, owner.name) for owner in owners if owner.uid}
     return successors(view, workload.identity, named, all(owner.uid for owner in owners), workload.renamed)

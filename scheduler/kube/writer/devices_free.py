@@ -171,6 +171,11 @@ def is_held_long(known: world.World, new: plans.Plan) -> bool:
     return any(pod.ends and left_s(pod) - WAIT_S > LONG_S for pod in _users(known, holders(known, new)))
 
 
+def due_s(known: world.World, new: plans.Plan) -> float:
+    """Return when the last grace period ends of the pods that have devices of the plan, from now; infinite for none."""
+    return max(map(left_s, _users(known, holders(known, new))), default=math.inf) - WAIT_S
+
+
 def left_s(pod: pods.Pod) -> float:
     """Return for how long a pod may still take to end; infinite for one that is not being deleted."""
     return timestamps.seconds(pod.ends) + WAIT_S - time.time() if pod.ends else math.inf

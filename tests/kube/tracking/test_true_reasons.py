@@ -715,3 +715,14 @@ def test_unlike_new_pods_lack_their_gpus_together(level: str) -> None:
     reported = true_reasons.of_effect(machine, machine.handle(event, 1)[0], event)
     assert isinstance(reported, effects.Wait)
     assert (reported.rejection.missing, reported.rejection.resource) == (7, "GPUs")
+
+
+def test_an_empty_term_of_a_node_affinity_is_named(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        empty = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [{}]}}
+        pod(town, "web-0", "web", affinity={"nodeAffinity": empty}, nodeSelector={levels.HOSTNAME: nodes(town)[0]})
+        await asyncio.sleep(20)
+        [record] = town.of(towns.RECORDS)
+        assert true_reasons.EMPTY_TERM in record["status"]["message"] and "nothing" not in record["status"]["message"]
+
+    lived(play)

@@ -36,3 +36,47 @@ def test_nothing_is_kept_for_a_victim_that_a_finalizer_keeps(tmp_path: Path, mon
         assert running(town) == ["next"]
 
     test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+
+
+@pytest.mark.parametrize("owner", ["", "ReplicaSet"])
+def test_a_victim_that_will_not_come_back_keeps_no_node_while_it_ends(tmp_path, monkeypatch, owner) -> None:
+    async def play(town: towns.Town) -> None:
+        uid = town.of("nodes")[0]["metadata"]["uid"]  # pods are collected unless some object has the UID
+        make(town, "victim", 8, 1, ("example.com/hold",))
+        reference = {"apiVersion": "apps/v1", "kind": owner, "name": "web", "uid": uid, "controller": True}
+        town.patch("pods", "victim", {"metadata": {"ownerReferences": [reference] if owner else []}})
+        make(town, "equal", 8, 100)
+        await asyncio.sleep(10)
+        make(town, "big", 8, 100)
+        await asyncio.sleep(3)
+        make(town, "next", 8, 1)
+        town.delete("pods", "equal", 0)
+        await asyncio.sleep(5)
+        assert "next" in running(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+@pytest.mark.parametrize(("grace_s", "asks_at"), [(90, 110), (600, 50)])
+def test_no_node_is_asked_for_that_would_come_after_the_victim_has_ended(
+    tmp_path, monkeypatch, grace_s, asks_at
+) -> None:
+    def asks(town: towns.Town) -> bool:
+        return any(
+            each.get("reason") == "Unschedulable" for each in town.pods("big")[0]["status"].get("conditions", ())
+        )
+
+    async def play(town: towns.Town) -> None:
+        victim = live.pod("victim")
+        victim["metadata"]["labels"] = {"gang": "victim"}
+        victim["spec"]["terminationGracePeriodSeconds"] = grace_s
+        town.create("pods", victim)
+        await asyncio.sleep(10)
+        make(town, "big", 8, 100)
+        await asyncio.sleep(asks_at - 15)
+        assert not asks(town)
+        await asyncio.sleep(15)
+        assert asks(town)
+
+    monkeypatch.setattr(towns, "END_S", 3600.0)
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
