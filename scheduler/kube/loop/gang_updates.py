@@ -382,8 +382,6 @@ class GangUpdates:
         elif leaves and gang.plan is None:
             gang.misses_pods(short_since or now)  # a second wait would leave outdated words in its status
             self._missing.say_leaving(gang, now)
-        elif self._is_queued_in_vain(gang):
-            self.core.withdraw(gang, now)
         elif workload.problem:
             self._missing.check_places(gang, now)
             self._incomplete.refuse(gang, workload.problem + self._missing.kept_places(gang), now)
@@ -406,6 +404,8 @@ class GangUpdates:
             self._complete_again(gang)
         else:
             self._submit(gang, now)
+        if alive and self._is_queued_in_vain(gang):
+            self.core.withdraw(gang, now)
 
     def _is_queued_in_vain(self, gang: tracked_gangs.TrackedGang) -> bool:
         """Return whether an evicted gang waits for devices although it will get no pods: it would keep these from others."""

@@ -60,7 +60,7 @@ class IncompleteGangs:
         waits_for_lost = gang.waits_for_lost(submitted=self.core.machine.knows(gang.key))
         if self.core.is_answered(gang):
             return
-        soon = waits_for_lost or gang.workload.unbindable or overdue
+        soon = waits_for_lost or gang.has_old_pods or gang.workload.unbindable or overdue
         overdue_at = since + (patience.BEHIND_S if soon else self.missing.patience.incomplete_s)
         overdue_at = min(overdue_at, max(since, _all_gated_since(gang.workload, now)) + patience.SAY_S)
         # The status of an earlier leader may name devices that only it has kept.
