@@ -149,8 +149,6 @@ class ObservedGang:
         Its `problem` is only that no node publishes a device of these classes, so it waits for them.
     is_part : bool
         Whether it stands for a larger gang, of which a ResourceQuota has kept pods or claims from being made.
-    nodeless : str
-        A member without devices that would have no node whoever left, so that the gang evicts nobody; "" for none.
     """
 
     identity: Identity
@@ -168,7 +166,6 @@ class ObservedGang:
     role_is_short: bool = False
     unpublished: tuple[str, ...] = ()
     is_part: bool = False
-    nodeless: str = ""
 
     @property
     def lone(self) -> bool:

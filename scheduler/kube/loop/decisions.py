@@ -13,6 +13,7 @@ from scheduler.gang import decision_machine, effects, events, holdings
 from scheduler.gang.forecasts import due_times, kept_nodes, kept_quotas
 from scheduler.kube.cluster import fleet, foreign_devices, shared_claims, world
 from scheduler.kube.gangs import assigned_domains, kueue_domains, marks, observed_gangs, plans
+from scheduler.kube.gangs.owners import marked_groups
 from scheduler.kube.loop import executors
 from scheduler.kube.objects import pods
 from scheduler.kube.reports import (
@@ -378,6 +379,7 @@ class Decisions:
         rules = pod_rule_advice.text(self.compiled.topology, gang.workload, refusal, self.known)
         if refusal.permanent or refusal.reason in (reasons.Reason.CPU, reasons.Reason.MEMORY):
             rules += shared_claims.advice([member.pod for member in gang.workload.members], self.known)
+        rules += marked_groups.executors_text(gang.workload) if gang.plan is None else ""
         silent = silent_nodes.text(self.known.live, self.compiled.topology, asked, refusal) if asked else ""
         astray = assigned_domains.advice(gang.workload, self.compiled.topology, self.compiled.spellings)
         roles = asked.roles if asked else ()

@@ -405,6 +405,7 @@ class GangUpdates:
         else:
             self._submit(gang, now)
         if alive and self._is_queued_in_vain(gang):
+            self.core.places.keep(gang.key, now, now + self.patience.respawn_s)  # people may make its pods again
             self.core.withdraw(gang, now)
 
     def _is_queued_in_vain(self, gang: tracked_gangs.TrackedGang) -> bool:

@@ -32,8 +32,6 @@ def text(
     gang = workload.gang
     if gang is None:
         return ""
-    if workload.nodeless:
-        return f"; nobody is evicted for it: no eviction would make room for pod {workload.nodeless}, which needs no devices"
     cooling = _cooling(machine, gang, ends_at) if refusal.reason in LACKS_ROOM and not _has_room(machine, gang) else ""
     staying = _less_important(machine, workload, refusal, objects) or _borrowers(machine, gang, refusal)
     return (staying + cooling or _in_vain(machine, gang, refusal)) + _above_minimum(machine, workload, refusal, objects)

@@ -59,9 +59,7 @@ def successors(
         return Successors.AT_ONCE
     if any(comes_back(view, identities.job(identity.namespace, name)) for kind, name in owners if kind == marks.JOB):
         return Successors.SOON
-    if all(kind == marks.JOB for kind, _ in owners):
-        return Successors.NONE
-    return Successors.SOON if owned and _has_marked_group(view, identity) else Successors.UNKNOWN
+    return Successors.UNKNOWN if any(kind != marks.JOB for kind, _ in owners) else Successors.NONE
 
 
 def successors_of_ending(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> Successors | None:
@@ -105,8 +103,8 @@ def _has_group(view: gang_views.GangView, identity: observed_gangs.Identity) -> 
     return not parent or view.object(marks.COMPOSITE_POD_GROUP, identity.namespace, parent) is not None
 
 
-def _has_marked_group(view: gang_views.GangView, identity: observed_gangs.Identity) -> bool:
-    """Return whether a group of another scheduler has a PodGroup that nobody has deleted: operators do when a job ends."""
+def has_marked_group(view: gang_views.GangView, identity: observed_gangs.Identity) -> bool:
+    """Return whether a group of another scheduler has a PodGroup that nobody has deleted."""
     kinds = set(marks.POD_GROUP_KEYS.values()) if identity.kind == marks.MARKED_GROUP else set()
     items = (view.object(kind, identity.namespace, identity.owner) for kind in kinds)
     return any(item is not None and "deletionTimestamp" not in item["metadata"] for item in items)

@@ -113,7 +113,7 @@ async def test_nobody_is_evicted_for_a_gang_whose_head_would_have_no_node(tmp_pa
             first["spec"]["containers"][0]["resources"]["requests"]["cpu"] = "1000"
         await home.create(first, worker)
         await asyncio.sleep(60)
-        await home.until(status(home, "gang-ray", "no eviction would make room for pod head, which needs no devices"))
+        await home.until(status(home, "gang-ray", "room for pod head, which needs no devices; no eviction would"))
         assert "deletionTimestamp" not in (await home.pods())["low"]["metadata"]
         assert await is_gated(home, "w") and not await is_gated(home, "head")
         if lacks == "labels":

@@ -358,6 +358,14 @@ def are_executors(workload: observed_gangs.ObservedGang) -> bool:
     return workload.identity.kind == marks.MARKED_GROUP and roles == {"executor"}
 
 
+def executors_text(workload: observed_gangs.ObservedGang) -> str:
+    """Say after a semicolon why executors start together although their group asks for fewer; "" for other gangs."""
+    least = workload.gang.minimum if workload.gang and are_executors(workload) else 0
+    if least <= max(1, workload.min_member):
+        return ""
+    return f"; {least} executors start together, by spec.minResources of their PodGroup"
+
+
 def disagreement(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> str:
     """Say how the minimums differ that the pods of a group carry; "" once it has started: a rollout may change them."""
     identity, members = workload.identity, [member.pod for member in workload.members]

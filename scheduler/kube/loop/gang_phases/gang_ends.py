@@ -90,6 +90,8 @@ class GangEnds:
                 return patience.BEHIND_S
             case remade_gangs.Successors.SOON:
                 return self._kept_for_followers_s(gang)
+            case remade_gangs.Successors.UNKNOWN if owned and remade_gangs.has_marked_group(self.core.view, identity):
+                return patience.BEHIND_S  # no longer: some PodGroups outlive their jobs
             case _:
                 return 0.0
 

@@ -62,11 +62,8 @@ def _can_wait(workload: observed_gangs.ObservedGang) -> bool:
 
 
 def _needs_them_first(workload: observed_gangs.ObservedGang) -> bool:
-    """Return whether the places of pods with devices may follow from those of the others, or their evictions wait for them.
-
-    An autoscaler sees only a pod that kube-scheduler has refused.
-    """
-    return bool(workload.nodeless) or any(member.pod.drawn for member in workload.members)
+    """Return whether the places of pods with devices may follow from those of the others."""
+    return any(member.pod.drawn for member in workload.members)
 
 
 def _is_forming(

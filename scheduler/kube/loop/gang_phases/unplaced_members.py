@@ -41,14 +41,12 @@ def awaited(
         return workload
     if workload.identity in core.known.leaving.values():
         return workload
+    may_evict = _may_evict(core, workload)
+    if may_evict or _may_reclaim(core, workload):
+        judged = _beyond_evictions(core, gang, workload, unplaced, spare, now)
+        if may_evict or judged is not workload:
+            return judged
     refused = [pod for pod in unplaced if NO_ROOM.match(pod.unbound)]
-    workload = _sparing(core, gang, workload, unplaced, spare, now)
-    if _may_evict(core, workload):  # their CPUs may be what its member lacks
-        if not workload.nodeless or (len(refused) <= spare and core.holding(gang) is None):
-            return workload
-        said = next((f"; kube-scheduler says: {pod.unbound}" for pod in refused if pod.name == workload.nodeless), "")
-        why = f"room for pod {workload.nodeless}, which needs no devices; no eviction would make that{said}"
-        return replace(workload, waiting_for=why, unbindable=True)
     if len(refused) > spare:
         why = f"room for pod {refused[0].name}, which needs no devices; kube-scheduler says: {refused[0].unbound}"
         return replace(workload, waiting_for=why, unbindable=True)
@@ -64,7 +62,7 @@ def awaited(
     return replace(workload, waiting_for="nodes for its pods without devices")
 
 
-def _sparing(
+def _beyond_evictions(
     core: decisions.Decisions,
     gang: tracked_gangs.TrackedGang,
     workload: observed_gangs.ObservedGang,
@@ -72,24 +70,26 @@ def _sparing(
     spare: int,
     now: float,
 ) -> observed_gangs.ObservedGang:
-    """Return a gang as one that evicts nobody, if members would have no node whoever left. It keeps its place in the queue.
+    """Return a gang that may evict as one that waits, if members would have no node whoever left.
 
     kube-scheduler can't be asked: it sees these pods only after the evictions.
     """
     asked = workload.gang
-    if asked is None or not (core.machine.config.preempt and asked.preempts):
-        return workload
+    assert asked is not None
     news = [pod for pod in unplaced if core.known.look_for(pod.nodes)]
     hopeless = [pod for pod in unplaced if _has_no_node(core, asked, pod)]
-    if len(hopeless) <= spare and not news:
-        return workload
-    workload = replace(workload, gang=replace(asked, preempts=False))
-    if news or core.known.fleet_changed:  # the next turn has the labels that they select
+    if news or (hopeless and core.known.fleet_changed):  # the next turn has the labels that they select
         core.registry.look_at(gang, now + patience.LOOK_S)
         core.known.wake.set()
+        if any(pod.gates for pod in unplaced):  # they keep it from starting, and lose their gates unless it is whole
+            return replace(workload, gang=replace(asked, preempts=False))
+        return replace(workload, waiting_for="nodes for its pods without devices")
+    if len(hopeless) <= spare:
         return workload
     core.registry.look_at(gang, now + AGAIN_S)
-    return replace(workload, nodeless=hopeless[0].name if yielding_gangs.names(core.machine, asked) else "")
+    why = f"room for pod {hopeless[0].name}, which needs no devices; no eviction would make that"
+    said = hopeless[0].unbound and f"; kube-scheduler says: {hopeless[0].unbound}"
+    return replace(workload, waiting_for=why + said, unbindable=True)
 
 
 def _has_no_node(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod) -> bool:
@@ -124,10 +124,17 @@ def _late_pod(living: list[pods.Pod]) -> tuple[str, float]:
 
 
 def _may_evict(core: decisions.Decisions, workload: observed_gangs.ObservedGang) -> bool:
-    """Return whether less important gangs run, which may have to leave for a gang."""
+    """Return whether less important gangs run, which may have to leave for a gang: their CPUs may be what its member lacks."""
     machine, gang = core.machine, workload.gang
     assert gang is not None
     return machine.config.preempt and any(held.gang.priority < gang.priority for held in machine.held)
+
+
+def _may_reclaim(core: decisions.Decisions, workload: observed_gangs.ObservedGang) -> bool:
+    """Return whether borrowers run, which may have to leave for a gang."""
+    machine = core.machine
+    assert workload.gang is not None
+    return bool(machine.config.preempt and machine.ledger.quotas and yielding_gangs.names(machine, workload.gang))
 
 
 def _waits_alone(pod: pods.Pod) -> bool:

@@ -57,7 +57,7 @@ def test_nobody_leaves_and_the_head_shows_to_autoscalers(tmp_path, monkeypatch, 
         pod(town, f"{gang}-0", 2, 4)
         await asyncio.sleep(60)
         assert running(town) == {"y-0", "low-0"} and not is_gated(town, f"{gang}-head")
-        assert f"no eviction would make room for pod {gang}-head" in message(town, f"gang-{gang}")
+        assert f"pod {gang}-head, which needs no devices; no eviction would" in message(town, f"gang-{gang}")
 
     test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
 
@@ -107,3 +107,18 @@ def test_a_gang_whose_head_was_refused_for_a_while_starts_before_a_later_one(tmp
         assert running(town) == {"x-head", "x-0", "x-1"}
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+@pytest.mark.parametrize("gates", [[], [{"name": names.GATE}]])
+def test_a_gang_takes_no_free_gpus_without_its_head_also_after_a_restart(tmp_path, monkeypatch, gates):
+    async def play(town):
+        pod(town, "low-0", 1, 1)
+        await asyncio.sleep(20)
+        pod(town, "x-head", 2, 0, schedulingGates=gates, **IN_POOL)
+        pod(town, "x-0", 2, 4)
+        await asyncio.sleep(60)
+        await town.restart()
+        await asyncio.sleep(60)
+        assert running(town) == {"low-0"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")

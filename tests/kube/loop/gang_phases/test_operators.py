@@ -7,6 +7,7 @@ import pytest
 from tests.kube import live
 from tests.kube.days import test_later_runs
 from tests.kube.loop.gang_phases.test_anchored_gangs import running
+from tests.kube.loop.gang_phases.test_kept_gpus import message
 from tests.kube.views.test_batch_pod_groups import STORAGE, VOLCANO, make, marked, serve
 
 
@@ -16,6 +17,8 @@ def member(town, name, role="", claim="gpus-1"):
     owner = {"apiVersion": "example.com/v1", "kind": "App", "name": "app", "uid": uid, "controller": True}
     pod["metadata"] |= marked(VOLCANO) | {"labels": {"gang": "g", "spark-role": role}, "ownerReferences": [owner]}
     pod["spec"]["containers"][0]["resources"]["requests"] = {"cpu": "1", "memory": "1Gi"}
+    if role == "executor":
+        pod["metadata"]["labels"]["spark-exec-id"] = str(int(name.removeprefix("e-")) + 1)
     if role == "driver":
         del pod["spec"]["resourceClaims"], pod["spec"]["schedulingGates"]
         pod["spec"]["nodeName"] = town.of("nodes")[0]["metadata"]["name"]
@@ -27,7 +30,8 @@ def member(town, name, role="", claim="gpus-1"):
     [
         ({"nvidia.com/gpu": "10"}, 10, 0),
         ({"cpu": "11", "memory": "11Gi"}, 10, 0),
-        ({"cpu": "100", "memory": "9Gi"}, 10, 8),
+        ({"cpu": "11", "memory": "2G"}, 10, 0),
+        ({"memory": "9Gi"}, 10, 8),
         ({"cpu": "100"}, 6, 6),
         ({"cpu": "much"}, 10, 8),
     ],
@@ -44,12 +48,28 @@ def test_the_executors_that_the_amounts_are_for_start_together(tmp_path, monkeyp
         await asyncio.sleep(60)
         first = running(town)
         assert len(first - {"driver"}) == started and "driver" in first
+        assert started or "10 executors start together, by spec.minResources" in message(town, "group-g")
         if started:  # a driver gives up executors that it does not need
             for name in ("e-1", "e-2"):
                 town.delete("pods", name, 0)
             await town.restart()
             await asyncio.sleep(300)
             assert running(town) >= first - {"e-1", "e-2"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+def test_later_executors_start_as_far_as_there_is_room(tmp_path, monkeypatch):
+    async def play(town):
+        await serve(town, VOLCANO)
+        town.create(
+            STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 1, "minResources": {"cpu": "11"}}}
+        )
+        member(town, "driver", "driver")
+        for index in range(10, 20):
+            member(town, f"e-{index}", "executor")
+        await asyncio.sleep(20)
+        assert len(running(town)) == 9
 
     test_later_runs.live(tmp_path, monkeypatch, play)
 

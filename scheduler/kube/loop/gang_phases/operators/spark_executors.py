@@ -15,6 +15,9 @@ from scheduler.model import quantities, requests
 
 GPUS = "nvidia.com/gpu"
 
+NUMBER = "spark-exec-id"
+"""A driver counts its executors from 1, and uses no number again."""
+
 
 def together(
     core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, now: float
@@ -27,10 +30,10 @@ def together(
     if asked is None or gang.plan is not None or not (workload.complete and marked_groups.are_executors(workload)):
         return workload
     group = batch_pod_groups.of(members[0], core.view.object)
-    if group is None or any(pod.place for pod in members):
+    if group is None or any(pod.place for pod in members) or all(pod.labels.get(NUMBER, "1") != "1" for pod in members):
         return workload
     amounts = group.spec.get("minResources") or {}
-    count = min(_counts(amounts, core.view.companions(workload), members[0], asked.roles[0].request), default=0)
+    count = next(_counts(amounts, core.view.companions(workload), members[0], asked.roles[0].request), 0)
     newest = pods.newest_created(members)
     left_s = timestamps.seconds(newest) + patience.BEHIND_S - time.time() if newest and asked.size < count else 0.0
     if left_s > 0:
@@ -43,11 +46,14 @@ def together(
 def _counts(
     amounts: JsonObject, drivers: list[pods.Pod], executor: pods.Pod, request: requests.PodRequest
 ) -> Iterator[int]:
-    """Yield for how many executors each amount suffices beside the driver."""
+    """Yield for how many executors each amount suffices beside the driver, the most exact first.
+
+    The operator's sum of memory lacks the overhead that Spark adds.
+    """
     known = (
+        (GPUS, 1, 0, request.gpus),
         ("cpu", 1000, sum(pod.cpu_milli for pod in drivers), executor.cpu_milli),
         ("memory", 2**-20, sum(pod.memory_mib for pod in drivers), executor.memory_mib),
-        (GPUS, 1, 0, request.gpus),
     )
     for name, units, of_drivers, each in known:
         try:
