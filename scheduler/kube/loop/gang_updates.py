@@ -33,7 +33,7 @@ from scheduler.kube.loop.gang_phases import (
     stale_gangs,
     unplaced_members,
 )
-from scheduler.kube.loop.gang_phases.operators import spark_executors
+from scheduler.kube.loop.gang_phases.operators import spark_drivers, spark_executors
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import queue_places, tracked_gangs
 from scheduler.kube.views import (
@@ -360,7 +360,7 @@ class GangUpdates:
             self.core.registry.look_at(
                 gang, min(self.refused.opens_at(workload), self.refused.evicts_at(workload, now))
             )
-        workload = spark_executors.together(self.core, gang, workload, now)
+        workload = spark_drivers.awaited(self.core, gang, spark_executors.together(self.core, gang, workload, now), now)
         workload = closed_queues.awaited(self.core, gang, drawn_pods.beside_volumes(self.core, gang, workload, now))
         workload = self._fellows.awaited(gang, unplaced_members.awaited(self.core, gang, workload, now), now)
         workload = stale_gangs.anchored(self.core, gang, stale_gangs.graced(self.core, gang, workload, now))

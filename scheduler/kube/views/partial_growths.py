@@ -145,6 +145,8 @@ def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int)
             yield [tuple(sorted([*stay, *several[:count]], key=lambda member: member.rank)) for count in counts]
     if len(stay) >= least and any(member.pod.uid not in had for member in stay):
         yield [tuple(stay)]
+    if not stay and seen.gang.min_member and least <= len(had) < len(seen.members):
+        yield [seen.members[: len(had)]]  # the quota may hold no more of the successors than it did of these
 
 
 def _needed(seen: observed_gangs.ObservedGang, several: list[observed_gangs.Member]) -> int:

@@ -30,6 +30,9 @@ INSTEAD = f"it goes by the pods' tenant, their priorityClassName and the annotat
 
 QUEUE = "spec.queue"
 
+MIN_GPUS = "nvidia.com/gpu"
+"""Operators count the GPUs in ``minResources`` under this name, also those that pods claim."""
+
 QUEUE_REMEDY = f"for a queue's quota, name it as a tenant in --quotas, and no other in the label {names.TENANT}"
 
 LEVEL_REMEDY = f"for a topology, name a node label in the annotation {names.REQUIRED_LEVEL} or {names.PREFERRED_LEVEL}"
@@ -340,7 +343,8 @@ def _unread_fields(
         return  # the gang is refused for it
     if workload.gang is not None and workload.gang.tenant == group.queue:
         fields = [field for field in fields if field != QUEUE]
-    if are_executors(workload):
+    of_driver = any(pod.labels.get(marks.SPARK_ROLE) == "driver" for pod in members)
+    if are_executors(workload) or (of_driver and MIN_GPUS in (group.spec.get("minResources") or ())):
         fields = [field for field in fields if field != "spec.minResources"]
     if group.priority_class(objects):
         fields.remove(PRIORITY)

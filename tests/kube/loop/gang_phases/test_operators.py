@@ -4,11 +4,19 @@ import asyncio
 
 import pytest
 
+from scheduler.model import names
 from tests.kube import live
 from tests.kube.days import test_later_runs
 from tests.kube.loop.gang_phases.test_anchored_gangs import running
 from tests.kube.loop.gang_phases.test_kept_gpus import message
 from tests.kube.views.test_batch_pod_groups import STORAGE, VOLCANO, make, marked, serve
+
+
+async def with_quota(town, tmp_path, gpus):
+    tenants = f"[{{name: team, nominal: {gpus}, borrow: 0}}]"
+    (tmp_path / "own.yaml").write_text(f"apiVersion: muster.dev/v1alpha1\nkind: Quotas\nspec: {{tenants: {tenants}}}\n")
+    town.settings["quotas"] = str(tmp_path / "own.yaml")
+    await serve(town, VOLCANO)
 
 
 def member(town, name, role="", claim="gpus-1"):
@@ -93,5 +101,53 @@ def test_the_gpus_of_a_job_are_kept_for_its_next_pods_while_its_pod_group_exists
             member(town, name, claim="gpus-4")
         await asyncio.sleep(10)
         assert running(town) == ({"other"} if ends else {"a", "b"})
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.parametrize("pause_s", [0, 1, 3])
+def test_a_job_that_runs_in_part_gets_its_own_gpus_at_once_when_all_pods_are_made_anew(tmp_path, monkeypatch, pause_s):
+    async def play(town):
+        await with_quota(town, tmp_path, 8)
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 1, "queue": "team"}})
+        for name in "abcd":
+            member(town, name, claim="gpus-4")
+        await asyncio.sleep(20)
+        for name in "abcd":
+            town.delete("pods", name, 0)
+        await asyncio.sleep(pause_s)
+        for name in "abcd":
+            member(town, name, claim="gpus-4")
+        await asyncio.sleep(3)
+        assert len(running(town)) == 2
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize(("quota", "gpus", "started"), [(2, 1, "a"), (16, 4, "a"), (4, 1, "ab")])
+def test_a_driver_takes_no_gpus_that_the_executors_of_an_earlier_one_need(tmp_path, monkeypatch, quota, gpus, started):
+    def spark(town, application, role):
+        labels = {"spark-role": role, "spark-app-selector": application}
+        metadata = {"annotations": {names.VOLCANO_GROUPS[0]: application}, "labels": {"gang": application, **labels}}
+        pod = live.pod(f"{application}-{role}", claim=f"gpus-{gpus}")
+        pod["metadata"] |= metadata
+        town.create("pods", pod)
+
+    async def play(town):
+        await with_quota(town, tmp_path, quota)
+        for name in "ab":
+            spec = {"minMember": 1, "queue": "team", "minResources": {"nvidia.com/gpu": str(2 * gpus)}}
+            town.create(STORAGE[VOLCANO], {"metadata": {"name": name}, "spec": spec})
+            spark(town, name, "driver")
+        await asyncio.sleep(20)
+        assert running(town) == {f"{name}-driver" for name in started}
+        assert "b" in started or "the executors of default/group-a need" in message(town, "group-b")
+        spark(town, "a", "executor")
+        await asyncio.sleep(20)
+        assert "a-executor" in running(town)
+        for role in ("driver", "executor"):
+            town.delete("pods", f"a-{role}", 0)
+        await asyncio.sleep(30)
+        assert running(town) == {"b-driver"}
 
     test_later_runs.live(tmp_path, monkeypatch, play)

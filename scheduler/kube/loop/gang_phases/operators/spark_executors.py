@@ -3,17 +3,15 @@
 import time
 from collections.abc import Iterator
 from dataclasses import replace
+from fractions import Fraction
 
 from scheduler.apiserver import timestamps
-from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.gangs.owners import batch_pod_groups, marked_groups
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.model import quantities, requests
-
-GPUS = "nvidia.com/gpu"
 
 NUMBER = "spark-exec-id"
 """A driver counts its executors from 1, and uses no number again."""
@@ -32,8 +30,7 @@ def together(
     group = batch_pod_groups.of(members[0], core.view.object)
     if group is None or any(pod.place for pod in members) or all(pod.labels.get(NUMBER, "1") != "1" for pod in members):
         return workload
-    amounts = group.spec.get("minResources") or {}
-    count = next(_counts(amounts, core.view.companions(workload), members[0], asked.roles[0].request), 0)
+    count = next(_counts(group, core.view.companions(workload), members[0], asked.roles[0].request), 0)
     newest = pods.newest_created(members)
     left_s = timestamps.seconds(newest) + patience.BEHIND_S - time.time() if newest and asked.size < count else 0.0
     if left_s > 0:
@@ -44,21 +41,25 @@ def together(
 
 
 def _counts(
-    amounts: JsonObject, drivers: list[pods.Pod], executor: pods.Pod, request: requests.PodRequest
+    group: batch_pod_groups.Group, drivers: list[pods.Pod], executor: pods.Pod, request: requests.PodRequest
 ) -> Iterator[int]:
     """Yield for how many executors each amount suffices beside the driver, the most exact first.
 
     The operator's sum of memory lacks the overhead that Spark adds.
     """
     known = (
-        (GPUS, 1, 0, request.gpus),
+        (marked_groups.MIN_GPUS, 1, 0, request.gpus),
         ("cpu", 1000, sum(pod.cpu_milli for pod in drivers), executor.cpu_milli),
         ("memory", 2**-20, sum(pod.memory_mib for pod in drivers), executor.memory_mib),
     )
     for name, units, of_drivers, each in known:
-        try:
-            whole = int(quantities.parse(amounts.get(name, 0)) * units)
-        except quantities.QuantityError:
-            continue
-        if whole and each:
+        if each and (whole := int(amount(group, name) * units)):
             yield (whole - of_drivers) // each
+
+
+def amount(group: batch_pod_groups.Group, name: str) -> Fraction:
+    """Return an amount in ``minResources``; 0 where it is missing or no quantity."""
+    try:
+        return quantities.parse((group.spec.get("minResources") or {}).get(name, 0))
+    except quantities.QuantityError:
+        return Fraction(0)
