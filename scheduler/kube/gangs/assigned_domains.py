@@ -144,7 +144,9 @@ def _domain(assigned: observed_gangs.AssignedDomain, fleet: topologies.Topology,
     compiled = fleet.tree
     level = level_of(assigned.level, spellings)
     index = compiled.level_index(level)
-    if index is None or (level == fabrics.NODE_LEVEL and assigned.domain):
+    if level == fabrics.NODE_LEVEL and assigned.domain:
+        return _by_hostname(fleet).get(assigned.domain, assigned.domain)
+    if index is None:
         return assigned.domain or assigned.node
     if assigned.node:
         row = fleet.row.get(assigned.node)
@@ -156,6 +158,12 @@ def _domain(assigned: observed_gangs.AssignedDomain, fleet: topologies.Topology,
         if all(at is None or _is_called(compiled, int(compiled.ancestor[at][node]), value) for at, value in above):
             return compiled.names[vertex]
     return assigned.domain
+
+
+@lru_cache(maxsize=4)
+def _by_hostname(fleet: topologies.Topology) -> dict[str, str]:
+    """Return the names of nodes by their hostname label, as far as the fleet keeps that."""
+    return {value: node.name for node in fleet.nodes for key, value in node.labels if key == levels.HOSTNAME}
 
 
 @lru_cache(maxsize=64)

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.kube.objects import nodes, resource_slices
-from scheduler.model import claims, devices, node_admission
+from scheduler.model import claims, devices, levels, node_admission
 from scheduler.model.nodes import NodeTopology
 from scheduler.model.resource_slices import extended_resources
 
@@ -76,6 +76,10 @@ def on_node(
     evicting = (taint for taint in opened if taint.effect == "NoExecute")
     asking = node_admission.avoided(taint.plain for taint in (*own.avoided, *evicting))
     avoided = [(node_admission.AVOIDED, asking)] if asking else []
+    # Kueue assigns nodes by their hostname label, which in some clouds is not their name.
+    kept = (
+        (key, value) for key, value in own.labels if key in labels or (key == levels.HOSTNAME and value != own.name)
+    )
     topology = replace(
         machine.topology,
         name=own.name,
@@ -84,7 +88,7 @@ def on_node(
         memory_mib=own.memory_mib,
         max_pods=own.max_pods,
         resources=_resources(machine, own),
-        labels=tuple(sorted((*avoided, *((key, value) for key, value in own.labels if key in labels)))),
+        labels=tuple(sorted((*avoided, *kept))),
         taints=tuple(taint.plain for taint in opened),
     )
     return replace(machine, topology=topology)

@@ -1,11 +1,11 @@
 """Whether an owner makes the pods of a gang anew, of which for a moment there may be none."""
 
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from enum import Enum, auto
 
 from scheduler.apiserver.json_objects import JsonObject
-from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs
+from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs, outlines
 from scheduler.kube.gangs.owners import jobs, jobsets, pod_groups
 from scheduler.kube.objects import pods
 from scheduler.kube.views import gang_views
@@ -125,7 +125,7 @@ def comes_back(view: gang_views.GangView, identity: observed_gangs.Identity) -> 
     ended = status.get("terminalState") or jobs.ended(status)
     if is_suspended(view, identity) or spec.get("parallelism") == 0 or ended:
         return False
-    return identity.kind != marks.JOBSET or _has_work(view, stage)
+    return identity.kind != marks.JOBSET or (not _fails(view, identity, item) and _has_work(view, stage))
 
 
 def stopped_by(view: gang_views.GangView, identity: observed_gangs.Identity) -> str:
@@ -141,6 +141,8 @@ def stopped_by(view: gang_views.GangView, identity: observed_gangs.Identity) -> 
     status = item.get("status") or {}
     if status.get("terminalState") or jobs.ended(status):
         return f"{name} has ended"
+    if identity.kind == marks.JOBSET and _fails(view, identity, item):
+        return f"a Job of {name} has failed, and no restart is left"
     return f"{name} is suspended" if is_suspended(view, identity) else ""
 
 
@@ -156,13 +158,33 @@ def suspended_job(view: gang_views.GangView, identity: observed_gangs.Identity) 
     if identity.kind != marks.JOBSET or is_suspended(view, identity):
         return ""
     owner = view.object(marks.JOBSET, identity.namespace, identity.owner) or {}
-    for role in (owner.get("spec") or {}).get("replicatedJobs") or ():
+    names = (job["metadata"]["name"] for job in _jobs(view, identity, owner) if (job.get("spec") or {}).get("suspend"))
+    return next((f"its Job {name} is suspended, and makes no pods" for name in names), "")
+
+
+def _jobs(view: gang_views.GangView, identity: observed_gangs.Identity, item: JsonObject) -> Iterator[JsonObject]:
+    """Yield the Jobs of a JobSet; of each role those before the first that is missing."""
+    for role in (item.get("spec") or {}).get("replicatedJobs") or ():
         for name in (f"{identity.owner}-{role.get('name')}-{index}" for index in range(role.get("replicas", 1))):
             if (job := view.object(marks.JOB, identity.namespace, name)) is None:
                 break
-            if (job.get("spec") or {}).get("suspend"):
-                return f"its Job {name} is suspended, and makes no pods"
-    return ""
+            yield job
+
+
+def _fails(view: gang_views.GangView, identity: observed_gangs.Identity, item: JsonObject) -> bool:
+    """Return whether a JobSet will fail: it says so itself only when the last pod of a failed Job has ended.
+
+    Rules of a failure policy may restart it without a limit.
+    """
+    policy, status = (item.get("spec") or {}).get("failurePolicy") or {}, item.get("status") or {}
+    if policy.get("rules") or status.get("restartsCountTowardsMax", 0) < policy.get("maxRestarts", 0):
+        return False
+    attempt, uid = str(status.get("restarts", 0)), item["metadata"].get("uid", "")
+    return any(
+        pods.controller(job["metadata"]).uid == uid and outlines.labels(job).get(marks.JOBSET_ATTEMPT) == attempt
+        for job in _jobs(view, identity, item)
+        if jobs.failed(job.get("status") or {})
+    )
 
 
 def _has_work(view: gang_views.GangView, stage: observed_gangs.Identity) -> bool:

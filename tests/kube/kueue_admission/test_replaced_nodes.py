@@ -42,3 +42,17 @@ async def test_the_next_pod_goes_to_the_new_node_and_the_others_stay(home: live.
     await assign(home, [*hosts[1:], spare])
     await home.create(members[3])
     assert await home.bound("next", "ring-1", "ring-2") == {"next": spare, "ring-1": hosts[1], "ring-2": hosts[2]}
+
+
+async def test_assigned_nodes_are_found_by_their_hostname_label(home: live.Cluster) -> None:
+    hosts = {f"host-{index}": node for index, node in enumerate(sorted(await nodes(home))[1:])}
+    for host, node in hosts.items():
+        await home.api.patch(paths.of("v1", "nodes", "", node), {"metadata": {"labels": {HOST: host}}}, client.MERGE)
+    await home.start()
+    owner = await job(home, "ring", 3)
+    await admit(home, "ring", 3, dict.fromkeys(hosts, 1))
+    await state(home, "ring", "Ready")
+    await assign(home, list(hosts))
+    await home.api.patch(JOB, {"spec": {"suspend": False}}, client.MERGE)
+    await home.create(*(assigned(f"ring-{index}", owner, index, host) for index, host in enumerate(hosts)))
+    assert list((await home.bound("ring-0", "ring-1", "ring-2")).values()) == list(hosts.values())

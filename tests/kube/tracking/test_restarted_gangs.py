@@ -166,3 +166,42 @@ def test_a_failed_leader_is_named_while_it_keeps_followers_from_being_made(lived
         assert "failed leader" not in statuses(town)["jobset-train.a.0"]["message"]
 
     lived(play)
+
+
+@pytest.mark.parametrize(
+    ("policy", "restarts", "ends"),
+    [(None, 0, True), ({"maxRestarts": 1}, 0, False), ({"maxRestarts": 1}, 1, False), ({"rules": [{}]}, 0, False)],
+)
+def test_nothing_is_kept_for_a_jobset_that_has_no_restart_left(lived: Live, policy, restarts, ends) -> None:
+    """After a restart the failed Job is of the attempt before."""
+
+    async def play(town: towns.Town) -> None:
+        await jobset.define(town.home.api)
+        await town.restart()
+        role, kind = test_owners_that_go.replicated("a", 2), {"apiVersion": jobsets.API, "kind": "JobSet"}
+        role["template"]["spec"]["template"]["spec"] = live.pod("")["spec"]
+        status = {"restarts": restarts, "restartsCountTowardsMax": restarts}
+        spec = {"replicatedJobs": [role], "failurePolicy": policy}
+        uid = town.create(JOBSETS, kind | {"metadata": {"name": "train"}, "spec": spec})["metadata"]["uid"]
+        owners = [kind | {"name": "train", "uid": uid, "controller": True}]
+        metadata = {"name": "train-a-0", "labels": {marks.JOBSET_ATTEMPT: "0"}, "ownerReferences": owners}
+        town.create("jobs.batch", {"metadata": metadata, "spec": role["template"]["spec"]})
+        for index in range(2):
+            member = test_owners_that_go.member("a", index) | {"spec": live.pod("")["spec"]}
+            member["metadata"]["labels"] |= {"gang": "train", marks.JOBSET_ATTEMPT: "0"}
+            member["metadata"]["ownerReferences"] = owners
+            await make(town, member)
+        town.submit(Gang("next", "job", 1, 8))
+        for sub in ("", "status"):
+            town.patch(JOBSETS, "train", {"status": status}, sub)
+        town.patch(
+            "jobs.batch",
+            "train-a-0",
+            {"status": {"conditions": [{"type": "FailureTarget", "status": "True"}]}},
+            "status",
+        )
+        town.delete("pods", town.pods("train")[0]["metadata"]["name"], 0)
+        await asyncio.sleep(30)
+        assert bound(town, "next") == ends
+
+    lived(play)

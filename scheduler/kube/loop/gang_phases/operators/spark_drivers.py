@@ -43,7 +43,7 @@ def awaited(
 
 def _owed(core: decisions.Decisions, gang: gangs.Gang) -> dict[gangs.Gang, int]:
     """Return the GPU milli that other applications still lack which have a driver, or wait for its place."""
-    machine, owed = core.machine, {}
+    machine, owed = core.machine, dict[gangs.Gang, int]()
     for key, other in core.registry.gangs.items():
         asked = other.workload.gang
         if asked is None or asked.priority < gang.priority or not machine.knows(key):
