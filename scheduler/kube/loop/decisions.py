@@ -28,7 +28,7 @@ from scheduler.kube.reports import (
 )
 from scheduler.kube.tracking import cooldowns, gang_registry, messages, overdue_pods, queue_places, tracked_gangs
 from scheduler.kube.views import disruption_budgets, gang_views, node_demand, plan_builder, remade_gangs
-from scheduler.kube.writer import pins
+from scheduler.kube.writer import evictors, pins
 from scheduler.model import names, reasons
 from scheduler.record import journals
 from scheduler.snapshot import snapshots
@@ -427,7 +427,7 @@ class Decisions:
             case effects.Evict(_, _, reason, _, lost_gpu_s, spared):
                 self._dropped(gang.evicted(now))
                 self.note_evicted(self.executor.leaving_with(gang.workload))
-                self.executor.evict(gang, reason, lost_gpu_s, spared)
+                self.executor.evict(gang, reason, lost_gpu_s, spared, lambda: self._may_stay(gang, reason))
                 self.executor.reword(gang.promised, reservation_answer.EVICTED)
             case effects.Expire():
                 gang.waits()
@@ -442,6 +442,13 @@ class Decisions:
         return (
             gang.plan is None and not gang.reserver and self.view.awaits_devices(gang.workload.identity, self.compiled)
         )
+
+    def _may_stay(self, gang: tracked_gangs.TrackedGang, reason: effects.Eviction) -> bool:
+        """Return whether a gang that was to leave for another one has nothing that is promised, and its quota allows it."""
+        asked, nodes = gang.workload.gang, {pod.node for pod in self.executor.leaving_with(gang.workload)}
+        if asked is None or reason.value not in evictors.FOR_OTHERS or not nodes.isdisjoint(self.machine.foreign.short):
+            return False
+        return gang.key in self.machine.held or self.machine.ledger.allows(asked)
 
     def _is_member_displaced(self, gang: tracked_gangs.TrackedGang) -> bool:
         """Return whether the room of a member without devices has been given away with that of its gang."""

@@ -76,6 +76,8 @@ class Executor(gang_reports.GangReports):
         When the control loop first saw each of them late.
     abandoned : set of str
         UIDs of gated pods whose claims are being freed, since their gang has ended without them.
+    staying : set of str
+        Gangs whose eviction is being taken back.
     overdue : callable
         Says which of some pods should have ended, and what helps.
     kept_until : dict of gang key to float
@@ -96,6 +98,7 @@ class Executor(gang_reports.GangReports):
     overdue: Callable[[Sequence[pods.Pod]], str] = field(default=lambda _: "", init=False)
     late_since: dict[str, float] = field(default_factory=dict, init=False)
     abandoned: set[str] = field(default_factory=set, init=False)
+    staying: set[str] = field(default_factory=set, init=False)
     kept_until: dict[str, float] = field(default_factory=dict, init=False)
     _terms: dict[str, str] = field(default_factory=dict, init=False)
     _still_gated: set[str] = field(default_factory=set, init=False)
@@ -383,14 +386,28 @@ class Executor(gang_reports.GangReports):
         self._until_written(f"show {pod.key}", lambda: self.writer.pods.set_scheduled(pod, reason, text), holds)
 
     def evict(
-        self, gang: tracked_gangs.TrackedGang, reason: effects.Eviction, lost_gpu_s: int = 0, spared: str = ""
+        self,
+        gang: tracked_gangs.TrackedGang,
+        reason: effects.Eviction,
+        lost_gpu_s: int = 0,
+        spared: str = "",
+        may_stay: Callable[[], bool] = lambda: False,
     ) -> None:
-        """Have the pods of a gang deleted, drivers and launchers without devices too."""
+        """Have the pods of a gang deleted, drivers and launchers without devices too.
+
+        Where none of them can be, they stay as soon as `may_stay`.
+        """
+
+        def is_spared() -> bool:
+            if stays := may_stay():
+                self.staying.add(gang.key)
+            return stays
+
         members = self.leaving_with(gang.workload)
         text = messages.evicted(gang, reason, lost_gpu_s, spared)
         self._record(gang, kubernetes_events.Reason.GANG_EVICTED, text)
         moved = reason is effects.Eviction.MOVED
-        self._later(f"evict {gang.key}", self.evictor.evict(members, reason.value, politely=moved))
+        self._later(f"evict {gang.key}", self.evictor.evict(members, reason.value, politely=moved, is_spared=is_spared))
 
     def leaving_with(self, workload: observed_gangs.ObservedGang) -> list[pods.Pod]:
         """Return all pods that the eviction of a gang takes."""
@@ -418,7 +435,7 @@ class Executor(gang_reports.GangReports):
         beside = *self._without_devices(workload), *shared_claims.guests(workload, self.known)
         alive += [pod for pod in beside if pod.evicted and not pod.deleting]
         left = [pod for pod in alive if pod.evicted or names.GATE not in pod.gates]
-        if left:
+        if left and workload.identity.key not in self.staying:
             unfinished = {member.pod.uid for member in workload.members if not member.pod.finished}
             whole = not workload.missing and unfinished <= {pod.uid for pod in left}
             politely = whole and workload.evicted == effects.Eviction.MOVED.value
@@ -534,7 +551,7 @@ class Executor(gang_reports.GangReports):
 
             async def say_overdue(holders: list[pods.Pod]) -> None:
                 nonlocal said
-                if (text := self.overdue(holders).removeprefix("; ")) and text != said:
+                if (text := self.evictor.refusal(holders) or self.overdue(holders).removeprefix("; ")) and text != said:
                     said = text
                     await self.say_occupied(gang, text, grows)
                     self.retold.add(gang.key)

@@ -327,6 +327,9 @@ class GangUpdates:
         if before is not None and renewed and not before.runs_in(workload):
             self.end(before, now)  # other work under the same name, which has to wait for its turn
             before, renewed = None, False
+        if before is not None and self._has_stayed(before, workload):
+            self.end(before, now, keep_record=True)  # it is adopted anew
+            before = None
         leaves = self._missing.leaves(workload, displaced=before is None or before.plan is None)
         short_since = before.incomplete_since if leaves and before is not None else None
         if (
@@ -407,6 +410,16 @@ class GangUpdates:
         if alive and self._is_queued_in_vain(gang):
             self.core.places.keep(gang.key, now, now + self.patience.respawn_s)  # people may make its pods again
             self.core.withdraw(gang, now)
+
+    def _has_stayed(self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:
+        """Return once whether the eviction of a gang was taken back; its pods count as leaving no more."""
+        if gang.key not in self.core.executor.staying or workload.evicted:
+            return False
+        self.core.executor.staying.discard(gang.key)
+        for pod in self.core.executor.leaving_with(workload):
+            self.core.victims.discard(pod.uid)
+            self.core.known.leaving.pop(pod.uid, None)
+        return True
 
     def _is_queued_in_vain(self, gang: tracked_gangs.TrackedGang) -> bool:
         """Return whether an evicted gang waits for devices although it will get no pods: it would keep these from others."""

@@ -46,6 +46,8 @@ REST = "the subgroup of this pod is below its minimum; its gang runs on without 
 MISSED = "Muster's webhook was not asked when this pod was made; the next one gets its devices"
 """Takes the pod alone too."""
 
+SPARED = "the pod stays: it could not be deleted, and no other gang needs its devices any more"
+
 FOR_OTHERS = (effects.Eviction.PREEMPTED.value, effects.Eviction.RECLAIMED.value)
 """Reasons of evictions that make room for another gang."""
 
@@ -65,23 +67,33 @@ class Evictor:
 
     PodDisruptionBudgets are asked, as `kubectl drain` asks them. If one refuses, a gang that only moves waits for it. Others
     are deleted all the same, as the victims of kube-scheduler are: the machine has chosen those that break the fewest.
-    `record` tells the owner of such a pod, who does not read the scheduler's log.
+    `record` tells the owner of such a pod, who does not read the scheduler's log, and of one that can't be deleted either.
     """
 
     api: fenced_client.FencedClient
     _going: set[str] = field(default_factory=set)
     record: Record = field(default=lambda _subject, _reason, _note: None, kw_only=True)
+    _refusals: dict[str, str] = field(default_factory=dict, init=False)
 
-    async def evict(self, members: Iterable[pods.Pod], reason: str, why: str = WHOLE, politely: bool = False) -> None:
+    async def evict(
+        self,
+        members: Iterable[pods.Pod],
+        reason: str,
+        why: str = WHOLE,
+        politely: bool = False,
+        is_spared: Callable[[], bool] = lambda: False,
+    ) -> None:
         """Mark pods, then evict them; those that are gone, others by now, or on their way already are left alone.
 
-        Nothing but the end of the term ends it before all are gone: half a gang must not stay.
+        Once a pod is gone, nothing but the end of the term ends it before all are: half a gang must not stay.
 
         Parameters
         ----------
         politely : bool
             Wait as long as a PodDisruptionBudget refuses the first pod. When that is gone, the others follow: half a gang
             does not run, and its new pods would wait for the rest.
+        is_spared : callable
+            Asked while the API server refuses to delete any of the pods. If it returns True, they lose their marks and stay.
 
         Raises
         ------
@@ -94,13 +106,25 @@ class Evictor:
         log.info("evicting", pods=len(fresh), first=fresh[0].key, because=reason)
         self._going |= uids
         try:
-            await self._until_done(fresh, _condition(reason, why), politely)
+            await self._until_done(fresh, _condition(reason, why), politely, is_spared)
         finally:
             self._going -= uids
+            for uid in uids:
+                self._refusals.pop(uid, None)
 
-    async def _until_done(self, members: list[pods.Pod], mark: Condition, politely: bool) -> None:
+    def refusal(self, some: Iterable[pods.Pod]) -> str:
+        """Say why the first of some pods stays that can't be deleted; "" for none."""
+        return next((self._refusals[pod.uid] for pod in some if pod.uid in self._refusals), "")
+
+    async def _until_done(
+        self, members: list[pods.Pod], mark: Condition, politely: bool, is_spared: Callable[[], bool]
+    ) -> None:
+        spared = False
         for failures in itertools.count(1):
             try:
+                if spared := spared or (all(pod.uid in self._refusals for pod in members) and is_spared()):
+                    await self.api.all(self._unmark(pod, mark) for pod in members)
+                    return
                 await self.api.all(self._mark(pod, mark) for pod in members if not pod.evicted)
                 if politely:
                     await self._evict(members[0], mark)
@@ -125,10 +149,30 @@ class Evictor:
         except errors.ApiError as error:
             against = "a PodDisruptionBudget" if error.budget else "a refusal of its eviction"
             log.warning(f"a pod leaves against {against}", pod=pod.key, problem=error.message)
-            if await self._reaches(pod, self.api.delete(_path(pod), uid=pod.uid)):
+            if await self._delete(pod):
                 faultpoint.reach("pod-deleted")
                 note = _forced(mark, against, error.message)
                 self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.EVICTION_FORCED, note)
+
+    async def _delete(self, pod: pods.Pod) -> bool:
+        """Return whether a pod was there to be deleted; say once why that is refused."""
+        try:
+            was_there = await self._reaches(pod, self.api.delete(_path(pod), uid=pod.uid))
+        except errors.ApiError as error:
+            text = f"pod {pod.key} can be neither evicted nor deleted: {error.message}"
+            if not error.passing and text != self._refusals.get(pod.uid):
+                self._refusals[pod.uid] = text
+                note = f"{text}; it runs on, and Muster tries again"
+                self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_EVICTED, note)
+            raise
+        self._refusals.pop(pod.uid, None)
+        return was_there
+
+    async def _unmark(self, pod: pods.Pod, mark: Condition) -> None:
+        over = mark | {"status": "False", "message": SPARED, "lastTransitionTime": timestamps.timestamp()}
+        change = {"metadata": {"uid": pod.uid}, "status": {"conditions": [over, over | {"type": names.EVICTED}]}}
+        if await self._reaches(pod, self.api.patch(f"{_path(pod)}/status", change, client.STRATEGIC)):
+            self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_EVICTED, SPARED)
 
     async def _evict(self, pod: pods.Pod, mark: Condition) -> None:
         """Evict a pod, and mark it again: the API server has written another reason over ours."""
@@ -139,6 +183,7 @@ class Evictor:
             "deleteOptions": {"preconditions": {"uid": pod.uid}},
         }
         if await self._reaches(pod, self.api.create(f"{_path(pod)}/eviction", eviction)):
+            self._refusals.pop(pod.uid, None)
             faultpoint.reach("pod-deleted")
             await self._mark(pod, mark)
 

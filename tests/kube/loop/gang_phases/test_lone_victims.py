@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from scheduler.apiserver import client, errors
 from tests.kube import live
 from tests.kube.days import test_later_runs, towns, truths
 
@@ -80,3 +81,36 @@ def test_no_node_is_asked_for_that_would_come_after_the_victim_has_ended(
 
     monkeypatch.setattr(towns, "END_S", 3600.0)
     test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+
+
+@pytest.mark.parametrize("needed", [False, True])
+def test_a_victim_that_can_not_be_deleted_is_named_and_stays_once_nobody_needs_its_gpus(tmp_path, monkeypatch, needed):
+    refuses, request = [True], client.Client.request
+
+    async def guarded(api, method, path, *more, **named):
+        if refuses and (method == "DELETE" or path.endswith("/eviction")) and "/pods/victim" in path:
+            raise errors.ApiError(403, "Forbidden", "a policy says no")
+        return await request(api, method, path, *more, **named)
+
+    async def play(town: towns.Town) -> None:
+        make(town, "victim", 8, 1)
+        make(town, "equal", 8, 100)
+        await asyncio.sleep(10)
+        make(town, "big", 8, 100)
+        await asyncio.sleep(45)
+        said = {
+            event["involvedObject"]["name"] for event in town.of("events") if "a policy says no" in event["message"]
+        }
+        assert said == {"victim", "big"}
+        if not needed:
+            town.delete("pods", "equal", 0)
+        await asyncio.sleep(60)
+        refuses.clear()
+        await asyncio.sleep(60)
+        assert running(town) == (["big", "equal"] if needed else ["big", "victim"])
+        make(town, "next", 8, 100)
+        await asyncio.sleep(60)
+        assert "victim" not in running(town) and ("next" in running(town)) != needed
+
+    monkeypatch.setattr(client.Client, "request", guarded)
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
