@@ -427,7 +427,8 @@ class Decisions:
             case effects.Evict(_, _, reason, _, lost_gpu_s, spared):
                 self._dropped(gang.evicted(now))
                 self.note_evicted(self.executor.leaving_with(gang.workload))
-                self.executor.evict(gang, reason, lost_gpu_s, spared, lambda: self._may_stay(gang, reason))
+                successor = next(filter(None, map(self.known.leaving.get, gang.uids)), None)
+                self.executor.evict(gang, reason, lost_gpu_s, spared, lambda: self._may_stay(gang, reason, successor))
                 self.executor.reword(gang.promised, reservation_answer.EVICTED)
             case effects.Expire():
                 gang.waits()
@@ -443,8 +444,14 @@ class Decisions:
             gang.plan is None and not gang.reserver and self.view.awaits_devices(gang.workload.identity, self.compiled)
         )
 
-    def _may_stay(self, gang: tracked_gangs.TrackedGang, reason: effects.Eviction) -> bool:
-        """Return whether a gang that was to leave for another one has nothing that is promised, and its quota allows it."""
+    def _may_stay(
+        self, gang: tracked_gangs.TrackedGang, reason: effects.Eviction, successor: observed_gangs.Identity | None
+    ) -> bool:
+        """Return whether nobody waits for the devices of a gang that was to leave for another one, and its quota allows it."""
+        if successor is None or any(
+            pod.claims and not (pod.place or pod.gone) for pod in self.known.gangs.members(successor.key)
+        ):
+            return False
         asked, nodes = gang.workload.gang, {pod.node for pod in self.executor.leaving_with(gang.workload)}
         if asked is None or reason.value not in evictors.FOR_OTHERS or not nodes.isdisjoint(self.machine.foreign.short):
             return False

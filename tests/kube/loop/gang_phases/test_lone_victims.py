@@ -104,7 +104,7 @@ def test_a_victim_that_can_not_be_deleted_is_named_and_stays_once_nobody_needs_i
         assert said == {"victim", "big"}
         if not needed:
             town.delete("pods", "equal", 0)
-        await asyncio.sleep(60)
+        await asyncio.sleep(360)  # longer than a plan waits for its devices
         refuses.clear()
         await asyncio.sleep(60)
         assert running(town) == (["big", "equal"] if needed else ["big", "victim"])

@@ -124,7 +124,7 @@ def test_a_job_that_runs_in_part_gets_its_own_gpus_at_once_when_all_pods_are_mad
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
-@pytest.mark.parametrize(("quota", "gpus", "started"), [(2, 1, "a"), (16, 4, "a"), (4, 1, "ab")])
+@pytest.mark.parametrize(("quota", "gpus", "started"), [(2, 1, "a"), (16, 4, "a"), (3, 1, "ab")])
 def test_a_driver_takes_no_gpus_that_the_executors_of_an_earlier_one_need(tmp_path, monkeypatch, quota, gpus, started):
     def spark(town, application, role):
         labels = {"spark-role": role, "spark-app-selector": application}

@@ -1,6 +1,6 @@
 """Holds a driver of Spark back that would take the GPUs of an earlier driver's executors: then neither might ever end."""
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from scheduler.gang import quotas
 from scheduler.kube.gangs import marks, observed_gangs
@@ -11,47 +11,65 @@ from scheduler.kube.tracking import tracked_gangs
 from scheduler.model import gangs, reasons
 
 
+@dataclass(frozen=True, slots=True)
+class _Application:
+    """One that lacks executors; it `has` so many GPU milli, or will with its driver, and `lacks` so many more."""
+
+    gang: gangs.Gang
+    has: int
+    lacks: int
+
+
 def awaited(
     core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, now: float
 ) -> observed_gangs.ObservedGang:
-    """Return a new driver with GPUs as one that waits, if the fleet or its quota can't serve it beside those executors.
+    """Return a new driver with GPUs as one that waits, if only beside it no application could get all its executors.
 
-    Only applications count that are as important. Where none lacks executors, a driver starts as any pod does.
+    What other gangs hold does not count: they end by themselves. Nor do less important applications.
     """
     asked, machine = workload.gang, core.machine
     if asked is None or gang.plan is not None or not workload.complete or machine.knows(gang.key):
         return workload
-    if any(member.pod.place for member in workload.members) or not (own := _asked_milli(core, workload)):
+    if any(member.pod.place for member in workload.members) or (own := _application(core, workload)) is None:
         return workload
-    owed = _owed(core, asked)
-    of_tenant = {other: milli for other, milli in owed.items() if other.tenant == asked.tenant}
-    if (
-        of_tenant
-        and machine.ledger.quotas
-        and not machine.ledger.allows_more(asked.tenant, own + sum(of_tenant.values()))
-    ):
-        owed, what = of_tenant, f"quota of tenant {asked.tenant}"
-    elif owed and machine.snapshot.free_gpus * quotas.WHOLE < own + sum(owed.values()):
-        what = "GPUs"
-    else:
-        return workload
-    core.registry.look_at(gang, now + patience.BEHIND_S)
-    first = reasons.some(sorted(other.name for other in owed), 1)
-    why = f"{what} for all of spec.minResources of its PodGroup, beside what the executors of {first} need"
-    return replace(workload, waiting_for=why, unbindable=True)
+    known = (_application(core, other.workload) for key, other in core.registry.gangs.items() if machine.knows(key))
+    others = [other for other in known if other is not None and other.gang.priority >= asked.priority]
+    of_tenant = [other for other in others if other.gang.tenant == asked.tenant]
+
+    def in_quota(milli: int) -> bool:
+        return quotas.Ledger(machine.ledger.quotas, edition=machine.ledger.edition).allows_more(asked.tenant, milli)
+
+    def in_fleet(milli: int) -> bool:
+        return milli <= int(machine.scoring.topology.gpus.sum()) * quotas.WHOLE
+
+    limits = (
+        (of_tenant if machine.ledger.quotas else [], in_quota, f"quota of tenant {asked.tenant}"),
+        (others, in_fleet, "GPUs"),
+    )
+    for earlier, holds, what in limits:
+        if earlier and holds(_least_milli(earlier)) and not holds(_least_milli([*earlier, own])):
+            core.registry.look_at(gang, now + patience.BEHIND_S)
+            first = reasons.some(sorted(other.gang.name for other in earlier), 1)
+            why = f"{what} that the executors of {first} need, by spec.minResources: else no application could get its executors"
+            return replace(workload, waiting_for=why, unbindable=True)
+    return workload
 
 
-def _owed(core: decisions.Decisions, gang: gangs.Gang) -> dict[gangs.Gang, int]:
-    """Return the GPU milli that other applications still lack which have a driver, or wait for its place."""
-    machine, owed = core.machine, dict[gangs.Gang, int]()
-    for key, other in core.registry.gangs.items():
-        asked = other.workload.gang
-        if asked is None or asked.priority < gang.priority or not machine.knows(key):
-            continue
-        if whole := _asked_milli(core, other.workload):
-            has = machine.ledger.need(machine.held[key].counted(machine.config.edition)) if key in machine.held else 0
-            owed |= {asked: whole - has} if whole > has else {}
-    return owed
+def _least_milli(applications: list[_Application]) -> int:
+    """Return the GPU milli with which one of some applications can get all its executors."""
+    return sum(each.has for each in applications) + min(each.lacks for each in applications)
+
+
+def _application(core: decisions.Decisions, workload: observed_gangs.ObservedGang) -> _Application | None:
+    """Return a gang as an application, None unless it has a driver with claims and lacks executors."""
+    machine, whole = core.machine, _asked_milli(core, workload)
+    if not whole or workload.gang is None:
+        return None
+    held = (
+        machine.held[workload.gang.name].counted(machine.config.edition) if workload.gang.name in machine.held else None
+    )
+    has = machine.ledger.need(held or workload.gang)
+    return _Application(workload.gang, has, whole - has) if whole > has else None
 
 
 def _asked_milli(core: decisions.Decisions, workload: observed_gangs.ObservedGang) -> int:
