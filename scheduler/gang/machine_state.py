@@ -25,6 +25,7 @@ from scheduler.gang import (
 from scheduler.gang.forecasts import due_times, holding_tables, run_times
 from scheduler.gang.node_choice import (
     closed_domains,
+    even_domains,
     even_successors,
     followed_gangs,
     label_values,
@@ -634,6 +635,8 @@ class MachineState:
     def start(self, entry: queues.Waiting, placement: placements.Placement, now: float) -> None:
         """Take the devices of a whole gang that waits."""
         gang = entry.gang
+        if self.config.edition > 22:
+            placement = even_domains.in_turns(self.scoring.topology, gang, placement)
         self.queue.remove(gang.name)
         self.take(gang, placement.grants)
         self.decisions += 1

@@ -5,6 +5,7 @@ order, exactly if no domain that gets pods ends up with more than the skew above
 """
 
 import itertools
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
@@ -80,6 +81,24 @@ def bound_to(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Pl
             request = replace(role.request, caps=())
             roles.append(replace(role, count=len(own), request=request, places=gangs.in_runs(own)))
     return replace(gang, roles=tuple(roles), min_member=0)
+
+
+def in_turns(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> placements.Placement:
+    """Return a placement in which the pods of each role of an elastic gang take the domains of its widest spread in turn.
+
+    Its last pods leave first. The rest has to be even too, since volumes may tie each pod to its domain for good.
+    """
+    level = min(filter(None, (fleet.tree.level_index(rule.level) for rule in _rules(gang) if rule.skew)), default=0)
+    if not level or gang.minimum == gang.size:
+        return answer
+    seen, turns = Counter[tuple[str, int]](), []
+    for (rank, role, index), grant in zip(gang.ranks(), answer.grants, strict=False):
+        domain = role.name, int(fleet.tree.ancestor[level][grant.node])
+        seen[domain] += 1
+        turns.append((rank - index, 0 if role.segments or role.places else seen[domain], rank))
+    order = [rank for _, _, rank in sorted(turns)]
+    choices = tuple(answer.choices[rank] for rank in order) if answer.choices else ()
+    return replace(answer, grants=tuple(answer.grants[rank] for rank in order), choices=choices)
 
 
 def _rules(gang: gangs.Gang) -> list[gangs.Balance]:

@@ -90,7 +90,7 @@ def of(outline: outlines.GangOutline, request_of: RequestOf, hopeless: Hopeless 
             (placed if role.request is None or has_devices(role.request) else others).append(role)
         if len(placed) > before:
             first += part.span or len(part.slots)
-    placed = _with_tasks(_with_minimums(placed, outline))
+    placed = _hopeless_last(_with_tasks(_with_minimums(placed, outline)), outline, hopeless)
     extra = _left_out(placed, outline, hopeless) or _of_optional_tasks(placed, owner)
     needed = [role for role in placed if role.name not in extra] or others
     return (*_spare_last(needed, owner), *_whole_or_not(extra.values(), owner))
@@ -157,6 +157,27 @@ def _with_tasks(several: list[Role]) -> list[Role]:
         spare = role.count - needed
         kept.append(replace(role, spare=min(role.spare, spare) if role.own_minimum else spare))
     return kept
+
+
+def _hopeless_last(several: list[Role], outline: outlines.GangOutline, hopeless: Hopeless | None) -> list[Role]:
+    """Return the roles of a group that needs any of its pods, with those last of which no pod fits any node.
+
+    A pod that leads, has a written rank or has had devices keeps its role in place.
+    """
+    if hopeless is None or len(several) < 2 or not outline.min_member:
+        return several
+    if any(role.part.role or role.part.task_minimums or role.own_minimum for role in several):
+        return several
+
+    def waits(role: Role) -> bool:
+        stays = any(
+            pod.released or names.RANK in pod.annotations or group_marks.leads(pod) for pod in role.seats.values()
+        )
+        return (
+            not stays and role.request is not None and hopeless(gangs.single(role.name, replace(role.request, caps=())))
+        )
+
+    return sorted(several, key=waits)
 
 
 def _minimum_on(pod: pods.Pod) -> int:

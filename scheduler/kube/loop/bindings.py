@@ -10,11 +10,11 @@ from scheduler.kube.cluster import fleet, ownership
 from scheduler.kube.gangs import identities, plans, pod_quorums
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.loop.gang_phases import awaited_followers, driverless_pods, wanted_room
-from scheduler.kube.objects import pods
+from scheduler.kube.objects import node_selection, pods
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.views import refused_nodes, scheduler_signs, unattached_devices
 from scheduler.kube.writer import pins
-from scheduler.model import gangs, names, reasons
+from scheduler.model import gangs, names, node_admission, reasons
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots
 
@@ -169,7 +169,7 @@ class Bindings:
         Where kube-scheduler has less important pods leave for it, it is nominated.
         """
         full = node in self.core.machine.foreign.short and messages.is_refused(pod) and pod.nominated != node
-        return full or self.core.compiled.closes(node, pod.nodes)
+        return full or bool(self._why_shut(node, pod.nodes))
 
     def _better_off_elsewhere(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], now: float) -> set[str]:
         """Return the released pods, by UID, whose victims take long to end, if successors would all fit on other nodes."""
@@ -226,7 +226,7 @@ class Bindings:
         """Return the pinned pods, by UID, whose nodes are closed, or that stay refused where another gang would fit."""
         pinned = {pod.uid: pod.nodes for pod in waiting if not (pod.loose or pod.deleting)}
         planned = (pod for pod in _planned(gang, waiting) if pod.uid in pinned)
-        shut = [pod.uid for pod in planned if self.core.compiled.closes(pod.node, pinned[pod.uid])]
+        shut = [pod.uid for pod in planned if self._why_shut(pod.node, pinned[pod.uid])]
         machine, others = self.core.machine, self.core.registry.gangs.values()
         own = self._long_refused(gang, now)
         if not any(wanted_room.is_selected(machine, gang.key, pod.place) for pod in waiting if pod.uid in own):
@@ -258,7 +258,7 @@ class Bindings:
         unanswered = set()
         for pod in waiting:
             since = gang.stranded_since.get(pod.uid)
-            if since is None or self.core.compiled.closes(pod.place, pod.nodes):
+            if since is None or self._why_shut(pod.place, pod.nodes):
                 continue
             if scheduler_signs.ASKED_AGAIN in pod.unbound:
                 unanswered.add(pod.uid)
@@ -433,15 +433,23 @@ class Bindings:
         for pod in _planned(gang, waiting):
             node, admission = self.core.known.live.node(pod.node), admitted[pod.uid]
             tainted = node is not None and not admission.tolerates(taint.plain for taint in node.taints)
-            if tainted or self.core.compiled.closes(pod.node, admission):
+            if tainted or self._why_shut(pod.node, admission):
                 shut.add(pod.uid)
         return shut
 
     def _closed(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod]) -> str:
         """Say why a released pod can't start on its node any more; "" where all can."""
-        fleet, planned = self.core.compiled, {pod.uid: pod.node for pod in gang.plan.pods} if gang.plan else {}
-        shut = (planned[pod.uid] for pod in waiting if fleet.closes(planned.get(pod.uid, ""), pod.nodes))
-        return next((f"{node} {fleet.closed[node]}" for node in shut), "")
+        planned = {pod.uid: pod.node for pod in gang.plan.pods} if gang.plan else {}
+        return next(filter(None, (self._why_shut(planned.get(pod.uid, ""), pod.nodes) for pod in waiting)), "")
+
+    def _why_shut(self, name: str, wanted: node_admission.Admission) -> str:
+        """Say that a node is closed to a pod, or has lost a label that the pod selects; "" for neither."""
+        if self.core.compiled.closes(name, wanted):
+            return f"{name} {self.core.compiled.closed[name]}"
+        node = self.core.known.live.node(name)
+        if node is None or node_selection.selects(node_selection.asked_by(wanted), name, dict(node.labels)):
+            return ""
+        return f"{name} does not have {wanted} any more"
 
     def _group_lacks(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod]) -> str:
         """Say whether released pods wait for others of their PodGroup, which kube-scheduler does not say of a pod."""

@@ -27,11 +27,13 @@ def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang
         if rule.soft or not rule.skew or fleet.tree.level_index(rule.level) is None:
             continue
         counts = closed_domains.pods_by_domain(gang, rule, machine.held, fleet)
+        above = fleet.tree.ancestor[fleet.tree.levels.index(rule.level)]
+        for vertex in (int(above[fleet.row[node]]) for node in _own_nodes(known, machine, gang, rule)):
+            counts |= {vertex: counts[vertex] + 1} if vertex in counts else {}
         least = min(counts.values(), default=0)
         crowded = (vertex for vertex, pods in counts.items() if pods - least >= rule.skew)
         if refusal.reason is not reasons.Reason.SPREAD and not may_use(fleet, gang, crowded):
             continue
-        above = fleet.tree.ancestor[fleet.tree.levels.index(rule.level)]
         said = []
         for vertex in (vertex for vertex, pods in counts.items() if pods == least):
             causes = [next(_causes(known, machine, gang, row), "") for row in np.flatnonzero(above == vertex).tolist()]
@@ -50,6 +52,15 @@ def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang
             why = f" ({'; '.join(whys[:NAMED])})" if whys else ""
             return f"; its topology spread also counts {names}, where no pod of it has room now{why}"
     return ""
+
+
+def _own_nodes(
+    known: world.World, machine: decision_machine.Machine, gang: gangs.Gang, rule: gangs.Balance
+) -> list[str]:
+    """Return the node of each pod of a gang that runs, if a rule counts them all."""
+    members = known.gangs.members(gang.name) if gang.name in machine.held and not rule.for_roles else ()
+    running = (pod for pod in members if pod.claims and not (pod.gone or pod.deleting))
+    return [pod.node for pod in running if pod.node in machine.snapshot.topology.row]
 
 
 def may_use(fleet: topologies.Topology, gang: gangs.Gang, domains: Iterable[int]) -> bool:

@@ -518,8 +518,15 @@ def _of_all_new_pods(
     if vertex is None or not binds_all or new is None or alternatives.exist(asked):
         return refusal
     wanted = [machine.scoring.demand(role.request) for role in new.roles]
-    refusal = _at_least(refusal, refusals.refuse(room, new, wanted, vertex))
-    return _at_least(refusal, role_pools.short(room, new, wanted, vertex))
+    summed = _at_least(refusal, refusals.refuse(room, new, wanted, vertex))
+    summed = _at_least(summed, role_pools.short(room, new, wanted, vertex))
+    by_nodes = Counter(str(role.request.nodes) or "any labels" for _, role, _ in new.ranks())
+    if summed.missing == refusal.missing or len(by_nodes) == 1:
+        return summed
+    each = [f"{count} with {nodes}" for nodes, count in by_nodes.items()]  # the engine has named those of the first pod
+    return replace(
+        summed, detail=f"the pods that wait need different nodes: {reasons.some(each, closed_domains.NAMED)}"
+    )
 
 
 def _at_least(refusal: reasons.Rejection, summed: reasons.Rejection | blocks.Block | None) -> reasons.Rejection:

@@ -151,3 +151,20 @@ def test_a_driver_takes_no_gpus_that_the_executors_of_an_earlier_one_need(tmp_pa
         assert running(town) == {"b-driver"}
 
     test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.parametrize(("task", "started"), [("extra", {"b-0", "b-1"}), ("master", set())])
+def test_an_important_pod_that_fits_no_node_holds_up_its_group_only_if_it_leads(tmp_path, monkeypatch, task, started):
+    async def play(town):
+        await serve(town, VOLCANO)
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 2}})
+        first = live.pod("a-0", claim="gpus-1")
+        first["metadata"] |= marked(VOLCANO, task) | {"labels": {"gang": "g"}}
+        first["spec"] |= {"priority": 10, "nodeSelector": {"pool": "none"}}
+        town.create("pods", first)
+        for name in ("b-0", "b-1"):
+            member(town, name)
+        await asyncio.sleep(60)
+        assert running(town) == started
+
+    test_later_runs.live(tmp_path, monkeypatch, play)

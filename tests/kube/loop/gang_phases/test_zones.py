@@ -1,0 +1,96 @@
+"""Gangs whose pods are tied to zones, by a spread, by their volumes or by a label that goes."""
+
+import asyncio
+
+import pytest
+
+from scheduler.model import levels
+from tests.kube import live
+from tests.kube.days import test_later_runs, towns
+from tests.kube.loop.gang_phases.test_kept_gpus import message
+from tests.kube.tracking.test_true_reasons import nodes, said
+from tests.testbed.embedded import controllers
+
+ZONE = levels.COARSE[1]
+SPREAD = {"labelSelector": {"matchLabels": {"gang": "s"}}, "topologyKey": ZONE, "maxSkew": 1}
+EVEN = {"topologySpreadConstraints": [SPREAD | {"whenUnsatisfiable": "DoNotSchedule", "nodeAffinityPolicy": "Ignore"}]}
+
+
+@pytest.fixture
+def lived(tmp_path, monkeypatch):
+    def in_zones(play, each=2):
+        async def labelled(town):
+            zones = {node: "abc"[number // each] for number, node in enumerate(nodes(town))}
+            for node, zone in zones.items():
+                town.patch("nodes", node, {"metadata": {"labels": {ZONE: zone, "pool": "a"}}})
+            await town.restart()
+            await play(town, zones)
+
+        test_later_runs.live(tmp_path, monkeypatch, labelled, f"hgx-h100={3 * each}")
+
+    return in_zones
+
+
+def member(town, rank, size, zone="", least=3, **spec):
+    pod = live.pod(f"s-{rank}", "s", size, min_member=str(least))
+    pod["metadata"]["labels"] = {"gang": "s"}
+    pod["spec"] |= spec | ({"nodeSelector": {ZONE: zone}} if zone else {})
+    town.create("pods", pod)
+
+
+def test_the_first_pods_of_an_elastic_gang_are_even_by_themselves(lived):
+    async def play(town, zones):
+        for rank in range(5):
+            member(town, rank, 5, **EVEN)
+        await asyncio.sleep(20)
+        chosen = [zones[controllers.pinned(town.store.get("pods", "default", f"s-{rank}"))] for rank in range(5)]
+        assert set(chosen[:3]) == set("abc") and chosen[3] != chosen[4]
+
+    lived(play)
+
+
+def test_the_zone_that_a_spread_finds_empty_is_named_beside_pods_that_run(lived):
+    async def play(town, zones):
+        for rank, zone in enumerate("abc"):
+            member(town, rank, 3, zone, **EVEN)
+        await asyncio.sleep(20)
+        [free] = set(nodes(town)[:2]) - set(map(controllers.pinned, town.pods("s")))
+        town.submit(towns.Gang("other", "job", 1, 8, node=free))
+        await asyncio.sleep(5)
+        town.delete("pods", "s-2", 0)
+        member(town, 2, 3, "b", **EVEN)
+        await asyncio.sleep(20)
+        assert "also counts c," in message(town, "gang-s")
+
+    lived(play)
+
+
+def test_new_pods_that_need_different_zones_are_told_both(lived):
+    async def play(town, zones):
+        for rank, zone in enumerate("abc"):
+            member(town, rank, 3, zone)
+        await asyncio.sleep(20)
+        for rank, zone in ((3, "a"), (4, "b")):
+            member(town, rank, 3, zone)
+        await asyncio.sleep(60)
+        text = message(town, "gang-s")
+        assert "lacks 16 GPUs" in text and "zone=a" in text and "zone=b" in text, text
+
+    lived(play, 1)
+
+
+def test_a_node_that_loses_a_selected_label_before_the_pod_is_bound_is_given_up_soon(lived):
+    async def play(town, zones):
+        uid = town.of("nodes")[0]["metadata"]["uid"]  # pods are collected unless some object has the UID
+        pod = live.pod("s-0", "s", 1)
+        owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "s", "uid": uid, "controller": True}
+        pod["metadata"] |= {"labels": {"gang": "s"}, "ownerReferences": [owner]}
+        pod["spec"] |= {"nodeSelector": {"pool": "a"}, "schedulerName": "nobody"}
+        town.create("pods", pod)
+        await asyncio.sleep(3)
+        node = controllers.pinned(town.pods("s")[0])
+        town.patch("nodes", node, {"metadata": {"labels": {"pool": None}}})
+        await asyncio.sleep(15)
+        assert not town.pods("s") and f"{node} does not have pool=a any more" in said(town, "s-0", "GangNotBound")
+
+    lived(play, 1)
