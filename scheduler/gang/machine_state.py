@@ -635,7 +635,7 @@ class MachineState:
     def start(self, entry: queues.Waiting, placement: placements.Placement, now: float) -> None:
         """Take the devices of a whole gang that waits."""
         gang = entry.gang
-        if self.config.edition > 22:
+        if gang.stateful:
             placement = even_domains.in_turns(self.scoring.topology, gang, placement)
         self.queue.remove(gang.name)
         self.take(gang, placement.grants)

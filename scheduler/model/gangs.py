@@ -272,6 +272,8 @@ class Gang:
     anchored : bool
         A start anew would not give it the pods that it lacks, whatever its requests say: those of running pods leave out
         their volumes and the anti-affinity of others.
+    stateful : bool
+        Each pod finds the volumes of the one that had its rank, which may tie it to that one's domain.
     protected_pods : int
         Of a gang that is not `preemptible` only so many first pods have to stay, beside its minimum; 0 means all.
     preempts : bool
@@ -332,6 +334,7 @@ class Gang:
     waits_in_place: bool = False
     protected_pods: int = 0
     anchored: bool = False
+    stateful: bool = field(default=False, compare=False)
 
     def __post_init__(self) -> None:
         for problem in _problems(self):

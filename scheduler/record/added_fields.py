@@ -45,6 +45,7 @@ ADDED: dict[type, tuple[str, ...]] = {
         "waits_in_place",
         "protected_pods",
         "anchored",
+        "stateful",
     ),
     gangs.Balance: ("counted", "wanted", "for_roles"),
     gangs.TopologyConstraint: ("together",),

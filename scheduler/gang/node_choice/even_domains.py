@@ -86,7 +86,8 @@ def bound_to(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Pl
 def in_turns(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> placements.Placement:
     """Return a placement in which the pods of each role of an elastic gang take the domains of its widest spread in turn.
 
-    Its last pods leave first. The rest has to be even too, since volumes may tie each pod to its domain for good.
+    Its last pods leave first. The rest has to be even too where volumes tie each pod to its domain for good. Other gangs
+    are better off with neighbouring ranks near each other.
     """
     level = min(filter(None, (fleet.tree.level_index(rule.level) for rule in _rules(gang) if rule.skew)), default=0)
     if not level or gang.minimum == gang.size:

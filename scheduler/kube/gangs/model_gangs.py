@@ -102,6 +102,7 @@ def _described(
         preemptible=allowed and not protected,
         protected_pods=_protected_pods(outline.item, gang_roles, objects) if by_pod else 0,
         guaranteed=guaranteed,
+        stateful=any(pod.mounts and pod.owner.kind == "StatefulSet" for pod in members),
         waits_in_place=batch_pod_groups.grace_s(members, objects, outline.item) > 0,
         apart=outline.apart,
         preempts=_may_preempt(outline.item, members, objects),

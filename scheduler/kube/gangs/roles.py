@@ -80,17 +80,18 @@ def of(outline: outlines.GangOutline, request_of: RequestOf, hopeless: Hopeless 
     placed: list[Role] = []
     others: list[Role] = []
     first, owner = 0, outlines.annotations(outline.item)
+    of_group = hopeless if outline.min_member else None
     for part in outline.parts:
         if not part.slots:
             first += part.span if part.claims else 0
             continue
         before = len(placed)
-        several = _uniform(part, request_of, first) if part.role else _mixed(part, request_of, first)
+        several = _uniform(part, request_of, first) if part.role else _mixed(part, request_of, first, of_group)
         for role in _grouped([each for whole in several for each in _by_rules(whole, owner)], outline):
             (placed if role.request is None or has_devices(role.request) else others).append(role)
         if len(placed) > before:
             first += part.span or len(part.slots)
-    placed = _hopeless_last(_with_tasks(_with_minimums(placed, outline)), outline, hopeless)
+    placed = _with_tasks(_with_minimums(placed, outline))
     extra = _left_out(placed, outline, hopeless) or _of_optional_tasks(placed, owner)
     needed = [role for role in placed if role.name not in extra] or others
     return (*_spare_last(needed, owner), *_whole_or_not(extra.values(), owner))
@@ -157,27 +158,6 @@ def _with_tasks(several: list[Role]) -> list[Role]:
         spare = role.count - needed
         kept.append(replace(role, spare=min(role.spare, spare) if role.own_minimum else spare))
     return kept
-
-
-def _hopeless_last(several: list[Role], outline: outlines.GangOutline, hopeless: Hopeless | None) -> list[Role]:
-    """Return the roles of a group that needs any of its pods, with those last of which no pod fits any node.
-
-    A pod that leads, has a written rank or has had devices keeps its role in place.
-    """
-    if hopeless is None or len(several) < 2 or not outline.min_member:
-        return several
-    if any(role.part.role or role.part.task_minimums or role.own_minimum for role in several):
-        return several
-
-    def waits(role: Role) -> bool:
-        stays = any(
-            pod.released or names.RANK in pod.annotations or group_marks.leads(pod) for pod in role.seats.values()
-        )
-        return (
-            not stays and role.request is not None and hopeless(gangs.single(role.name, replace(role.request, caps=())))
-        )
-
-    return sorted(several, key=waits)
 
 
 def _minimum_on(pod: pods.Pod) -> int:
@@ -524,7 +504,7 @@ Kind = tuple[str, requests.PodRequest, str]
 """The role that the user wrote on pods, what they ask for, and their task."""
 
 
-def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> Iterator[Role]:
+def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int, hopeless: Hopeless | None) -> Iterator[Role]:
     """Yield the roles of pods of several kinds: by their role annotation, else by their task and what they ask for.
 
     Which roles there are is not known before the request of the last pod is.
@@ -546,7 +526,12 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> Ite
     left = part.numbers or range(len(part.slots))
     several = Counter(seats[0].neighbours for seats in kinds.values())
     ranked = any(names.RANK in seat.pod.annotations for seat in staying)  # a role that moved up would take such a rank
-    turns = {kind: () if ranked else min(seat.turn for seat in seats) for kind, seats in kinds.items()}
+    if len(kinds) < 2 or part.task_minimums:
+        hopeless = None
+    turns = {
+        kind: () if ranked else (_comes_last(kind[1], seats, hopeless), min(seat.turn for seat in seats))
+        for kind, seats in kinds.items()
+    }
     for kind in sorted(kinds, key=lambda kind: (_lowest(kinds[kind]), turns[kind], kind[:2], _order(kinds[kind][0]))):
         pods_of = kinds[kind]
         numbers = tuple(first + each for each in left[: len(pods_of)])
@@ -560,6 +545,17 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> Ite
             role = replace(role, part=replace(part, required=near.level), group=near.name if several[near] > 1 else "")
         yield role if ranked else _leaders_first(role, pods_of)
         left = left[len(pods_of) :] if has_devices(kind[1]) else left
+
+
+def _comes_last(request: requests.PodRequest, seats: Sequence[outlines.IndexedPod], hopeless: Hopeless | None) -> bool:
+    """Return whether some alike pods fit no node, and their group may start without them: none leads or has had devices."""
+    if (
+        hopeless is None
+        or not has_devices(request)
+        or any(seat.pod.released or group_marks.leads(seat.pod) for seat in seats)
+    ):
+        return False
+    return hopeless(gangs.single("pod", replace(request, caps=())))
 
 
 def _leaders_first(role: Role, seats: Sequence[outlines.IndexedPod]) -> Role:

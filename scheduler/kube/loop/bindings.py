@@ -339,6 +339,8 @@ class Bindings:
         if now >= said:  # until then a pod that has just come may get a plan, and with it its pin
             why = self._open_groups(waiting) or why
         gang.explained(bool(why), now)
+        if any(pod.nodes.selector or pod.nodes.terms for pod in waiting):  # a node that loses a label marks no gang
+            self.core.registry.look_at(gang, now + patience.SAY_S)
         if not why:  # a scheduler that has waited for a volume or a device needs a moment to bind
             said = max(said, gang.unexplained_since + patience.SAY_S)
         if now >= said:
@@ -447,9 +449,13 @@ class Bindings:
         if self.core.compiled.closes(name, wanted):
             return f"{name} {self.core.compiled.closed[name]}"
         node = self.core.known.live.node(name)
-        if node is None or node_selection.selects(node_selection.asked_by(wanted), name, dict(node.labels)):
+        labels = dict(node.labels if node else ())
+        if node is None or node_selection.selects(node_selection.asked_by(wanted), name, labels):
             return ""
-        return f"{name} does not have {wanted} any more"
+        unmet = [str(each) for each in wanted.selector if not node_selection.selects(((each,),), name, labels)]
+        return (
+            f"{name} does not have {', '.join(unmet)} any more" if unmet else f"{name} has left the pod's node affinity"
+        )
 
     def _group_lacks(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod]) -> str:
         """Say whether released pods wait for others of their PodGroup, which kube-scheduler does not say of a pod."""

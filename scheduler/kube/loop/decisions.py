@@ -427,8 +427,7 @@ class Decisions:
             case effects.Evict(_, _, reason, _, lost_gpu_s, spared):
                 self._dropped(gang.evicted(now))
                 self.note_evicted(self.executor.leaving_with(gang.workload))
-                successor = next(filter(None, map(self.known.leaving.get, gang.uids)), None)
-                self.executor.evict(gang, reason, lost_gpu_s, spared, lambda: self._may_stay(gang, reason, successor))
+                self.executor.evict(gang, reason, lost_gpu_s, spared, lambda: self._may_stay(gang, reason))
                 self.executor.reword(gang.promised, reservation_answer.EVICTED)
             case effects.Expire():
                 gang.waits()
@@ -444,18 +443,21 @@ class Decisions:
             gang.plan is None and not gang.reserver and self.view.awaits_devices(gang.workload.identity, self.compiled)
         )
 
-    def _may_stay(
-        self, gang: tracked_gangs.TrackedGang, reason: effects.Eviction, successor: observed_gangs.Identity | None
-    ) -> bool:
-        """Return whether nobody waits for the devices of a gang that was to leave for another one, and its quota allows it."""
-        if successor is None or any(
-            pod.claims and not (pod.place or pod.gone) for pod in self.known.gangs.members(successor.key)
-        ):
+    def _may_stay(self, gang: tracked_gangs.TrackedGang, reason: effects.Eviction) -> bool:
+        """Return whether nobody waits for the nodes of a gang that was to leave for another one, and its quota allows it."""
+        machine, asked = self.machine, gang.workload.gang
+        nodes = frozenset(pod.node for pod in self.executor.leaving_with(gang.workload))
+        if asked is None or reason.value not in evictors.FOR_OTHERS or not nodes.isdisjoint(machine.foreign.short):
             return False
-        asked, nodes = gang.workload.gang, {pod.node for pod in self.executor.leaving_with(gang.workload)}
-        if asked is None or reason.value not in evictors.FOR_OTHERS or not nodes.isdisjoint(self.machine.foreign.short):
+        lacking = filter(
+            None, map(self.registry.gangs.get, {*machine.queue.waiting, *self.registry.short} - {gang.key})
+        )
+        rivals = (
+            other for other in (each.workload.gang for each in lacking) if other and other.priority >= asked.as_victim
+        )
+        if any(true_reasons.selects_any(machine, other, nodes) for other in rivals):
             return False
-        return gang.key in self.machine.held or self.machine.ledger.allows(asked)
+        return gang.key in machine.held or machine.ledger.allows(asked)
 
     def _is_member_displaced(self, gang: tracked_gangs.TrackedGang) -> bool:
         """Return whether the room of a member without devices has been given away with that of its gang."""

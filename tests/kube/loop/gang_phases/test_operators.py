@@ -166,5 +166,7 @@ def test_an_important_pod_that_fits_no_node_holds_up_its_group_only_if_it_leads(
             member(town, name)
         await asyncio.sleep(60)
         assert running(town) == started
+        ranks = [pod["metadata"]["annotations"].get(names.PLANNED_RANK) for pod in town.pods()]
+        assert sorted(filter(None, ranks)) == ["0", "1"][: len(started)]
 
     test_later_runs.live(tmp_path, monkeypatch, play)

@@ -8,7 +8,7 @@ from scheduler.model import levels
 from tests.kube import live
 from tests.kube.days import test_later_runs, towns
 from tests.kube.loop.gang_phases.test_kept_gpus import message
-from tests.kube.tracking.test_true_reasons import nodes, said
+from tests.kube.tracking.test_true_reasons import claim, disk_class, nodes, said
 from tests.testbed.embedded import controllers
 
 ZONE = levels.COARSE[1]
@@ -33,18 +33,22 @@ def lived(tmp_path, monkeypatch):
 
 def member(town, rank, size, zone="", least=3, **spec):
     pod = live.pod(f"s-{rank}", "s", size, min_member=str(least))
-    pod["metadata"]["labels"] = {"gang": "s"}
+    uid = town.of("nodes")[0]["metadata"]["uid"]  # pods are collected unless some object has the UID
+    owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "s", "uid": uid, "controller": True}
+    pod["metadata"] |= {"labels": {"gang": "s"}, "ownerReferences": [owner]}
     pod["spec"] |= spec | ({"nodeSelector": {ZONE: zone}} if zone else {})
     town.create("pods", pod)
 
 
-def test_the_first_pods_of_an_elastic_gang_are_even_by_themselves(lived):
+@pytest.mark.parametrize("stateful", [False, True])
+def test_the_first_pods_of_an_elastic_gang_are_even_by_themselves_if_they_keep_volumes(lived, stateful):
     async def play(town, zones):
+        disk_class(town, "disks.example.com")
         for rank in range(5):
-            member(town, rank, 5, **EVEN)
+            member(town, rank, 5, volumes=claim(town, f"data-{rank}") if stateful else [], **EVEN)
         await asyncio.sleep(20)
         chosen = [zones[controllers.pinned(town.store.get("pods", "default", f"s-{rank}"))] for rank in range(5)]
-        assert set(chosen[:3]) == set("abc") and chosen[3] != chosen[4]
+        assert (set(chosen[:3]) == set("abc")) == stateful
 
     lived(play)
 
@@ -79,15 +83,11 @@ def test_new_pods_that_need_different_zones_are_told_both(lived):
     lived(play, 1)
 
 
-def test_a_node_that_loses_a_selected_label_before_the_pod_is_bound_is_given_up_soon(lived):
+@pytest.mark.parametrize("after_s", [3, 30])
+def test_a_node_that_loses_a_selected_label_before_the_pod_is_bound_is_given_up_soon(lived, after_s):
     async def play(town, zones):
-        uid = town.of("nodes")[0]["metadata"]["uid"]  # pods are collected unless some object has the UID
-        pod = live.pod("s-0", "s", 1)
-        owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "s", "uid": uid, "controller": True}
-        pod["metadata"] |= {"labels": {"gang": "s"}, "ownerReferences": [owner]}
-        pod["spec"] |= {"nodeSelector": {"pool": "a"}, "schedulerName": "nobody"}
-        town.create("pods", pod)
-        await asyncio.sleep(3)
+        member(town, 0, 1, least=1, nodeSelector={"pool": "a", ZONE: "a"}, schedulerName="nobody")
+        await asyncio.sleep(after_s)
         node = controllers.pinned(town.pods("s")[0])
         town.patch("nodes", node, {"metadata": {"labels": {"pool": None}}})
         await asyncio.sleep(15)

@@ -23,7 +23,7 @@ class _Application:
 def awaited(
     core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, now: float
 ) -> observed_gangs.ObservedGang:
-    """Return a new driver with GPUs as one that waits, if only beside it no application could get all its executors.
+    """Return a new driver with GPUs as one that waits, if only beside it some application could never get all its executors.
 
     What other gangs hold does not count: they end by themselves. Nor do less important applications.
     """
@@ -40,7 +40,7 @@ def awaited(
         return quotas.Ledger(machine.ledger.quotas, edition=machine.ledger.edition).allows_more(asked.tenant, milli)
 
     def in_fleet(milli: int) -> bool:
-        return milli <= int(machine.scoring.topology.gpus.sum()) * quotas.WHOLE
+        return milli <= int(machine.scoring.topology.gpus[machine.snapshot.up].sum()) * quotas.WHOLE
 
     limits = (
         (of_tenant if machine.ledger.quotas else [], in_quota, f"quota of tenant {asked.tenant}"),
@@ -50,14 +50,18 @@ def awaited(
         if earlier and holds(_least_milli(earlier)) and not holds(_least_milli([*earlier, own])):
             core.registry.look_at(gang, now + patience.BEHIND_S)
             first = reasons.some(sorted(other.gang.name for other in earlier), 1)
-            why = f"{what} that the executors of {first} need, by spec.minResources: else no application could get its executors"
+            why = f"{what} that the executors of {first} need, by spec.minResources: else they might wait for good"
             return replace(workload, waiting_for=why, unbindable=True)
     return workload
 
 
 def _least_milli(applications: list[_Application]) -> int:
-    """Return the GPU milli with which one of some applications can get all its executors."""
-    return sum(each.has for each in applications) + min(each.lacks for each in applications)
+    """Return the GPU milli with which some applications can get all their executors, each when those before have ended."""
+    least = held = 0
+    for each in sorted(applications, key=lambda each: -each.lacks):  # the one that lacks most is served last
+        held += each.has
+        least = max(least, held + each.lacks)
+    return least
 
 
 def _application(core: decisions.Decisions, workload: observed_gangs.ObservedGang) -> _Application | None:
