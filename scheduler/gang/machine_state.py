@@ -169,7 +169,14 @@ class MachineState:
     def search(self) -> searches.Search:
         """Return what the engine needs to look for places now."""
         edition = self.config.edition
-        return searches.Search(self.snapshot, self.scoring, self.tiers, thorough=edition > 17, backtracks=edition > 19)
+        return searches.Search(
+            self.snapshot,
+            self.scoring,
+            self.tiers,
+            thorough=edition > 17,
+            backtracks=edition > 19,
+            reorders=edition > 22,
+        )
 
     def asked(
         self,

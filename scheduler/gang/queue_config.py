@@ -14,7 +14,7 @@ are expected to end soon, and keeps nodes for the first gang that is due.
 Way = Literal["preempt", "defragment"]
 """How room is made for a gang: others go, or others move."""
 
-EDITION = 22
+EDITION = 23
 """Of the rules that this program follows by default."""
 
 
@@ -119,6 +119,7 @@ class QueueConfig:
           nodes of lost pods where the search role by role fails.
           Pods of different sizes wait where they fit only if they are not placed role by role.
         - up to 21: a wish to spread or to keep apart does not part the pods that join a gang together.
+        - up to 22: a gang with a topology spread waits where an earlier role takes the only domains of a later one.
     """
 
     mode: Mode = "skip"

@@ -25,6 +25,8 @@ class Search:
         Whether roles change places to keep a rule over a label.
     backtracks : bool
         Whether pods of different sizes are also packed node by node.
+    reorders : bool
+        Whether a topology spread is also tried with those roles first that have the fewest domains.
     """
 
     snapshot: snapshots.Snapshot
@@ -33,6 +35,7 @@ class Search:
     within: int = ROOT
     thorough: bool = False
     backtracks: bool = False
+    reorders: bool = False
 
     @property
     def tree(self) -> trees.CompiledTree:

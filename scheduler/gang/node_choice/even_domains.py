@@ -17,7 +17,7 @@ from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.feasibility import domain_capacity, refusals
 from scheduler.placement.packing import exact_packs, role_choice
-from scheduler.snapshot import bulk, topologies, trees
+from scheduler.snapshot import admissions, bulk, topologies, trees
 
 Counted = Sequence[tuple[gangs.Balance, even_shares.Rule]]
 """Balances, each with the pods that it counts in the domains."""
@@ -166,7 +166,12 @@ def _bound_in_each(search: searches.Search, gang: gangs.Gang, rules: Counted, si
     """Yield the first pods of a gang bound to domains, for each domain of its required level that can have them all."""
     for domain in _domains(search, gang.constraint.required):
         inside = search.inside(domain)
-        ways = (_bound(inside, gang, rules, size, shared) for shared in _shared_domains(inside, gang))
+        orders = (False, True) if search.reorders and len(gang.roles) > 1 else (False,)
+        ways = (
+            _bound(inside, gang, rules, size, shared, narrowest_first)
+            for narrowest_first in orders
+            for shared in _shared_domains(inside, gang)
+        )
         bound = next(filter(None, ways), None)
         if bound is not None:
             yield bound
@@ -189,24 +194,30 @@ def _bound(
     rules: Counted,
     size: int,
     shared: Mapping[str, int],
+    narrowest_first: bool,
 ) -> gangs.Gang | None:
     """Return the first pods of a gang bound to domains in which they are even; None if there is no way, or none is known.
 
     Roles are bound one after the other, each on what the ones before it leave, and inside the domain that `shared` has for
-    it. Those with alternatives are not.
+    it. Those with alternatives are not. With `narrowest_first`, a role that may use one domain need not be even by itself.
     """
-    roles, left, work = [], size, search.on(search.snapshot.copy()) if len(gang.roles) > 1 else search
-    for role in gang.roles:
-        count = min(role.count, left)
-        left -= count
-        if not count:
-            continue
+    work = search.on(search.snapshot.copy()) if len(gang.roles) > 1 else search
+    starts = itertools.accumulate((role.count for role in gang.roles), initial=0)
+    counts = {role.name: min(role.count, size - start) for role, start in zip(gang.roles, starts, strict=False)}
+    needed = [role for role in gang.roles if counts[role.name] > 0]
+    finest, bound = max(rule.level for _, rule in rules), dict[str, gangs.Role]()
+    if narrowest_first:
+        needed.sort(key=lambda role: _usable_domains(search, role, finest))
+    for role in needed:
+        count = counts[role.name]
         own = [rule for balance, rule in rules if balance.is_for(role.name)]
         if not own:
-            roles.append(replace(role, count=count, places=role.places_of(range(count))))
+            bound[role.name] = replace(role, count=count, places=role.places_of(range(count)))
             continue
         if role.places or role.request.alternatives:
             return None
+        if narrowest_first and role is not needed[-1]:
+            own = [replace(rule, skew=0) if _usable_domains(search, role, rule.level) == 1 else rule for rule in own]
         part = _uncapped(replace(role, count=count), {search.tree.levels[rule.level] for rule in own})
         around = work.inside(shared.get(role.name, work.within))
         each = (_shares(work.inside(domain), part, own) for domain in _domains(around, role.constraint.required))
@@ -215,10 +226,16 @@ def _bound(
             return None
         rules = [(its, _with(search.tree, rule, shares) if its.is_for(role.name) else rule) for its, rule in rules]
         places = tuple(gangs.Place(search.tree.names[vertex], pods) for vertex, pods in shares)
-        roles.append(replace(part, places=places))
-        if left and not _take(work, gang, roles[-1]):
+        bound[role.name] = replace(part, places=places)
+        if role is not needed[-1] and not _take(work, gang, bound[role.name]):
             return None
-    return replace(gang, roles=tuple(roles), min_member=0)
+    return replace(gang, roles=tuple(bound[role.name] for role in gang.roles if role.name in bound), min_member=0)
+
+
+def _usable_domains(search: searches.Search, role: gangs.Role, level: int) -> int:
+    """Return how many domains of a level have a node that the pods of a role may use."""
+    usable = admissions.admitted(search.snapshot.topology, role.request.nodes).both
+    return len(np.unique(search.tree.ancestor[level][usable]))
 
 
 def _shared_domains(search: searches.Search, gang: gangs.Gang) -> Iterator[dict[str, int]]:

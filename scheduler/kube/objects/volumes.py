@@ -304,8 +304,12 @@ def _holds(requirements: tuple[node_admission.Requirement, ...], labels: Mapping
 
 
 def _affinity(item: JsonObject) -> Terms:
-    required = ((item.get("spec") or {}).get("nodeAffinity") or {}).get("required") or {}
-    return tuple(sorted(tuple(_term(term)) for term in required.get("nodeSelectorTerms") or ()))
+    """Return the terms of a volume's nodes. kube-scheduler reads today's zone labels for one that a CSI driver has taken over."""
+    spec = item.get("spec") or {}
+    required = (spec.get("nodeAffinity") or {}).get("required") or {}
+    keys = ZONE_LABELS if any(field in spec for field, _ in MIGRATED.values()) else {}
+    terms = (_term(term) for term in required.get("nodeSelectorTerms") or ())
+    return tuple(sorted(tuple(replace(each, key=keys.get(each.key, each.key)) for each in term) for term in terms))
 
 
 def _nodes(item: JsonObject) -> Terms:

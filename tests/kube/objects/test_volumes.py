@@ -71,3 +71,11 @@ def test_a_claim_gets_a_volume_of_its_own_class_of_attributes(has: str | None, w
     disk = volumes.read_volume({"metadata": {"name": "v"}, "spec": {"volumeAttributesClassName": has}})
     wanted = volumes.read_claim({"metadata": {}, "spec": {"volumeAttributesClassName": wants}})
     assert disk.suits("ml/data", wanted, "") is ((has or None) == wants)
+
+
+def test_the_former_zone_labels_of_a_migrated_volume_stand_for_today_s() -> None:
+    term = {"matchExpressions": [{"key": volumes.FORMER_ZONES[0], "operator": "In", "values": ["a"]}]}
+    for kind, key in (("awsElasticBlockStore", volumes.ZONES[0]), ("csi", volumes.FORMER_ZONES[0])):
+        spec = {kind: {}, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}
+        [[asked]] = volumes.read_volume({"metadata": {"name": "v"}, "spec": spec}).affinity
+        assert (asked.key, asked.values) == (key, ("a",))

@@ -94,3 +94,15 @@ def test_a_node_that_loses_a_selected_label_before_the_pod_is_bound_is_given_up_
         assert not town.pods("s") and f"{node} does not have pool=a any more" in said(town, "s-0", "GangNotBound")
 
     lived(play, 1)
+
+
+@pytest.mark.parametrize("tied", ["a--", "-b-", "--c", "ab-", "-ca", "aa--", "--bb", "c-c--"])
+def test_a_spread_gang_starts_of_which_some_pods_are_tied_to_zones(lived, tied):
+    async def play(town, zones):
+        for rank, zone in enumerate(tied):
+            member(town, rank, len(tied), zone.strip("-"), least=len(tied), **EVEN)
+        await asyncio.sleep(20)
+        chosen = [zones.get(controllers.pinned(pod)) for pod in town.pods("s")]
+        assert set(chosen) == set("abc") and max(map(chosen.count, "abc")) <= 2
+
+    lived(play)
