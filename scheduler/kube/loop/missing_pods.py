@@ -264,7 +264,9 @@ class MissingPods:
         lacking = marked_groups.lacking(identity, everyone, self.core.view.object)
         living = sum(not pod.gone for pod in everyone)
         text = f"the gang runs with {living} of {living + lacking} pods; more join it when they are made"
-        return text + podless_groups.advice(self.core.known, gang.workload) if lacking else ""
+        if not lacking:
+            return group_minimums.failed_without_group(gang, everyone, self.core.view.object)
+        return text + podless_groups.advice(self.core.known, gang.workload)
 
     def remedy(self, gang: tracked_gangs.TrackedGang) -> str:
         """Say after a semicolon what helps a PodGroup that lacks pods; "" for gangs of other kinds."""

@@ -52,6 +52,8 @@ SOURCES = re.compile(r".*/(group-min-member|network-topology-highest-tier-allowe
 
 REMEDIES = (
     ("numa|resource-spec", "the kubelet's topology manager chooses the CPUs and memory of a node"),
+    ("anti-?affinity|spread", "to keep pods apart, write a podAntiAffinity or a topology spread"),
+    ("task-order", "to start some pods first, give them a higher priorityClassName"),
     ("topology", marked_groups.LEVEL_REMEDY),
     ("min-member", f"for a minimum of pods, write {names.MIN_MEMBER}"),
     ("segment-size", f"for segments, write {names.SEGMENT_SIZE}"),

@@ -29,13 +29,27 @@ def lost_without_group(gang: tracked_gangs.TrackedGang, everyone: Sequence[pods.
 
     Nothing tells its minimum then, and an operator may make the PodGroup anew together with the successors.
     """
-    if gang.plan is None or gang.workload.identity.kind != marks.MARKED_GROUP:
-        return 0
-    groups = (linked_groups.pod_group(pod, objects) for pod in everyone)
-    if all(group is None or group.item is not None for group in groups):
+    if gang.plan is None or not _is_group_gone(gang, everyone, objects):
         return 0
     accounted = {pod.uid for pod in everyone if not pod.gone or outlines.has_succeeded(pod)}
     return max(0, sum(pod.uid not in accounted for pod in gang.plan.pods) - count_new(gang))
+
+
+def failed_without_group(
+    gang: tracked_gangs.TrackedGang, everyone: Sequence[pods.Pod], objects: outlines.Objects
+) -> str:
+    """Say that a gang whose PodGroup is gone runs on beside a pod that has failed; "" for another one."""
+    failed = sorted(pod.name for pod in everyone if pod.phase == "Failed")
+    if not failed or not _is_group_gone(gang, everyone, objects):
+        return ""
+    rest = "if its job has ended, delete the other pods, which keep their devices"
+    return f"pod {failed[0]} has failed, and the gang runs on without its PodGroup, which is gone; {rest}"
+
+
+def _is_group_gone(gang: tracked_gangs.TrackedGang, everyone: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
+    groups = (linked_groups.pod_group(pod, objects) for pod in everyone)
+    is_marked = gang.workload.identity.kind == marks.MARKED_GROUP
+    return is_marked and any(group is not None and group.item is None for group in groups)
 
 
 def new_pods(gang: tracked_gangs.TrackedGang) -> str:

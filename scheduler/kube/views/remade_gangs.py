@@ -158,17 +158,19 @@ def suspended_job(view: gang_views.GangView, identity: observed_gangs.Identity) 
     if identity.kind != marks.JOBSET or is_suspended(view, identity):
         return ""
     owner = view.object(marks.JOBSET, identity.namespace, identity.owner) or {}
-    names = (job["metadata"]["name"] for job in _jobs(view, identity, owner) if (job.get("spec") or {}).get("suspend"))
+    names = (name for name, job in _jobs(view, identity, owner) if (job.get("spec") or {}).get("suspend"))
     return next((f"its Job {name} is suspended, and makes no pods" for name in names), "")
 
 
-def _jobs(view: gang_views.GangView, identity: observed_gangs.Identity, item: JsonObject) -> Iterator[JsonObject]:
-    """Yield the Jobs of a JobSet; of each role those before the first that is missing."""
+def _jobs(
+    view: gang_views.GangView, identity: observed_gangs.Identity, item: JsonObject
+) -> Iterator[tuple[str, JsonObject]]:
+    """Yield the Jobs of a JobSet with their names; of each role those before the first that is missing."""
     for role in (item.get("spec") or {}).get("replicatedJobs") or ():
         for name in (f"{identity.owner}-{role.get('name')}-{index}" for index in range(role.get("replicas", 1))):
             if (job := view.object(marks.JOB, identity.namespace, name)) is None:
                 break
-            yield job
+            yield name, job
 
 
 def _fails(view: gang_views.GangView, identity: observed_gangs.Identity, item: JsonObject) -> bool:
@@ -182,7 +184,7 @@ def _fails(view: gang_views.GangView, identity: observed_gangs.Identity, item: J
     attempt, uid = str(status.get("restarts", 0)), item["metadata"].get("uid", "")
     return any(
         pods.controller(job["metadata"]).uid == uid and outlines.labels(job).get(marks.JOBSET_ATTEMPT) == attempt
-        for job in _jobs(view, identity, item)
+        for _, job in _jobs(view, identity, item)
         if jobs.failed(job.get("status") or {})
     )
 

@@ -24,6 +24,8 @@ def named(**metadata: dict[str, str]) -> list[str]:
     ("key", "remedy"),
     [
         ("volcano.sh/task-topology-affinity", "muster.dev/required-level"),
+        ("volcano.sh/task-topology-anti-affinity", "podAntiAffinity"),
+        ("volcano.sh/task-topology-task-order", "priorityClassName"),
         ("volcano.sh/numa-topology-policy", "topology manager"),
         ("scheduling.volcano.sh/group-min-member", "muster.dev/min-member"),
         ("kai.scheduler/node-pool", "nodeSelector"),

@@ -170,3 +170,18 @@ def test_an_important_pod_that_fits_no_node_holds_up_its_group_only_if_it_leads(
         assert sorted(filter(None, ranks)) == ["0", "1"][: len(started)]
 
     test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+def test_what_runs_on_of_a_failed_job_whose_pod_group_is_gone_says_so_for_good(tmp_path, monkeypatch):
+    async def play(town):
+        await serve(town, VOLCANO)
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 2}})
+        for name in ("master", "worker"):
+            member(town, name)
+        await asyncio.sleep(20)
+        town.patch("pods", "master", {"status": {"phase": "Failed"}}, "status")
+        town.delete(STORAGE[VOLCANO], "g")
+        await asyncio.sleep(300)
+        assert "pod master has failed, and the gang runs on without its PodGroup" in message(town, "group-g")
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
