@@ -343,7 +343,7 @@ class Executor(gang_reports.GangReports):
     def say_unranked(self, pod: pods.Pod, identity: observed_gangs.Identity, problem: str = "") -> None:
         """The pod is in no plan, whatever room there is. Its gang is not affected, so only the pod gets an Event.
 
-        `problem` says why its PodGroup can't be planned.
+        `problem` says why its PodGroup can't be planned, or why its LeaderWorkerSet has a pod too many.
         """
         if identity.kind == marks.COMPOSITE_POD_GROUP and problem:
             text = f"the other groups go on without PodGroup {pod.namespace}/{pod.group}: {problem}"
@@ -358,7 +358,12 @@ class Executor(gang_reports.GangReports):
             self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INCOMPLETE, text)
             return
         why = f"{identity.where} has no such index to run now, or another pod has it"
-        text = f"pod {pod.name} has no rank and keeps its gate: {why}; delete the pod, or scale the {identity.kind}"
+        why = (
+            problem
+            if identity.kind == marks.LWS and problem
+            else f"{why}; delete the pod, or scale the {identity.kind}"
+        )
+        text = f"pod {pod.name} has no rank and keeps its gate: {why}"
         self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INVALID, text)
 
     def mark_unschedulable(self, waiting: Sequence[pods.Pod], why: str = "", alone: bool = False) -> None:

@@ -223,7 +223,10 @@ class GangUpdates:
         for pod in self.core.view.unranked(identity, seen):
             due = before.get(pod.uid, now + patience.SAY_S)
             if now >= due:
-                self.core.executor.say_unranked(pod, identity, self.core.view.group_problem(pod, self.core.compiled))
+                problem = self.core.view.group_problem(pod, self.core.compiled)
+                self.core.executor.say_unranked(
+                    pod, identity, problem or remade_gangs.scaled_workers(self.core.view, identity)
+                )
                 due = math.inf
             self._unranked.setdefault(identity.key, {})[pod.uid] = due
             for gang in filter(None, (self.core.registry.gangs.get(stage.identity.key) for stage in seen)):

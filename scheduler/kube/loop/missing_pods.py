@@ -85,6 +85,7 @@ class MissingPods:
                 self.core.executor.say_short(gang, messages.JOB_ENDED + overdue)
             else:
                 held_up = remade_gangs.suspended_job(self.core.view, gang.workload.identity)
+                held_up = held_up or remade_gangs.scaled_workers(self.core.view, gang.workload.identity)
                 held_up = held_up or self.former_pods(gang) or self._vain_successors(gang, lost)
                 text = messages.short(gang, lost, kept_s, self._nodeless(gang), held_up)
                 full = "" if gang.growth else used_quotas.shortage(self.core.view, gang.workload).text

@@ -7,6 +7,7 @@ from scheduler.kube.cluster.node_choice import pod_affinity
 from scheduler.kube.gangs import observed_gangs, outlines
 from scheduler.kube.objects import pods
 from scheduler.model import levels, names, reasons
+from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import admissions, topologies
 
 
@@ -25,6 +26,9 @@ def text(
         advice = "; the pods that it has to run beside are ending, and it may go elsewhere when they are gone"
     if known is not None and "its podAntiAffinity" in refusal.detail + rules:
         advice += _of_rollout(workload, known)
+    level = workload.gang.constraint.required if workload.gang and runs and not refusal.permanent else ""
+    if level and not refusal.level and refusal.reason in refusals.SCARCE and fleet.tree.level_index(level):
+        advice += f"; its running pods keep it in their {level}: other room helps only if they are made anew"
     return rules + advice
 
 

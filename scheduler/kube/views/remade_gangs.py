@@ -9,7 +9,7 @@ from scheduler.kube.gangs import identities, marks, model_gangs, observed_gangs,
 from scheduler.kube.gangs.owners import jobs, jobsets, pod_groups
 from scheduler.kube.objects import pods
 from scheduler.kube.views import gang_views
-from scheduler.model import annotations
+from scheduler.model import annotations, reasons
 
 GROUPS = (*pod_groups.KINDS, marks.COMPOSITE_POD_GROUP)
 
@@ -160,6 +160,20 @@ def suspended_job(view: gang_views.GangView, identity: observed_gangs.Identity) 
     owner = view.object(marks.JOBSET, identity.namespace, identity.owner) or {}
     names = (name for name, job in _jobs(view, identity, owner) if (job.get("spec") or {}).get("suspend"))
     return next((f"its Job {name} is suspended, and makes no pods" for name in names), "")
+
+
+def scaled_workers(view: gang_views.GangView, identity: observed_gangs.Identity) -> str:
+    """Say that the StatefulSet of a LeaderWorkerSet's workers was scaled by hand, which nobody undoes; "" if it was not."""
+    members = view.known.gangs.members(identities.base(identity).key) if identity.kind == marks.LWS else ()
+    for leader in (pod for pod in members if pod.labels.get(marks.LWS_WORKER) == "0" and not pod.deleting):
+        size = leader.annotations.get(marks.LWS_SIZE, "")
+        ordinals = view.known.store["statefulsets"].get((leader.namespace, leader.name))
+        if ordinals and size.isdecimal() and len(size) < 10 and len(ordinals) != int(size) - 1:
+            has = f"StatefulSet {leader.name} has {reasons.counted(len(ordinals), 'replica')}"
+            return (
+                f"{has}, where its group has {int(size) - 1}: scale it back, or change the size of the LeaderWorkerSet"
+            )
+    return ""
 
 
 def _jobs(

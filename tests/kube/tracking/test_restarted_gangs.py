@@ -3,17 +3,21 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from scheduler.kube.gangs import marks
+from scheduler.kube.cluster import world
+from scheduler.kube.gangs import identities, marks
 from scheduler.kube.gangs.owners import jobsets
+from scheduler.kube.views import remade_gangs
 from scheduler.model import levels
 from tests.demo import jobset
 from tests.kube import live
 from tests.kube.days import test_later_runs, towns
 from tests.kube.days.towns import Gang
+from tests.kube.gangs import bodies
 from tests.kube.loop import test_owners_that_go
 
 Live = Callable[[Callable[[towns.Town], Awaitable[None]]], None]
@@ -205,3 +209,16 @@ def test_nothing_is_kept_for_a_jobset_that_has_no_restart_left(lived: Live, poli
         assert bound(town, "next") == ends
 
     lived(play)
+
+
+@pytest.mark.parametrize(("replicas", "text"), [(1, "has 1 replica, where"), (2, ""), (3, "has 3 replicas, where")])
+def test_workers_of_a_leader_that_were_scaled_by_hand_are_named(replicas: int, text: str) -> None:
+    leader = bodies.pod("m-0", labels={marks.LWS_WORKER: "0"}, annotations={marks.LWS_SIZE: "3"})
+    sets = {
+        (leader.namespace, "m-0"): world.read_ordinals(
+            {"metadata": {}, "spec": {"replicas": replicas, "ordinals": {"start": 1}}}
+        )
+    }
+    known = SimpleNamespace(gangs=SimpleNamespace(members=lambda _: [leader]), store={"statefulsets": sets})
+    said = remade_gangs.scaled_workers(SimpleNamespace(known=known), identities.lws(leader.namespace, "m", "0"))
+    assert text in said and bool(said) == bool(text)

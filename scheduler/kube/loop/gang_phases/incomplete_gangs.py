@@ -86,6 +86,7 @@ class IncompleteGangs:
             why = (self.missing.blocked_names(gang) or self.missing.remedy(gang)).removeprefix("; ")
             why = why or marked_groups.disagreement(gang.workload, self.core.view.object)
             why = why or remade_gangs.suspended_job(self.core.view, gang.workload.identity)
+            why = why or remade_gangs.scaled_workers(self.core.view, gang.workload.identity)
             why = why or self.missing.former_pods(gang) or messages.unmade(gang)
         why = why or messages.without_group(gang)
         kept = "devices are kept for it meanwhile" if gang.reserver and gang.placement is not None else ""

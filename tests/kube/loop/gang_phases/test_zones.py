@@ -106,3 +106,20 @@ def test_a_spread_gang_starts_of_which_some_pods_are_tied_to_zones(lived, tied):
         assert set(chosen) == set("abc") and max(map(chosen.count, "abc")) <= 2
 
     lived(play)
+
+
+def test_a_pod_that_joins_is_told_that_the_running_ones_keep_it_in_their_domain(lived):
+    async def play(town, zones):
+        for rank in range(2):
+            pod = live.pod(f"s-{rank}", "s", 1, required_level=ZONE)
+            pod["metadata"]["labels"] = {"gang": "s"}
+            town.create("pods", pod)
+            await asyncio.sleep(20)
+            if not rank:
+                own = controllers.pinned(town.pods("s")[0])
+                [other] = (node for node in zones if node != own and zones[node] == zones[own])
+                town.submit(towns.Gang("other", "job", 1, 8, node=other))
+                await asyncio.sleep(20)
+        assert "its running pods keep it in their zone" in message(town, "gang-s")
+
+    lived(play)
