@@ -24,6 +24,7 @@ def status(body: bytes) -> dict[str, str]:
 
 
 def value(message: bytes, number: int) -> bytes:
+    """Return the first value of a field; raise ValueError without one."""
     first = next((own for each, own, _ in _split(message) if each == number), None)
     if first is None:
         raise ValueError(f"a message in protobuf lacks its field {number}")
@@ -60,6 +61,7 @@ def _number(message: bytes, at: int) -> tuple[int, int]:
 
 
 def field(number: int, content: bytes) -> bytes:
+    """Return a field that holds bytes, text or a message."""
     return _written(number << 3 | BYTES) + _written(len(content)) + content
 
 

@@ -549,11 +549,8 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int, hopele
 
 def _comes_last(request: requests.PodRequest, seats: Sequence[outlines.IndexedPod], hopeless: Hopeless | None) -> bool:
     """Return whether some alike pods fit no node, and their group may start without them: none leads or has had devices."""
-    if (
-        hopeless is None
-        or not has_devices(request)
-        or any(seat.pod.released or group_marks.leads(seat.pod) for seat in seats)
-    ):
+    needed = any(seat.pod.released or group_marks.leads(seat.pod) for seat in seats)
+    if hopeless is None or needed or not has_devices(request):
         return False
     return hopeless(gangs.single("pod", replace(request, caps=())))
 

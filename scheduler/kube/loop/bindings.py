@@ -453,9 +453,9 @@ class Bindings:
         if node is None or node_selection.selects(node_selection.asked_by(wanted), name, labels):
             return ""
         unmet = [str(each) for each in wanted.selector if not node_selection.selects(((each,),), name, labels)]
-        return (
-            f"{name} does not have {', '.join(unmet)} any more" if unmet else f"{name} has left the pod's node affinity"
-        )
+        if not unmet:
+            return f"{name} has left the pod's node affinity"
+        return f"{name} does not have {', '.join(unmet)} any more"
 
     def _group_lacks(self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod]) -> str:
         """Say whether released pods wait for others of their PodGroup, which kube-scheduler does not say of a pod."""

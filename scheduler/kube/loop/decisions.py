@@ -449,12 +449,9 @@ class Decisions:
         nodes = frozenset(pod.node for pod in self.executor.leaving_with(gang.workload))
         if asked is None or reason.value not in evictors.FOR_OTHERS or not nodes.isdisjoint(machine.foreign.short):
             return False
-        lacking = filter(
-            None, map(self.registry.gangs.get, {*machine.queue.waiting, *self.registry.short} - {gang.key})
-        )
-        rivals = (
-            other for other in (each.workload.gang for each in lacking) if other and other.priority >= asked.as_victim
-        )
+        keys = {*machine.queue.waiting, *self.registry.short} - {gang.key}
+        lacking = (each.workload.gang for key, each in self.registry.gangs.items() if key in keys)
+        rivals = (other for other in lacking if other and other.priority >= asked.as_victim)
         if any(true_reasons.selects_any(machine, other, nodes) for other in rivals):
             return False
         return gang.key in machine.held or machine.ledger.allows(asked)

@@ -246,6 +246,7 @@ class Executor(gang_reports.GangReports):
 
     def finished(self, gang: tracked_gangs.TrackedGang) -> None:
         """The gang is gone."""
+        self.staying.discard(gang.key)
         if gang.task is not None and not gang.task.done():
             gang.task.cancel()
         if gang.recorded or not gang.lone:
@@ -358,11 +359,8 @@ class Executor(gang_reports.GangReports):
             self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INCOMPLETE, text)
             return
         why = f"{identity.where} has no such index to run now, or another pod has it"
-        why = (
-            problem
-            if identity.kind == marks.LWS and problem
-            else f"{why}; delete the pod, or scale the {identity.kind}"
-        )
+        why += f"; delete the pod, or scale the {identity.kind}"
+        why = problem if identity.kind == marks.LWS and problem else why
         text = f"pod {pod.name} has no rank and keeps its gate: {why}"
         self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INVALID, text)
 

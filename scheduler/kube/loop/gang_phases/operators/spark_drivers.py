@@ -69,10 +69,9 @@ def _application(core: decisions.Decisions, workload: observed_gangs.ObservedGan
     machine, whole = core.machine, _asked_milli(core, workload)
     if not whole or workload.gang is None:
         return None
-    held = (
-        machine.held[workload.gang.name].counted(machine.config.edition) if workload.gang.name in machine.held else None
-    )
-    has = machine.ledger.need(held or workload.gang)
+    name = workload.gang.name
+    counted = machine.held[name].counted(machine.config.edition) if name in machine.held else workload.gang
+    has = machine.ledger.need(counted)
     return _Application(workload.gang, has, whole - has) if whole > has else None
 
 
