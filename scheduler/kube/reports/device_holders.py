@@ -160,12 +160,16 @@ def drivers_text(
     of_gpus = refusal.reason in LACKING
     if refusal.permanent or not (of_gpus or refusal.reason in (reasons.Reason.CPU, reasons.Reason.MEMORY)):
         return ""
-    executes = any(member.pod.labels.get(marks.SPARK_ROLE) == "executor" for member in workload.members)
-    if not executes or true_reasons.says_soon(refusal.detail):
+    executor = next(
+        (each.pod for each in workload.members if each.pod.labels.get(marks.SPARK_ROLE) == "executor"), None
+    )
+    if executor is None or true_reasons.says_soon(refusal.detail):
         return ""
     if (there := admissions.rows_of(fleet, refusal.nearest)) is None:
         return ""
-    running = [pod for node in fleet.nodes[there] for pod in known.indexed.on_node(node.name)]
+    usable = admissions.admitted(fleet, executor.nodes).lasting[there]
+    nodes = (node for node, is_usable in zip(fleet.nodes[there], usable, strict=True) if is_usable)
+    running = [pod for node in nodes for pod in known.indexed.on_node(node.name)]
     if of_gpus and any(pod.claims and not (pod.finished or _is_lone_driver(known, pod)) for pod in running):
         return ""  # that work may end, and leave enough
     count = sum(_is_lone_driver(known, pod) for pod in running if pod.claims or not of_gpus)

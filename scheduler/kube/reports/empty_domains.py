@@ -77,7 +77,7 @@ def pinned_text(machine: decision_machine.Machine, gang: gangs.Gang) -> str:
         if counts and sum(max(0, rule.most - pods) for pods in counts.values()) < needed:
             return (
                 f"; it is pinned to its nodes, so with minDomains kube-scheduler lets one node take only {rule.most} "
-                "of its like: drop minDomains, or write nodeAffinityPolicy: Ignore"
+                "of its like: drop minDomains, or write nodeAffinityPolicy: Ignore if its pods may use all domains"
             )
     return ""
 

@@ -72,7 +72,7 @@ def counts_in(view: gang_views.GangView, workload: observed_gangs.ObservedGang, 
 
 
 def too_small(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> str:
-    """Say which quota could not hold a gang even without others, and what helps; "" where that is not certain."""
+    """Say which quota could not hold a gang even when others have ended, and what helps; "" where that is not certain."""
     living = [member.pod for member in workload.members if not member.pod.gone]
     if not living:
         return ""
@@ -88,7 +88,14 @@ def too_small(view: gang_views.GangView, workload: observed_gangs.ObservedGang) 
                 "raise it, or ask for less"
             )
     own = _used_up_alone(_of_namespace(view.known, workload), living) if workload.missing else ""
-    return own and f"{own}, and only the gang's own pods use it; raise it, or ask for less"
+    if own:
+        return f"{own}, and only the gang's own pods use it; raise it, or ask for less"
+    full = shortage(view, workload)
+    if full.resource == "count/pods" and any(
+        pod.finished for pod in view.known.indexed.in_namespace(living[0].namespace)
+    ):
+        return f"{full.text}, and pods that have finished count too; delete these, raise it, or limit pods in its place"
+    return ""
 
 
 def passed_by(known: world.World, workload: observed_gangs.ObservedGang) -> Iterator[tuple[JsonObject, str]]:

@@ -258,3 +258,23 @@ def test_a_quota_that_has_room_again_is_named_no_more(tmp_path: Path, monkeypatc
         assert "ResourceQuota" not in test_kept_gpus.message(town, "gang-a")
 
     test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+def test_finished_pods_that_fill_a_count_of_pods_are_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        await asyncio.sleep(5)
+        assert town.home.scheduler and town.home.scheduler.loop
+        status = {"hard": {"count/pods": "2"}, "used": {"count/pods": "2"}}
+        quotas = town.home.scheduler.loop.known.store["resourcequotas"]
+        quotas["default", "team"] = {"metadata": {"name": "team"}, "status": status}
+        for name, size in (("done", 1), ("train", 2)):
+            pod = live.pod(f"{name}-0", name, size, claim="four")
+            pod["metadata"]["labels"] = {"gang": name}
+            town.create("pods", pod)
+        await asyncio.sleep(5)
+        town.patch("pods", "done-0", {"status": {"phase": "Succeeded"}}, "status")
+        await asyncio.sleep(120)
+        said = truths.records(town)["gang-train"][2]
+        assert "pods that have finished count too" in said and "wait until" not in said, said
+
+    test_later_runs.live(tmp_path, monkeypatch, play)

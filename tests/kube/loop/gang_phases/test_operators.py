@@ -1,12 +1,14 @@
-"""Pods of operators that name a PodGroup of Volcano: the executors of Spark, and a job whose pods are all made anew."""
+"""Pods of operators whose jobs Muster does not read: those of Spark, and jobs that fail or whose pods are all made anew."""
 
 import asyncio
 
 import pytest
 
-from scheduler.model import names
+from scheduler.kube.gangs import marks
+from scheduler.kube.objects import kueue
+from scheduler.model import levels, names
 from tests.kube import live
-from tests.kube.days import test_later_runs
+from tests.kube.days import test_later_runs, towns
 from tests.kube.loop.gang_phases.test_anchored_gangs import running
 from tests.kube.loop.gang_phases.test_kept_gpus import message
 from tests.kube.views.test_batch_pod_groups import STORAGE, VOLCANO, make, marked, serve
@@ -185,3 +187,53 @@ def test_what_runs_on_of_a_failed_job_whose_pod_group_is_gone_says_so_for_good(t
         assert "pod master has failed, and the gang runs on without its PodGroup" in message(town, "group-g")
 
     test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.parametrize("conditions", [["QuotaReserved"], ["QuotaReserved", "Finished"]])
+def test_the_gpus_of_an_operator_s_job_are_kept_while_its_workload_has_quota(tmp_path, monkeypatch, conditions):
+    def worker(town, name):
+        pod = live.pod(name, "train", 2, "gpus-4")
+        uid = town.of("nodes")[0]["metadata"]["uid"]
+        owner = {"apiVersion": "kubeflow.org/v1", "kind": "PyTorchJob", "name": "train", "uid": uid, "controller": True}
+        pod["metadata"] |= {"labels": {"gang": "train"}, "ownerReferences": [owner]}
+        pod["metadata"]["annotations"][marks.KUEUE_WORKLOAD] = "train"
+        town.create("pods", pod)
+
+    async def play(town):
+        await asyncio.sleep(5)
+        status = {"conditions": [{"type": kind, "status": "True"} for kind in conditions]}
+        item = {
+            "metadata": {"namespace": "default", "name": "train", "uid": "w"},
+            "spec": {"podSets": []},
+            "status": status,
+        }
+        town.home.scheduler.loop.known.store[kueue.WORKLOADS]["default", "train"] = kueue.read_workload(item)
+        for name in "ab":
+            worker(town, name)
+        await asyncio.sleep(20)
+        make(town, "other", {}, "other")
+        await asyncio.sleep(20)
+        for name in "ab":
+            town.delete("pods", name, 0)
+        await asyncio.sleep(10)
+        for name in "ab":
+            worker(town, name)
+        await asyncio.sleep(10)
+        assert running(town) == ({"other"} if "Finished" in conditions else {"a", "b"})
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+def test_drivers_that_fill_the_pool_of_their_executors_are_counted_beside_other_work(tmp_path, monkeypatch):
+    async def play(town):
+        own, other = sorted(node["metadata"]["name"] for node in town.of("nodes"))
+        town.submit(towns.Gang("other", "job", 1, 8, node=other))
+        for name, role in (("a", "driver"), ("b", "driver"), ("a", "executor")):
+            pod = live.pod(f"{name}-{role}", claim="gpus-4")
+            pod["metadata"]["labels"] = {"gang": name, "spark-role": role, "spark-app-selector": name}
+            pod["spec"]["nodeSelector"] = {levels.HOSTNAME: own}
+            town.create("pods", pod)
+            await asyncio.sleep(20)
+        assert any("2 drivers of Spark without a running executor" in event["message"] for event in town.of("events"))
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
