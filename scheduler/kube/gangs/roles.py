@@ -549,10 +549,10 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int, hopele
 
 def _comes_last(request: requests.PodRequest, seats: Sequence[outlines.IndexedPod], hopeless: Hopeless | None) -> bool:
     """Return whether some alike pods fit no node, and their group may start without them: none leads or has had devices."""
-    needed = any(seat.pod.released or group_marks.leads(seat.pod) for seat in seats)
-    if hopeless is None or needed or not has_devices(request):
+    if hopeless is None or not has_devices(request):
         return False
-    return hopeless(gangs.single("pod", replace(request, caps=())))
+    needed = any(seat.pod.released or group_marks.leads(seat.pod) for seat in seats)
+    return not needed and hopeless(gangs.single("pod", replace(request, caps=())))
 
 
 def _leaders_first(role: Role, seats: Sequence[outlines.IndexedPod]) -> Role:

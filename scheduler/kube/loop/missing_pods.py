@@ -84,9 +84,7 @@ class MissingPods:
             elif job_ended:
                 self.core.executor.say_short(gang, messages.JOB_ENDED + overdue)
             else:
-                held_up = remade_gangs.suspended_job(self.core.view, gang.workload.identity)
-                held_up = held_up or remade_gangs.scaled_workers(self.core.view, gang.workload.identity)
-                held_up = held_up or self.former_pods(gang) or self._vain_successors(gang, lost)
+                held_up = self.held_up(gang) or self._vain_successors(gang, lost)
                 text = messages.short(gang, lost, kept_s, self._nodeless(gang), held_up)
                 full = "" if gang.growth else used_quotas.shortage(self.core.view, gang.workload).text
                 self.core.registry.look_at(gang, now + patience.SAY_S if full else math.inf)
@@ -153,6 +151,12 @@ class MissingPods:
         problem = messages.unbound(waiting, now - released_at, cause=lacks and f"they wait for {lacks}")
         self.core.executor.give_up(gang, waiting, problem, alone=True)
         return True
+
+    def held_up(self, gang: tracked_gangs.TrackedGang) -> str:
+        """Say what keeps a JobSet or a LeaderWorkerSet from making the pods that a gang lacks; "" for nothing known."""
+        view, identity = self.core.view, gang.workload.identity
+        said = remade_gangs.suspended_job(view, identity) or remade_gangs.scaled_workers(view, identity)
+        return said or self.former_pods(gang)
 
     def former_pods(self, gang: tracked_gangs.TrackedGang) -> str:
         """Say which pods of an earlier attempt hold up the missing ones of a JobSet, and which hang; "" for none."""

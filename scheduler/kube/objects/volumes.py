@@ -257,7 +257,6 @@ def read_volume(item: JsonObject) -> Volume:
     """Project a PersistentVolume."""
     spec, phase = item.get("spec") or {}, (item.get("status") or {}).get("phase") or "Available"
     claim = spec.get("claimRef") or {}
-    migrated = next((driver for field, driver in MIGRATED.values() if field in spec), "")
     return Volume(
         nodes=_nodes(item),
         storage_class=_class(item) or "",
@@ -265,12 +264,17 @@ def read_volume(item: JsonObject) -> Volume:
         modes=frozenset(spec.get("accessModes") or ()),
         free=phase == "Available" and "deletionTimestamp" not in item["metadata"],
         meant_for=f"{claim.get('namespace', '')}/{claim['name']}" if claim.get("name") else "",
-        driver=(spec.get("csi") or {}).get("driver") or migrated,
+        driver=(spec.get("csi") or {}).get("driver") or _migrated_driver(spec),
         raw=spec.get("volumeMode") == "Block",
         labels=tuple(sorted((item["metadata"].get("labels") or {}).items())),
         attributes=spec.get("volumeAttributesClassName") or "",
         affinity=_affinity(item),
     )
+
+
+def _migrated_driver(spec: JsonObject) -> str:
+    """Return the CSI driver that has taken over a volume of a built-in kind; "" for other volumes."""
+    return next((driver for field, driver in MIGRATED.values() if field in spec), "")
 
 
 def _zones(labels: Iterable[tuple[str, str]]) -> dict[str, tuple[str, ...]]:
@@ -307,7 +311,7 @@ def _affinity(item: JsonObject) -> Terms:
     """Return the terms of a volume's nodes. kube-scheduler reads today's zone labels for one that a CSI driver has taken over."""
     spec = item.get("spec") or {}
     required = (spec.get("nodeAffinity") or {}).get("required") or {}
-    keys = ZONE_LABELS if any(field in spec for field, _ in MIGRATED.values()) else {}
+    keys = ZONE_LABELS if _migrated_driver(spec) else {}
     terms = (_term(term) for term in required.get("nodeSelectorTerms") or ())
     return tuple(sorted(tuple(replace(each, key=keys.get(each.key, each.key)) for each in term) for term in terms))
 

@@ -29,7 +29,8 @@ def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang
         counts = closed_domains.pods_by_domain(gang, rule, machine.held, fleet)
         above = fleet.tree.ancestor[fleet.tree.levels.index(rule.level)]
         for vertex in (int(above[fleet.row[node]]) for node in _own_nodes(known, machine, gang, rule)):
-            counts |= {vertex: counts[vertex] + 1} if vertex in counts else {}
+            if vertex in counts:
+                counts[vertex] += 1
         least = min(counts.values(), default=0)
         crowded = (vertex for vertex, pods in counts.items() if pods - least >= rule.skew)
         if refusal.reason is not reasons.Reason.SPREAD and not may_use(fleet, gang, crowded):

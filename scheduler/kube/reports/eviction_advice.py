@@ -47,7 +47,7 @@ def _in_vain(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reaso
         return ""
     if not yielding_gangs.names(machine, gang):
         return ""
-    room = yielding_gangs.room_without(machine, gang)
+    room = yielding_gangs.room_without(machine, gang, gang.in_pods)
     left = refusals.refuse(room, gang, [machine.scoring.demand(role.request) for role in gang.roles])
     if left.reason not in (reasons.Reason.CPU, reasons.Reason.MEMORY) or not left.missing:
         return ""

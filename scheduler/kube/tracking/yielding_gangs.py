@@ -24,12 +24,15 @@ def names(machine: decision_machine.Machine, gang: gangs.Gang, partly: bool = Fa
 
 
 def room_without(
-    machine: decision_machine.Machine, gang: gangs.Gang, holders: Set[str] = frozenset()
+    machine: decision_machine.Machine, gang: gangs.Gang, priority: int, holders: Set[str] = frozenset()
 ) -> snapshots.Snapshot:
-    """Return the most room that there can be when all gangs and pods have gone that may for a gang, and some further holders."""
+    """Return the most room that there can be when all gangs and pods have gone that may for a gang, and some further holders.
+
+    kube-scheduler has pods leave by the `priority` of the pod that it places.
+    """
     leaving, foreign = names(machine, gang, partly=True), machine.foreign
     grants = [grant for name in sorted(leaving) for grant in machine.held[name].placement.grants]
     own = {holder for holder, name in foreign.members.items() if name in leaving}
-    nodes = (node.name for node in machine.scoring.topology.nodes) if foreign.least < gang.in_pods else ()
-    gone = own | foreign.ending | foreign.pressed(nodes, gang.in_pods) | holders
+    nodes = (node.name for node in machine.scoring.topology.nodes) if foreign.least < priority else ()
+    gone = own | foreign.ending | foreign.pressed(nodes, priority) | holders
     return foreign.without(machine.snapshot, gone, grants)

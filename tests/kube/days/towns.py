@@ -135,6 +135,11 @@ class Town:
         """Return the pods of a gang, or all."""
         return [pod for pod in self.of("pods") if not gang or pod["metadata"]["labels"]["gang"] == gang]
 
+    def controller(self, api_version: str, kind: str, name: str) -> Item:
+        """Return a reference to an owner that a test plays itself. Its pods would be collected unless some object had its UID."""
+        uid = self.of("nodes")[0]["metadata"]["uid"]
+        return {"apiVersion": api_version, "kind": kind, "name": name, "uid": uid, "controller": True}
+
     def node(self, name: str) -> Item | None:
         return self.store.get("nodes", "", name)
 

@@ -15,7 +15,7 @@ from scheduler.kube.loop.gang_phases import gang_ends, queued_groups, running_ga
 from scheduler.kube.objects import pods
 from scheduler.kube.reports import reservation_answer
 from scheduler.kube.tracking import messages, tracked_gangs
-from scheduler.kube.views import remade_gangs, used_quotas, volume_holders, workload_priorities
+from scheduler.kube.views import used_quotas, volume_holders, workload_priorities
 from scheduler.model import names
 
 NAMED = 3
@@ -85,9 +85,7 @@ class IncompleteGangs:
         if gang.workload.missing and not why:
             why = (self.missing.blocked_names(gang) or self.missing.remedy(gang)).removeprefix("; ")
             why = why or marked_groups.disagreement(gang.workload, self.core.view.object)
-            why = why or remade_gangs.suspended_job(self.core.view, gang.workload.identity)
-            why = why or remade_gangs.scaled_workers(self.core.view, gang.workload.identity)
-            why = why or self.missing.former_pods(gang) or messages.unmade(gang)
+            why = why or self.missing.held_up(gang) or messages.unmade(gang)
         why = why or messages.without_group(gang)
         kept = "devices are kept for it meanwhile" if gang.reserver and gang.placement is not None else ""
         self.core.executor.say_lacks(gang, "; ".join(filter(None, (why, kept))))

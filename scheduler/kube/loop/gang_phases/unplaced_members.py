@@ -105,8 +105,8 @@ def _has_no_node(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod) -> 
 
     if not admitted.any() or fits(machine.snapshot):
         return not admitted.any()
-    pressed = machine.foreign.pressed((node.name for node in fleet.nodes), pod.priority)
-    return not fits(yielding_gangs.room_without(machine, gang, machine.foreign.waiting | pressed))
+    priority = max(gang.in_pods, pod.priority)
+    return not fits(yielding_gangs.room_without(machine, gang, priority, machine.foreign.waiting))
 
 
 def is_in_the_way(core: decisions.Decisions, gang: tracked_gangs.TrackedGang) -> bool:

@@ -84,20 +84,25 @@ def test_nobody_leaves_for_the_cpu_of_a_head_whose_gang_stays(lived):
     lived(play, 2)
 
 
+async def contest_a_waiting_gang(town, node, head_cpu, wanted_cpu):
+    """Have the owner ask for the GPUs that a borrower with a running head is about to get."""
+    pod(town, "old", "old", 8, 1)
+    pod(town, "head", "low", 0, head_cpu, node)
+    await asyncio.sleep(20)
+    town.patch("pods", "old", {"metadata": {"finalizers": ["example.com/hold"]}})
+    town.delete("pods", "old", 100)
+    pod(town, "worker", "low", 8, 1)
+    pod(town, "lower", "lower", 8, 1)
+    await asyncio.sleep(1)
+    pod(town, "wanted", "own", 8, wanted_cpu)
+    await asyncio.sleep(20)
+    town.patch("pods", "old", {"metadata": {"finalizers": None}})
+    await asyncio.sleep(120)
+
+
 def test_a_head_leaves_too_whose_worker_still_waits_for_its_gpus(lived):
     async def play(town, node):
-        pod(town, "old", "old", 8, 1)
-        pod(town, "head", "low", 0, 200, node)
-        await asyncio.sleep(20)
-        town.patch("pods", "old", {"metadata": {"finalizers": ["example.com/hold"]}})
-        town.delete("pods", "old", 100)
-        pod(town, "worker", "low", 8, 1)
-        pod(town, "lower", "lower", 8, 1)
-        await asyncio.sleep(1)
-        pod(town, "wanted", "own", 8, 100)
-        await asyncio.sleep(20)
-        town.patch("pods", "old", {"metadata": {"finalizers": None}})
-        await asyncio.sleep(120)
+        await contest_a_waiting_gang(town, node, 200, 100)
         assert running(town) == {"wanted"}
 
     lived(play, 1)
@@ -105,18 +110,7 @@ def test_a_head_leaves_too_whose_worker_still_waits_for_its_gpus(lived):
 
 def test_a_waiting_gang_stays_whose_head_is_in_nobody_s_way(lived):
     async def play(town, node):
-        pod(town, "old", "old", 8, 1)
-        pod(town, "head", "low", 0, 1, node)
-        await asyncio.sleep(20)
-        town.patch("pods", "old", {"metadata": {"finalizers": ["example.com/hold"]}})
-        town.delete("pods", "old", 100)
-        pod(town, "worker", "low", 8, 1)
-        pod(town, "lower", "lower", 8, 1)
-        await asyncio.sleep(1)
-        pod(town, "wanted", "own", 8, 1)
-        await asyncio.sleep(20)
-        town.patch("pods", "old", {"metadata": {"finalizers": None}})
-        await asyncio.sleep(120)
+        await contest_a_waiting_gang(town, node, 1, 1)
         assert running(town) == {"head", "wanted"} and len(town.pods("low")) == 2
 
     lived(play, 1)

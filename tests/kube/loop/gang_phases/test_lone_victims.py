@@ -42,9 +42,8 @@ def test_nothing_is_kept_for_a_victim_that_a_finalizer_keeps(tmp_path: Path, mon
 @pytest.mark.parametrize("owner", ["", "ReplicaSet"])
 def test_a_victim_that_will_not_come_back_keeps_no_node_while_it_ends(tmp_path, monkeypatch, owner) -> None:
     async def play(town: towns.Town) -> None:
-        uid = town.of("nodes")[0]["metadata"]["uid"]  # pods are collected unless some object has the UID
         make(town, "victim", 8, 1, ("example.com/hold",))
-        reference = {"apiVersion": "apps/v1", "kind": owner, "name": "web", "uid": uid, "controller": True}
+        reference = town.controller("apps/v1", owner, "web")
         town.patch("pods", "victim", {"metadata": {"ownerReferences": [reference] if owner else []}})
         make(town, "equal", 8, 100)
         await asyncio.sleep(10)

@@ -23,8 +23,7 @@ async def with_quota(town, tmp_path, gpus):
 
 def member(town, name, role="", claim="gpus-1"):
     pod = live.pod(name, claim=claim)
-    uid = town.of("nodes")[0]["metadata"]["uid"]  # pods are collected unless some object has the UID
-    owner = {"apiVersion": "example.com/v1", "kind": "App", "name": "app", "uid": uid, "controller": True}
+    owner = town.controller("example.com/v1", "App", "app")
     pod["metadata"] |= marked(VOLCANO) | {"labels": {"gang": "g", "spark-role": role}, "ownerReferences": [owner]}
     pod["spec"]["containers"][0]["resources"]["requests"] = {"cpu": "1", "memory": "1Gi"}
     if role == "executor":
@@ -193,8 +192,7 @@ def test_what_runs_on_of_a_failed_job_whose_pod_group_is_gone_says_so_for_good(t
 def test_the_gpus_of_an_operator_s_job_are_kept_while_its_workload_has_quota(tmp_path, monkeypatch, conditions):
     def worker(town, name):
         pod = live.pod(name, "train", 2, "gpus-4")
-        uid = town.of("nodes")[0]["metadata"]["uid"]
-        owner = {"apiVersion": "kubeflow.org/v1", "kind": "PyTorchJob", "name": "train", "uid": uid, "controller": True}
+        owner = town.controller("kubeflow.org/v1", "PyTorchJob", "train")
         pod["metadata"] |= {"labels": {"gang": "train"}, "ownerReferences": [owner]}
         pod["metadata"]["annotations"][marks.KUEUE_WORKLOAD] = "train"
         town.create("pods", pod)

@@ -33,8 +33,7 @@ def lived(tmp_path, monkeypatch):
 
 def member(town, rank, size, zone="", least=3, **spec):
     pod = live.pod(f"s-{rank}", "s", size, min_member=str(least))
-    uid = town.of("nodes")[0]["metadata"]["uid"]  # pods are collected unless some object has the UID
-    owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "s", "uid": uid, "controller": True}
+    owner = town.controller("apps/v1", "StatefulSet", "s")
     pod["metadata"] |= {"labels": {"gang": "s"}, "ownerReferences": [owner]}
     pod["spec"] |= spec | ({"nodeSelector": {ZONE: zone}} if zone else {})
     town.create("pods", pod)
