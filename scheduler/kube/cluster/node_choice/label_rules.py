@@ -79,16 +79,30 @@ def _apart(by_role: ByRole, known: world.World) -> Iterator[gangs.LabelRule]:
 
 
 def _even(by_role: ByRole, labels: set[str], known: world.World, compiled: fleet.Compiled) -> Iterator[gangs.LabelRule]:
-    """Yield the topology spreads, each for all roles that it counts."""
+    """Yield the topology spreads, each for all roles that it counts.
+
+    In a rollout, the spread of the pods that wait may not select those of the last revision. A rule counts whole roles, so
+    these are taken off what is there.
+    """
     members = list(itertools.chain(*by_role.values()))
     uids, waits = {pod.uid for pod in members}, not all(pod.node or pod.released for pod in members)
-    for pod, *_ in by_role.values():
+    newest = {role: _newest(own) for role, own in by_role.items()}
+    for pod in newest.values():
         terms = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}
         written = (rule for rule in pod.shared_rules if (rule.level, rule.group) in terms)
         for rule in (rule for rule in written if rule.skew and not rule.soft and rule.level in labels):
             if waits:
                 known.follow_terms(pod)
             term = terms[rule.level, rule.group]
-            roles = tuple(role for role, own in by_role.items() if pod_affinity.selected(term, own[0], known))
-            there = tuple(sorted(spread_counts.by_value(rule, term, pod, known, compiled, uids).items()))
-            yield gangs.LabelRule(rule.level, "even", roles, rule.skew, there, rule.wanted)
+            roles = tuple(role for role, own in newest.items() if pod_affinity.selected(term, own, known))
+            there = spread_counts.by_value(rule, term, pod, known, compiled, uids)
+            placed = (own for role in roles for own in by_role[role] if own.place and not (own.gone or own.deleting))
+            for older in (own for own in placed if not pod_affinity.selected(term, own, known)):
+                if (value := pod_affinity.label_value(rule.level, older.place, known)) in there:
+                    there[value] -= 1
+            yield gangs.LabelRule(rule.level, "even", roles, rule.skew, tuple(sorted(there.items())), rule.wanted)
+
+
+def _newest(members: Sequence[pods.Pod]) -> pods.Pod:
+    """Return the pod whose spread a role has: one that waits."""
+    return next((pod for pod in members if not pod.place), members[0])

@@ -105,7 +105,7 @@ def _scores(
             pairs += ((weight, term, other) for weight, its in (*other.wishes, *other.wishes_apart) if its == term)
     scores: dict[str, Counter[str]] = defaultdict(Counter)
     for weight, term, other in pairs:
-        if (value := _value(term.topology, known.node_of(other), known)) is not None:
+        if (value := label_value(term.topology, known.node_of(other), known)) is not None:
             scores[term.topology][value] += -weight if term.apart else weight
     return scores
 
@@ -150,15 +150,15 @@ def keeping_off(
 
     @functools.cache
     def meant(term: Term) -> set[str | None]:
-        return {_value(term.topology, node, known) for pod, node in places if selected(term, pod, known)} - {None}
+        return {label_value(term.topology, node, known) for pod, node in places if selected(term, pod, known)} - {None}
 
     own: dict[Term, set[str | None]] = defaultdict(set)
     for term, node in ((term, node) for pod, node in places for term in pod.affinity if term.apart):
-        own[term] |= {_value(term.topology, node, known)} - {None}
+        own[term] |= {label_value(term.topology, node, known)} - {None}
     for other in others:
         rules = [(term, values) for term, values in own.items() if selected(term, other, known)]
         rules += ((term, meant(term)) for term in other.affinity if term.apart)
-        if any(_value(term.topology, other.node, known) in values for term, values in rules):
+        if any(label_value(term.topology, other.node, known) in values for term, values in rules):
             yield other
 
 
@@ -170,6 +170,21 @@ def is_drawn(pod: pods.Pod, known: world.World) -> bool:
 def drawn_to(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
     """Return the placed pods of other gangs beside which a pod may run."""
     return _meant(_drawing(pod), _gang(pod, known), known) if pod.drawn else []
+
+
+def follows_waiting(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether a pod has to run beside one that has no node yet, which may be itself."""
+    terms = _drawing(pod)
+    others = known.indexed.selected(terms[0].pods) if terms else ()
+    return any(not (other.node or other.gone) and beside(pod, other, known) for other in others)
+
+
+def with_near_nodes(pod: pods.Pod, known: world.World) -> pods.Pod:
+    """Return a pod with only the nodes that its affinity leaves it; evictions open no others."""
+    if not pod.drawn:
+        return pod
+    known.follow_terms(pod)
+    return replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted({*pod.nodes.selector, *_near(pod, known)}))))
 
 
 def undrawn(gang: gangs.Gang) -> gangs.Gang:
@@ -300,7 +315,7 @@ def _namespace_labels(pod: pods.Pod, known: world.World) -> Mapping[str, str]:
     return known.store["namespaces"].get(("", pod.namespace)) or {}
 
 
-def _value(topology: str, name: str, known: world.World) -> str | None:
+def label_value(topology: str, name: str, known: world.World) -> str | None:
     """Return the value of a label of a node; for the label of a single node that is its name."""
     if topology == levels.HOSTNAME:
         return name
@@ -315,7 +330,7 @@ def _values(topology: str, beside: Iterable[pods.Pod], known: world.World) -> Th
     """
     there: dict[str, set[str]] = {}
     for pod in beside:
-        if (value := _value(topology, known.node_of(pod), known)) is not None:
+        if (value := label_value(topology, known.node_of(pod), known)) is not None:
             there.setdefault(value, set()).add(known.holders.get(pod.uid, ""))
     return {value: () if "" in gangs else tuple(sorted(gangs)) for value, gangs in sorted(there.items())}
 

@@ -1,15 +1,21 @@
 """Keeps a gang from starting without a member that it does not count: a pod without devices or room, or a late launcher."""
 
+import functools
 import re
 import time
 from dataclasses import replace
 
+import numpy as np
+
 from scheduler.apiserver import timestamps
+from scheduler.kube.cluster import world
+from scheduler.kube.cluster.node_choice import pod_affinity
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs, yielding_gangs
 from scheduler.model import gangs, names
+from scheduler.placement import engine
 from scheduler.snapshot import admissions, snapshots
 
 VERDICT_S = 2.0
@@ -17,6 +23,9 @@ VERDICT_S = 2.0
 
 AGAIN_S = 30.0
 """A gang whose member has no node is looked at so often: no pod of it changes when less important ones take that room."""
+
+FEW_NODES = 4
+"""Where no more nodes have room for a member, each is asked whether the gang needs that room itself: two searches."""
 
 NO_ROOM = re.compile(r"0/\d+ nodes are available: \d+ ")
 """kube-scheduler counts nodes by reason where its filters have refused them. What it refuses before it looks at nodes, as
@@ -35,7 +44,7 @@ def awaited(
     if left_s > 0:
         core.registry.look_at(gang, now + left_s)
         return replace(workload, waiting_for=f"its {late}")
-    unplaced = [pod for pod in living if _waits_alone(pod)]
+    unplaced = [pod for pod in living if _waits_alone(pod, core.known)]
     spare = max(0, len(living) - _least(workload, living)) if unplaced else 0
     if len(unplaced) <= spare:
         return workload
@@ -76,6 +85,7 @@ def _beyond_evictions(
     """
     asked = workload.gang
     assert asked is not None
+    unplaced = [pod_affinity.with_near_nodes(pod, core.known) for pod in unplaced]
     news = [pod for pod in unplaced if core.known.look_for(pod.nodes)]
     hopeless = [pod for pod in unplaced if _has_no_node(core, asked, pod)]
     if news or (hopeless and core.known.fleet_changed):  # the next turn has the labels that they select
@@ -100,13 +110,23 @@ def _has_no_node(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod) -> 
     admitted = admissions.admitted(fleet, pod.nodes).both.copy()
     admitted[[fleet.row[name] for name in core.known.live.unfit(pod.nodes) if name in fleet.row]] = False
 
-    def fits(room: snapshots.Snapshot) -> bool:
-        return bool((admitted & (room.cpu_free >= pod.cpu_milli) & (room.memory_free >= pod.memory_mib)).any())
+    def able(room: snapshots.Snapshot) -> list[int]:
+        fitting = admitted & (room.cpu_free >= pod.cpu_milli) & (room.memory_free >= pod.memory_mib)
+        return [int(row) for row in np.flatnonzero(fitting)[: FEW_NODES + 1]]
 
-    if not admitted.any() or fits(machine.snapshot):
+    if not admitted.any() or len(able(machine.snapshot)) > FEW_NODES:
         return not admitted.any()
-    priority = max(gang.in_pods, pod.priority)
-    return not fits(yielding_gangs.room_without(machine, gang, priority, machine.foreign.waiting))
+    room = yielding_gangs.room_without(machine, gang, max(gang.in_pods, pod.priority), machine.foreign.waiting)
+    rows = able(room)
+    return len(rows) <= FEW_NODES and all(_crowds_out(core, gang, pod, room, row) for row in rows)
+
+
+def _crowds_out(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod, room: snapshots.Snapshot, row: int) -> bool:
+    """Return whether a gang lacks room only because its member takes CPU and memory of a node."""
+    machine, left = core.machine, room.copy()
+    left.hold(snapshots.Grant(row, cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib, pods=0))
+    fits = functools.partial(engine.fits, gang=gang, score=machine.scoring, tiers=machine.tiers)
+    return not fits(left) and fits(room)
 
 
 def is_in_the_way(core: decisions.Decisions, gang: tracked_gangs.TrackedGang) -> bool:
@@ -137,10 +157,11 @@ def _may_reclaim(core: decisions.Decisions, workload: observed_gangs.ObservedGan
     return bool(machine.config.preempt and machine.ledger.quotas and yielding_gangs.names(machine, workload.gang))
 
 
-def _waits_alone(pod: pods.Pod) -> bool:
+def _waits_alone(pod: pods.Pod, known: world.World) -> bool:
     """Return whether a pod without devices lacks a node, and can get one before the rest of its gang does."""
-    beside_others = pod.group or pod.spread or pod.drawn
-    return not (pod.claims or pod.node or set(pod.gates) - {names.GATE} or beside_others)
+    if pod.claims or pod.node or set(pod.gates) - {names.GATE}:
+        return False
+    return not (pod.group or pod.spread or pod_affinity.follows_waiting(pod, known))
 
 
 def _least(workload: observed_gangs.ObservedGang, living: list[pods.Pod]) -> int:

@@ -122,3 +122,42 @@ def test_a_gang_takes_no_free_gpus_without_its_head_also_after_a_restart(tmp_pat
         assert running(town) == {"low-0"}
 
     test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+
+
+BESIDE_CACHE = {"labelSelector": {"matchLabels": {"gang": "cache"}}, "topologyKey": "kubernetes.io/hostname"}
+
+
+@pytest.mark.parametrize("cached", [False, True])
+def test_nobody_leaves_for_a_head_whose_affinity_finds_no_pod(tmp_path, monkeypatch, cached):
+    async def play(town):
+        pod(town, "low-0", 1, 8)
+        if cached:
+            pod(
+                town, "cache-0", 1, 0, nodeName=town.of("nodes")[0]["metadata"]["name"], schedulingGates=[], priority=10
+            )
+        await asyncio.sleep(20)
+        pod(
+            town,
+            "x-head",
+            2,
+            0,
+            affinity={"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [BESIDE_CACHE]}},
+        )
+        pod(town, "x-0", 2, 4)
+        await asyncio.sleep(60)
+        assert ("low-0" in running(town)) != cached
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+
+
+@pytest.mark.parametrize(("cpu", "evicts"), [(210, False), (150, True)])
+def test_nobody_leaves_for_a_head_that_fits_only_without_its_worker(tmp_path, monkeypatch, cpu, evicts):
+    async def play(town):
+        pod(town, "low-0", 1, 8)
+        await asyncio.sleep(20)
+        pod(town, "x-head", 2, 0, cpu)
+        pod(town, "x-0", 2, 4, 20)
+        await asyncio.sleep(60)
+        assert ("low-0" in running(town)) != evicts
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")

@@ -122,3 +122,33 @@ def test_a_pod_that_joins_is_told_that_the_running_ones_keep_it_in_their_domain(
         assert "its running pods keep it in their zone" in message(town, "gang-s")
 
     lived(play)
+
+
+@pytest.mark.parametrize("left", ["bcc", "aac", "abb"])
+def test_a_spread_by_revision_does_not_count_the_pods_of_the_last_one(lived, left):
+    def replica(town, name, revision):
+        pod = live.pod(name, "s", 3, "gpus-1")
+        owner = town.controller("apps/v1", "ReplicaSet", f"s-{revision}")
+        pod["metadata"] |= {"labels": {"gang": "s", "revision": revision}, "ownerReferences": [owner]}
+        rule = SPREAD | {"whenUnsatisfiable": "DoNotSchedule", "matchLabelKeys": ["revision"]}
+        pod["spec"]["topologySpreadConstraints"] = [rule]
+        town.create("pods", pod)
+
+    async def play(town, zones):
+        for index in range(6):
+            replica(town, f"old-{index}", "1")
+        await asyncio.sleep(20)
+        stay = list(left)
+        for pod in town.pods("s"):
+            if (zone := zones[controllers.pinned(pod)]) in stay:
+                stay.remove(zone)
+            else:
+                town.delete("pods", pod["metadata"]["name"], 0)
+        await asyncio.sleep(5)
+        for index in range(3):
+            replica(town, f"new-{index}", "2")
+        await asyncio.sleep(20)
+        new = (town.store.get("pods", "default", f"new-{index}") for index in range(3))
+        assert sorted(zones[controllers.pinned(pod)] for pod in new) == list("abc")
+
+    lived(play, 1)
