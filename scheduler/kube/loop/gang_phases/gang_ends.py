@@ -7,7 +7,7 @@ from scheduler.gang.forecasts import due_times
 from scheduler.gang.node_choice import short_gangs
 from scheduler.kube.gangs import identities, marks, model_gangs, outlines
 from scheduler.kube.loop import decisions, missing_pods, patience, usage_updates
-from scheduler.kube.objects import kueue
+from scheduler.kube.loop.gang_phases.operators import restarts
 from scheduler.kube.tracking import messages, tracked_gangs
 from scheduler.kube.views import remade_gangs
 
@@ -91,18 +91,10 @@ class GangEnds:
                 return patience.BEHIND_S
             case remade_gangs.Successors.SOON:
                 return self._kept_for_followers_s(gang)
-            case remade_gangs.Successors.UNKNOWN if owned and self._is_admitted(gang):
-                return patience.REMAKE_S
-            case remade_gangs.Successors.UNKNOWN if owned and remade_gangs.has_marked_group(self.core.view, identity):
-                return patience.BEHIND_S  # no longer: some PodGroups outlive their jobs
+            case remade_gangs.Successors.UNKNOWN if owned:
+                return restarts.kept_s(self.core.view, gang)
             case _:
                 return 0.0
-
-    def _is_admitted(self, gang: tracked_gangs.TrackedGang) -> bool:
-        """Return whether Kueue says that the job of a gang goes on: Muster does not read such kinds as PyTorchJob."""
-        name = gang.last_pod.annotations.get(marks.KUEUE_WORKLOAD, "") if gang.last_pod else ""
-        stored = self.core.known.store[kueue.WORKLOADS].get((gang.workload.identity.namespace, name))
-        return gang.workload.identity.kind == "Annotated" and stored is not None and stored.reserved
 
     def _kept_for_followers_s(self, gang: tracked_gangs.TrackedGang) -> float:
         """Return for how long a stage keeps its devices: new leaders count on them, and the next pods come when those run."""

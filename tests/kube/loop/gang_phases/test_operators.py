@@ -235,3 +235,27 @@ def test_drivers_that_fill_the_pool_of_their_executors_are_counted_beside_other_
         assert any("2 drivers of Spark without a running executor" in event["message"] for event in town.of("events"))
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize(("pause_s", "started"), [(2, {"a", "b"}), (8, {"other"})])
+def test_the_gpus_of_an_annotated_job_of_an_operator_are_kept_for_a_moment(tmp_path, monkeypatch, pause_s, started):
+    def workers(town):
+        for name in "ab":
+            pod = live.pod(name, "train", 2, "gpus-4")
+            owner = town.controller("kubeflow.org/v1", "PyTorchJob", "train")
+            pod["metadata"] |= {"labels": {"gang": "train"}, "ownerReferences": [owner]}
+            town.create("pods", pod)
+
+    async def play(town):
+        workers(town)
+        await asyncio.sleep(20)
+        make(town, "other", {}, "other")
+        await asyncio.sleep(20)
+        for name in "ab":
+            town.delete("pods", name, 0)
+        await asyncio.sleep(pause_s)
+        workers(town)
+        await asyncio.sleep(10)
+        assert running(town) == started
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
