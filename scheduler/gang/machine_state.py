@@ -176,6 +176,7 @@ class MachineState:
             thorough=edition > 17,
             backtracks=edition > 19,
             reorders=edition > 22,
+            rechecks=edition > 23,
         )
 
     def asked(

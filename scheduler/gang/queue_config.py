@@ -14,7 +14,7 @@ are expected to end soon, and keeps nodes for the first gang that is due.
 Way = Literal["preempt", "defragment"]
 """How room is made for a gang: others go, or others move."""
 
-EDITION = 23
+EDITION = 24
 """Of the rules that this program follows by default."""
 
 
@@ -120,6 +120,7 @@ class QueueConfig:
           Pods of different sizes wait where they fit only if they are not placed role by role.
         - up to 21: a wish to spread or to keep apart does not part the pods that join a gang together.
         - up to 22: a gang with a topology spread waits where an earlier role takes the only domains of a later one.
+        - up to 23: an elastic one waits whose pods that are tied to a domain are too many for all to be even.
     """
 
     mode: Mode = "skip"

@@ -27,6 +27,8 @@ class Search:
         Whether pods of different sizes are also packed node by node.
     reorders : bool
         Whether a topology spread is also tried with those roles first that have the fewest domains.
+    rechecks : bool
+        Whether such a try counts only if all roles together are even.
     """
 
     snapshot: snapshots.Snapshot
@@ -36,6 +38,7 @@ class Search:
     thorough: bool = False
     backtracks: bool = False
     reorders: bool = False
+    rechecks: bool = False
 
     @property
     def tree(self) -> trees.CompiledTree:

@@ -206,6 +206,7 @@ def _bound(
     counts = {role.name: min(role.count, size - start) for role, start in zip(gang.roles, starts, strict=False)}
     needed = [role for role in gang.roles if counts[role.name] > 0]
     finest, bound = max(rule.level for _, rule in rules), dict[str, gangs.Role]()
+    before = rules
     if narrowest_first:
         needed.sort(key=lambda role: _usable_domains(search, role, finest))
     for role in needed:
@@ -229,7 +230,15 @@ def _bound(
         bound[role.name] = replace(part, places=places)
         if role is not needed[-1] and not _take(work, gang, bound[role.name]):
             return None
+    if narrowest_first and search.rechecks and _has_grown_uneven(before, rules):
+        return None
     return replace(gang, roles=tuple(bound[role.name] for role in gang.roles if role.name in bound), min_member=0)
+
+
+def _has_grown_uneven(before: Counted, after: Counted) -> bool:
+    """Return whether a domain that has got pods has more than the skew of a rule above the emptiest."""
+    pairs = ((old, new) for (_, old), (_, new) in zip(before, after, strict=True) if new.skew)
+    return any((new.pods[new.pods > old.pods] > new.pods.min() + new.skew).any() for old, new in pairs)
 
 
 def _usable_domains(search: searches.Search, role: gangs.Role, level: int) -> int:

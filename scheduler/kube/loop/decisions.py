@@ -26,7 +26,15 @@ from scheduler.kube.reports import (
     silent_nodes,
     true_reasons,
 )
-from scheduler.kube.tracking import cooldowns, gang_registry, messages, overdue_pods, queue_places, tracked_gangs
+from scheduler.kube.tracking import (
+    cooldowns,
+    gang_registry,
+    messages,
+    overdue_pods,
+    queue_places,
+    tracked_gangs,
+    yielding_gangs,
+)
 from scheduler.kube.views import disruption_budgets, gang_views, node_demand, plan_builder, remade_gangs
 from scheduler.kube.writer import evictors, pins
 from scheduler.model import names, reasons
@@ -452,7 +460,8 @@ class Decisions:
         keys = {*machine.queue.waiting, *self.registry.short} - {gang.key}
         lacking = (each.workload.gang for key, each in self.registry.gangs.items() if key in keys)
         rivals = (other for other in lacking if other and other.priority >= asked.as_victim)
-        if any(true_reasons.selects_any(machine, other, nodes) for other in rivals):
+        rivals = (other for other in rivals if true_reasons.selects_any(machine, other, nodes))
+        if any(other.name in machine.held or yielding_gangs.gains(machine, other, asked) for other in rivals):
             return False
         return gang.key in machine.held or machine.ledger.allows(asked)
 

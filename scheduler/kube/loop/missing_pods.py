@@ -86,10 +86,9 @@ class MissingPods:
             else:
                 held_up = self.held_up(gang) or self._vain_successors(gang, lost)
                 text = messages.short(gang, lost, kept_s, self._nodeless(gang), held_up)
-                full = "" if gang.growth else used_quotas.shortage(self.core.view, gang.workload).text
-                self.core.registry.look_at(gang, now + patience.SAY_S if full else math.inf)
-                small = full and used_quotas.too_small(self.core.view, gang.workload)
-                quota = full and f"; {small or f'{full}; raise it, or wait until others end'}"
+                full = used_quotas.Shortage() if gang.growth else used_quotas.shortage(self.core.view, gang.workload)
+                self.core.registry.look_at(gang, now + patience.SAY_S if full.text else math.inf)
+                quota = full.text and f"; {used_quotas.advice(self.core.view, gang.workload, full)}"
                 cause = quota + overdue + self.blocked_names(gang)
                 if lacks := self._quorum(gang):
                     cause += f"; {messages.unbound_count(_unbound(gang))}: they wait for {lacks}"

@@ -41,6 +41,9 @@ MIGRATED = {
 }
 """The field of a volume, and the storage driver that attaches it now, by the provisioner that Kubernetes had built in."""
 
+TRANSLATED = ("awsElasticBlockStore", "cinder", "gcePersistentDisk", "vsphereVolume")
+"""Of these fields, those whose former zone labels csi-translation-lib turns into the labels of the driver."""
+
 INLINE = {
     "awsElasticBlockStore": "volumeID",
     "azureDisk": "diskURI",
@@ -308,10 +311,10 @@ def _holds(requirements: tuple[node_admission.Requirement, ...], labels: Mapping
 
 
 def _affinity(item: JsonObject) -> Terms:
-    """Return the terms of a volume's nodes. kube-scheduler reads today's zone labels for one that a CSI driver has taken over."""
+    """Return the terms of a volume's nodes. kube-scheduler reads today's zone labels for some that a CSI driver has taken over."""
     spec = item.get("spec") or {}
     required = (spec.get("nodeAffinity") or {}).get("required") or {}
-    keys = ZONE_LABELS if _migrated_driver(spec) else {}
+    keys = ZONE_LABELS if any(field in spec for field in TRANSLATED) else {}
     terms = (_term(term) for term in required.get("nodeSelectorTerms") or ())
     return tuple(sorted(tuple(replace(each, key=keys.get(each.key, each.key)) for each in term) for term in terms))
 

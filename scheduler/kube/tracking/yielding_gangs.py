@@ -4,6 +4,7 @@ from collections.abc import Set
 
 from scheduler.gang import decision_machine
 from scheduler.model import gangs
+from scheduler.placement import engine
 from scheduler.snapshot import snapshots
 
 
@@ -36,3 +37,11 @@ def room_without(
     nodes = (node.name for node in machine.scoring.topology.nodes) if foreign.least < priority else ()
     gone = own | foreign.ending | foreign.pressed(nodes, priority) | holders
     return foreign.without(machine.snapshot, gone, grants)
+
+
+def gains(machine: decision_machine.Machine, gang: gangs.Gang, victim: gangs.Gang) -> bool:
+    """Return whether a gang that waits may have quota and room without a victim, and all others that may leave for it."""
+    ledger = machine.ledger
+    if not (gang.tenant == victim.tenant or ledger.allows(gang) or ledger.entitled(gang)):
+        return False
+    return engine.fits(room_without(machine, gang, gang.in_pods), gang, machine.scoring, machine.tiers)

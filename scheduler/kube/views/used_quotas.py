@@ -72,7 +72,7 @@ def counts_in(view: gang_views.GangView, workload: observed_gangs.ObservedGang, 
 
 
 def too_small(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> str:
-    """Say which quota could not hold a gang even when others have ended, and what helps; "" where that is not certain."""
+    """Say which quota could not hold a gang even without others, and what helps; "" where that is not certain."""
     living = [member.pod for member in workload.members if not member.pod.gone]
     if not living:
         return ""
@@ -88,14 +88,20 @@ def too_small(view: gang_views.GangView, workload: observed_gangs.ObservedGang) 
                 "raise it, or ask for less"
             )
     own = _used_up_alone(_of_namespace(view.known, workload), living) if workload.missing else ""
-    if own:
-        return f"{own}, and only the gang's own pods use it; raise it, or ask for less"
-    full = shortage(view, workload)
-    if full.resource == "count/pods" and any(
-        pod.finished for pod in view.known.indexed.in_namespace(living[0].namespace)
-    ):
-        return f"{full.text}, and pods that have finished count too; delete these, raise it, or limit pods in its place"
-    return ""
+    return own and f"{own}, and only the gang's own pods use it; raise it, or ask for less"
+
+
+def advice(view: gang_views.GangView, workload: observed_gangs.ObservedGang, full: Shortage, others: str = "") -> str:
+    """Say which quota is used up and what helps; `others` names gangs that wait with a part of it."""
+    if small := too_small(view, workload):
+        return small
+    every = view.known.indexed.in_namespace(workload.identity.namespace) if full.resource == "count/pods" else ()
+    finished = ", and pods that have finished count too" if any(pod.finished for pod in every) else ""
+    if others:
+        remedy = "raise it, or delete one of these gangs for a while"
+        return f"{full.text}, also by pods of {others}, which can't start either{finished}: {remedy}"
+    remedy = "delete these, raise it, or limit pods in its place" if finished else "raise it, or wait until others end"
+    return f"{full.text}{finished}; {remedy}"
 
 
 def passed_by(known: world.World, workload: observed_gangs.ObservedGang) -> Iterator[tuple[JsonObject, str]]:

@@ -75,7 +75,11 @@ def test_a_claim_gets_a_volume_of_its_own_class_of_attributes(has: str | None, w
 
 def test_the_former_zone_labels_of_a_migrated_volume_stand_for_today_s() -> None:
     term = {"matchExpressions": [{"key": volumes.FORMER_ZONES[0], "operator": "In", "values": ["a"]}]}
-    for kind, key in (("awsElasticBlockStore", volumes.ZONES[0]), ("csi", volumes.FORMER_ZONES[0])):
+    for kind, key in (
+        ("awsElasticBlockStore", volumes.ZONES[0]),
+        ("csi", volumes.FORMER_ZONES[0]),
+        ("azureDisk", volumes.FORMER_ZONES[0]),
+    ):
         spec = {kind: {}, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}
         [[asked]] = volumes.read_volume({"metadata": {"name": "v"}, "spec": spec}).affinity
         assert (asked.key, asked.values) == (key, ("a",))

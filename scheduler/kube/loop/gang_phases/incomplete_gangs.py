@@ -142,8 +142,6 @@ class IncompleteGangs:
         space, shortage = gang.workload.identity.namespace, used_quotas.shortage(self.core.view, gang.workload)
         if not shortage.text:
             return ""
-        if small := used_quotas.too_small(self.core.view, gang.workload):
-            return small
         others = sorted(
             key
             for key, other in self.core.registry.gangs.items()
@@ -151,11 +149,7 @@ class IncompleteGangs:
             if other.plan is None and not other.workload.complete
             if used_quotas.counts_in(self.core.view, other.workload, shortage.resource)
         )
-        if not others:
-            return f"{shortage.text}; raise it, or wait until others end"
-        names = ", ".join(others[:NAMED])
-        remedy = "raise it, or delete one of these gangs for a while"
-        return f"{shortage.text}, also by pods of {names}, which can't start either: {remedy}"
+        return used_quotas.advice(self.core.view, gang.workload, shortage, ", ".join(others[:NAMED]))
 
     def _leave_volume(self, gang: tracked_gangs.TrackedGang, other: str, now: float) -> None:
         """Evict a gang whose volume a more important one needs."""

@@ -3,6 +3,7 @@
 import functools
 import re
 import time
+from collections.abc import Hashable
 from dataclasses import replace
 
 import numpy as np
@@ -87,7 +88,9 @@ def _beyond_evictions(
     assert asked is not None
     unplaced = [pod_affinity.with_near_nodes(pod, core.known) for pod in unplaced]
     news = [pod for pod in unplaced if core.known.look_for(pod.nodes)]
-    hopeless = [pod for pod in unplaced if _has_no_node(core, asked, pod)]
+    alike = {_wants(pod): pod for pod in unplaced}
+    nodeless = {wants for wants, pod in alike.items() if _has_no_node(core, asked, pod)}
+    hopeless = [pod for pod in unplaced if _wants(pod) in nodeless]
     if news or (hopeless and core.known.fleet_changed):  # the next turn has the labels that they select
         core.registry.look_at(gang, now + patience.LOOK_S)
         core.known.wake.set()
@@ -100,6 +103,10 @@ def _beyond_evictions(
     why = f"room for pod {hopeless[0].name}, which needs no devices; no eviction would make that"
     said = hopeless[0].unbound and f"; kube-scheduler says: {hopeless[0].unbound}"
     return replace(workload, waiting_for=why + said, unbindable=True)
+
+
+def _wants(pod: pods.Pod) -> Hashable:
+    return pod.nodes, pod.cpu_milli, pod.memory_mib, pod.priority
 
 
 def _has_no_node(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod) -> bool:
@@ -118,7 +125,9 @@ def _has_no_node(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod) -> 
         return not admitted.any()
     room = yielding_gangs.room_without(machine, gang, max(gang.in_pods, pod.priority), machine.foreign.waiting)
     rows = able(room)
-    return len(rows) <= FEW_NODES and all(_crowds_out(core, gang, pod, room, row) for row in rows)
+    if len(rows) > FEW_NODES or gang.name in machine.held:  # that room is what its own pods leave
+        return not rows
+    return all(_crowds_out(core, gang, pod, room, row) for row in rows)
 
 
 def _crowds_out(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod, room: snapshots.Snapshot, row: int) -> bool:

@@ -82,8 +82,9 @@ def test_no_node_is_asked_for_that_would_come_after_the_victim_has_ended(
     test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
 
 
-@pytest.mark.parametrize("needed", [False, True])
-def test_a_victim_that_can_not_be_deleted_is_named_and_stays_once_nobody_needs_its_gpus(tmp_path, monkeypatch, needed):
+@pytest.fixture
+def refuses(monkeypatch):
+    """While this list is not empty, a policy refuses to delete the pod `victim`."""
     refuses, request = [True], client.Client.request
 
     async def guarded(api, method, path, *more, **named):
@@ -91,6 +92,34 @@ def test_a_victim_that_can_not_be_deleted_is_named_and_stays_once_nobody_needs_i
             raise errors.ApiError(403, "Forbidden", "a policy says no")
         return await request(api, method, path, *more, **named)
 
+    monkeypatch.setattr(client.Client, "request", guarded)
+    return refuses
+
+
+def test_a_victim_stays_beside_a_waiting_gang_that_would_not_fit_without_it(tmp_path, monkeypatch, refuses):
+    async def play(town: towns.Town) -> None:
+        make(town, "victim", 8, 1)
+        make(town, "top", 8, 200)
+        await asyncio.sleep(10)
+        for rank in range(2):
+            wide = live.pod(f"wide-{rank}", "wide", 2)
+            wide["metadata"]["labels"], wide["spec"]["priority"] = {"gang": "wide"}, 1
+            town.create("pods", wide)
+        make(town, "big", 8, 100)
+        await asyncio.sleep(40)
+        town.delete("pods", "big", 0)
+        await asyncio.sleep(460)
+        refuses.clear()
+        await asyncio.sleep(120)
+        assert running(town) == ["top", "victim"]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+@pytest.mark.parametrize("needed", [False, True])
+def test_a_victim_that_can_not_be_deleted_is_named_and_stays_once_nobody_needs_its_gpus(
+    tmp_path, monkeypatch, refuses, needed
+):
     async def play(town: towns.Town) -> None:
         make(town, "victim", 8, 1)
         make(town, "equal", 8, 100)
@@ -111,5 +140,4 @@ def test_a_victim_that_can_not_be_deleted_is_named_and_stays_once_nobody_needs_i
         await asyncio.sleep(60)
         assert "victim" not in running(town) and ("next" in running(town)) != needed
 
-    monkeypatch.setattr(client.Client, "request", guarded)
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")

@@ -161,3 +161,24 @@ def test_nobody_leaves_for_a_head_that_fits_only_without_its_worker(tmp_path, mo
         assert ("low-0" in running(town)) != evicts
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+
+
+def test_a_gang_keeps_its_gpus_while_its_large_head_is_being_bound(tmp_path, monkeypatch):
+    async def play(town):
+        other = town.of("nodes")[1]["metadata"]["name"]
+        pod(town, "low-0", 1, 1, nodeSelector={"kubernetes.io/hostname": other})
+        await asyncio.sleep(5)
+        pod(town, "x-head", 2, 0, 210)
+        pod(town, "x-0", 2, 8, 20)
+        await asyncio.sleep(0.01)
+        pod(town, "z-0", 1, 8, 20, priority=10)
+        while is_gated(town, "x-head"):
+            await asyncio.sleep(0.05)
+        await asyncio.sleep(0.2)
+        town.server.objects.bind(
+            town.target("pods", "x-head", "binding"), {"target": {"kind": "Node", "name": other}}, "test"
+        )
+        await asyncio.sleep(20)
+        assert "x-0" in running(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")

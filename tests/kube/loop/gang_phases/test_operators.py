@@ -125,25 +125,51 @@ def test_a_job_that_runs_in_part_gets_its_own_gpus_at_once_when_all_pods_are_mad
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
+def spark(town, application, role, gpus):
+    labels = {"spark-role": role, "spark-app-selector": application}
+    metadata = {"annotations": {names.VOLCANO_GROUPS[0]: application}, "labels": {"gang": application, **labels}}
+    pod = live.pod(f"{application}-{role}", claim=f"gpus-{gpus}")
+    pod["metadata"] |= metadata
+    town.create("pods", pod)
+
+
+@pytest.mark.parametrize(
+    ("asked", "cordoned", "started"),
+    [
+        ({"z": (1, 100), "a": (2, 14), "b": (4, 15)}, False, "za"),
+        ({"a": (1, 3), "b": (1, 100)}, False, "ab"),
+        ({"a": (2, 14), "b": (4, 16)}, True, "a"),
+    ],
+)
+def test_drivers_are_held_back_also_beside_an_application_or_a_node_that_is_out_of_reach(
+    tmp_path, monkeypatch, asked, cordoned, started
+):
+    async def play(town):
+        await serve(town, VOLCANO)
+        town.patch("nodes", town.of("nodes")[0]["metadata"]["name"], {"spec": {"unschedulable": cordoned}})
+        for name, (driver, whole) in asked.items():
+            spec = {"minMember": 1, "minResources": {"nvidia.com/gpu": str(whole)}}
+            town.create(STORAGE[VOLCANO], {"metadata": {"name": name}, "spec": spec})
+            await asyncio.sleep(3)
+            spark(town, name, "driver", driver)
+        await asyncio.sleep(30)
+        assert running(town) == {f"{name}-driver" for name in started}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
 @pytest.mark.parametrize(("quota", "gpus", "started"), [(2, 1, "a"), (16, 4, "a"), (3, 1, "ab")])
 def test_a_driver_takes_no_gpus_that_the_executors_of_an_earlier_one_need(tmp_path, monkeypatch, quota, gpus, started):
-    def spark(town, application, role):
-        labels = {"spark-role": role, "spark-app-selector": application}
-        metadata = {"annotations": {names.VOLCANO_GROUPS[0]: application}, "labels": {"gang": application, **labels}}
-        pod = live.pod(f"{application}-{role}", claim=f"gpus-{gpus}")
-        pod["metadata"] |= metadata
-        town.create("pods", pod)
-
     async def play(town):
         await with_quota(town, tmp_path, quota)
         for name in "ab":
             spec = {"minMember": 1, "queue": "team", "minResources": {"nvidia.com/gpu": str(2 * gpus)}}
             town.create(STORAGE[VOLCANO], {"metadata": {"name": name}, "spec": spec})
-            spark(town, name, "driver")
+            spark(town, name, "driver", gpus)
         await asyncio.sleep(20)
         assert running(town) == {f"{name}-driver" for name in started}
         assert "b" in started or "the executors of default/group-a need" in message(town, "group-b")
-        spark(town, "a", "executor")
+        spark(town, "a", "executor", gpus)
         await asyncio.sleep(20)
         assert "a-executor" in running(town)
         for role in ("driver", "executor"):

@@ -107,6 +107,18 @@ def test_a_spread_gang_starts_of_which_some_pods_are_tied_to_zones(lived, tied):
     lived(play)
 
 
+@pytest.mark.parametrize("tied", ["---aaa", "aaa---", "-abbb"])
+def test_an_elastic_gang_starts_without_the_tied_pods_that_would_make_it_uneven(lived, tied):
+    async def play(town, zones):
+        for rank, zone in enumerate(tied):
+            member(town, rank, len(tied), zone.strip("-"), **EVEN)
+        await asyncio.sleep(60)
+        chosen = [zones.get(controllers.pinned(pod)) for pod in town.pods("s")]
+        assert chosen.count(None) == 1 and {chosen.count(zone) for zone in "abc"} == {1, 2}
+
+    lived(play, 4)
+
+
 def test_a_pod_that_joins_is_told_that_the_running_ones_keep_it_in_their_domain(lived):
     async def play(town, zones):
         for rank in range(2):

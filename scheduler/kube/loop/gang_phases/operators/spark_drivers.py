@@ -1,5 +1,6 @@
 """Holds a driver of Spark back that would take the GPUs of an earlier driver's executors: then neither might ever end."""
 
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from scheduler.gang import quotas
@@ -40,28 +41,37 @@ def awaited(
         return quotas.Ledger(machine.ledger.quotas, edition=machine.ledger.edition).allows_more(asked.tenant, milli)
 
     def in_fleet(milli: int) -> bool:
+        return milli <= int(machine.scoring.topology.gpus.sum()) * quotas.WHOLE
+
+    def in_open_nodes(milli: int) -> bool:
         return milli <= int(machine.scoring.topology.gpus[machine.snapshot.up].sum()) * quotas.WHOLE
 
     limits = (
         (of_tenant if machine.ledger.quotas else [], in_quota, f"quota of tenant {asked.tenant}"),
         (others, in_fleet, "GPUs"),
+        (others, in_open_nodes, "GPUs"),
     )
     for earlier, holds, what in limits:
-        if earlier and holds(_least_milli(earlier)) and not holds(_least_milli([*earlier, own])):
+        able = [each for each in earlier if holds(each.has + each.lacks)]
+        if able and _can_end(earlier, holds) and not _can_end([*earlier, own], holds):
             core.registry.look_at(gang, now + patience.BEHIND_S)
-            first = reasons.some(sorted(other.gang.name for other in earlier), 1)
+            first = reasons.some(sorted(other.gang.name for other in able), 1)
             why = f"{what} that the executors of {first} need, by spec.minResources: else they might wait for good"
             return replace(workload, waiting_for=why, unbindable=True)
     return workload
 
 
-def _least_milli(applications: list[_Application]) -> int:
-    """Return the GPU milli with which some applications can get all their executors, each when those before have ended."""
-    least = held = 0
-    for each in sorted(applications, key=lambda each: -each.lacks):  # the one that lacks most is served last
+def _can_end(applications: list[_Application], holds: Callable[[int], bool]) -> bool:
+    """Return whether some applications can get all their executors within a limit, each when those before have ended.
+
+    One that asks for more than the limit is not waited for, and keeps what it has.
+    """
+    able = [each for each in applications if holds(each.has + each.lacks)]
+    least = held = sum(each.has for each in applications) - sum(each.has for each in able)
+    for each in sorted(able, key=lambda each: -each.lacks):  # the one that lacks most is served last
         held += each.has
         least = max(least, held + each.lacks)
-    return least
+    return holds(least)
 
 
 def _application(core: decisions.Decisions, workload: observed_gangs.ObservedGang) -> _Application | None:
