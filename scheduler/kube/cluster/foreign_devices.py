@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from scheduler.kube.cluster import world
 from scheduler.kube.device_requests import claim_drivers
 from scheduler.kube.device_requests.other_drivers import shared_counters
-from scheduler.kube.objects import claims
+from scheduler.kube.objects import claims, pods
 from scheduler.model import gangs, requests
 
 Counted = Callable[[str], tuple[tuple[str, int], ...]]
@@ -42,8 +42,7 @@ def missing(known: world.World, counted: Counted) -> dict[str, Counter[str]]:
         taken = _gone(supply, blocked)
         taken.update(node for _, node in _copies(supply, known))
         for claim in uncounted(supply.resource):
-            suiting = supply.devices.get(claim.node, ())
-            taken[claim.node] += sum((row.driver, row.device) in suiting for row in claim.rows or ())
+            taken[claim.node] += _devices_of(claim, supply)
         note(supply.resource, supply.counts, taken)
     for supply, shares in {shares.resource: (each, shares) for each in supplies for shares in each.shares}.values():
         taken = Counter[str]()
@@ -54,6 +53,28 @@ def missing(known: world.World, counted: Counted) -> dict[str, Counter[str]]:
             taken.update({node: count * requests.DEVICE_PARTS for node, count in _gone(supply, blocked).items()})
         note(shares.resource, shares.totals, taken)
     return by_node
+
+
+def ending(known: world.World, counted: Counted) -> dict[tuple[str, str], Counter[str]]:
+    """Return by pod UID and node how much of such resources the claims of pods have that are about to end."""
+    held, supplies = dict[tuple[str, str], Counter[str]](), list(_supplies(known))
+    for claim in known.foreign_claims.values() if supplies else ():
+        users = _users(claim, known)
+        living = [pod.uid for pod in users if not pod.finished]
+        if not (living and claim.node) or any(map(_stays, users)):
+            continue
+        has = {supply.resource: _devices_of(claim, supply) for supply in supplies if supply.resource}
+        for shares in (shares for supply in supplies for shares in supply.shares if shares.capacity):
+            has[shares.resource] = sum(shares.taken_by(claim.node, row) for row in claim.rows or ())
+        with_pods = {resource for uid in living for resource, _ in counted(uid)}
+        if uncounted := {resource: amount for resource, amount in has.items() if amount and resource not in with_pods}:
+            held.setdefault((min(living), claim.node), Counter()).update(uncounted)
+    return held
+
+
+def _devices_of(claim: claims.Claim, supply: claim_drivers.Supply) -> int:
+    suiting = supply.devices.get(claim.node, ())
+    return sum((row.driver, row.device) in suiting for row in claim.rows or ())
 
 
 def _gone(supply: claim_drivers.Supply, blocked: Iterable[tuple[str, str, frozenset[str]]]) -> Counter[str]:
@@ -121,10 +142,18 @@ def _suited(supply: claim_drivers.Supply, device: Device, nodes: Iterable[str]) 
 def _staying(known: world.World) -> Iterator[tuple[claims.Claim, list[str]]]:
     """Yield the claims of other drivers that keep their devices, with the UIDs of their pods that stay."""
     for claim in known.foreign_claims.values():
-        users = [pod for pod in map(known.pod, known.gangs.users(claim)) if pod is not None]
-        staying = [pod.uid for pod in users if not (pod.finished or pod.deleting or pod.evicted)]
-        if staying or not (users or claim.owner.kind == "Pod"):  # else kube-scheduler waits that moment
+        users = _users(claim, known)
+        staying = [pod.uid for pod in users if _stays(pod)]
+        if staying or not (users or claim.owner.kind == "Pod"):  # else it is `ending`, or freed in a moment
             yield claim, staying
+
+
+def _users(claim: claims.Claim, known: world.World) -> list[pods.Pod]:
+    return [pod for pod in map(known.pod, known.gangs.users(claim)) if pod is not None]
+
+
+def _stays(pod: pods.Pod) -> bool:
+    return not (pod.finished or pod.deleting or pod.evicted)
 
 
 def _blocked(known: world.World, holders: Iterable[claims.Claim]) -> Iterator[tuple[str, str, frozenset[str]]]:

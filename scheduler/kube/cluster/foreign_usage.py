@@ -31,6 +31,9 @@ Taints = tuple[node_admission.Taint, ...]
 SLICES = 12
 """No GPU has more memory slices."""
 
+LEAVING = "leaving"
+"""Kind of the holders that are the devices of other drivers which a pod has that ends."""
+
 DETACHING = "detaching"
 """Kind of the holders that are volumes which no pod of their node uses any more."""
 
@@ -184,6 +187,17 @@ class ForeignUsage:
             use = snapshots.Grant(0, resources=tuple(sorted(missing[node].items())), pods=0)
             yield from self._there(holder, node, use)
 
+    def leaving_devices(self, held: Mapping[tuple[str, str], Mapping[str, int]], now: float) -> Iterator[events.Event]:
+        """Yield what changed about the devices of other drivers that ending pods have, by pod UID and node."""
+        names = {f"{LEAVING}/{uid}/{node}": (uid, node) for uid, node in sorted(held)}
+        yield from self._all_gone(LEAVING, names)
+        for holder, (uid, node) in names.items():
+            use = snapshots.Grant(0, resources=tuple(sorted(held[uid, node].items())), pods=0)
+            yield from self._there(holder, node, use)
+            if holder not in self.stuck and holder not in self.ending:
+                self.ending[holder] = now
+                yield events.Ending(holder)
+
     def ends(self, moved: Iterable[str], leaves: Callable[[str], bool], now: float) -> Iterator[events.Event]:
         """Yield what is about to be free now that something happened to some pods.
 
@@ -207,7 +221,7 @@ class ForeignUsage:
     def users_of(self, holder: str) -> frozenset[str]:
         """Return the pods by UID that have to go before a holder gives back what it holds; a volume stands for its own."""
         kind, uid, *_ = holder.split("/")
-        return frozenset((uid,)) if kind in ("pod", DETACHING) else self.users.get(uid, frozenset())
+        return frozenset((uid,)) if kind in ("pod", LEAVING, DETACHING) else self.users.get(uid, frozenset())
 
     def not_ending(self, holders: Iterable[str]) -> Iterator[events.Event]:
         """Yield that what some holders have is not about to be free after all."""

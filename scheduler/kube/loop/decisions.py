@@ -343,8 +343,10 @@ class Decisions:
             holders += device_holders.companions_text(self.machine, asked, self.view.companions(gang.workload))
         holders += share_advice.rounding(self.known, gang.workload, refusal)
         empty = empty_domains.text(self.known, self.machine, asked, refusal) if asked else ""
-        overdue = self.overdue.in_the_way(asked, self.compiled.topology) if asked else self.overdue.text()
-        closed = "" if refusal.reason in NOT_FOR_ROOM else messages.closed(self.compiled, asked)
+        entry = self.machine.queue.waiting.get(gang.key)
+        queued = asked or (entry.gang if entry else None)  # its pods may be being made anew
+        overdue = self.overdue.in_the_way(queued, self.compiled.topology) if queued else self.overdue.text()
+        closed = "" if refusal.reason in NOT_FOR_ROOM else messages.closed(self.compiled, queued)
         kept = true_reasons.kept_nodes(self.machine, refusal) + true_reasons.kept_for_followers(self.machine, refusal)
         staying = eviction_advice.text(self.machine, gang.workload, refusal, self.view.object, self._cooldown_end)
         budgets = self.budgets_against_move(gang, gang.workload)
@@ -419,7 +421,7 @@ class Decisions:
                 rejection = shared_claims.restated(rejection, [each.pod for each in gang.workload.members], self.known)
                 advice = self._advice(gang, rejection)
                 if rejection.reason is reasons.Reason.SPREAD:
-                    advice += empty_domains.pinned_text(self.machine, effect.gang)
+                    advice += empty_domains.text(self.known, self.machine, effect.gang, rejection)
                 self.executor.say_rejected(gang, rejection, left_out + advice)
                 text = messages.refusal_text(rejection) + advice
                 self._answer(gang, reservation_answer.Wait(text))  # another fleet may hold it

@@ -182,8 +182,7 @@ class UsageUpdates:
         self._update_volumes(mounted | {pod.node for pod in moved.values() if pod.mounts}, now)
         if self.known.foreign_changed or any(map(self._has_foreign_devices, moved.values())):
             self.known.foreign_changed = False
-            for event in self.foreign.foreign_devices(foreign_devices.missing(self.known, self._counted)):
-                self.core.decide(event, now)
+            self._update_foreign_devices(now)
         users = (user for uid in claims for user in self.foreign.users.get(uid, ()))
         self._update_ending((*moved, *users), now)
         for event in (*self.foreign.uncounted(()), *self.foreign.not_coming(now)):
@@ -215,6 +214,13 @@ class UsageUpdates:
                 used -= Counter(dict(self._counted(self.known.store["pods"][key].uid)))
             for event in self.foreign.volumes(node, +used, sorted(unused), now):
                 self.core.decide(event, now)
+
+    def _update_foreign_devices(self, now: float) -> None:
+        """Report what no pod can get of other drivers' devices; what ends comes first, so that it is never free meanwhile."""
+        ending = foreign_devices.ending(self.known, self._counted)
+        missing = foreign_devices.missing(self.known, self._counted)
+        for event in (*self.foreign.leaving_devices(ending, now), *self.foreign.foreign_devices(missing)):
+            self.core.decide(event, now)
 
     def _has_foreign_devices(self, pod: pods.Pod) -> bool:
         return any((pod.namespace, ref.claim) in self.known.foreign_claims for ref in pod.claims)

@@ -311,7 +311,7 @@ def _holds(requirements: tuple[node_admission.Requirement, ...], labels: Mapping
 
 
 def _affinity(item: JsonObject) -> Terms:
-    """Return the terms of a volume's nodes. kube-scheduler reads today's zone labels for some that a CSI driver has taken over."""
+    """Return the terms of a volume's nodes. kube-scheduler reads today's zone labels for some migrated ones."""
     spec = item.get("spec") or {}
     required = (spec.get("nodeAffinity") or {}).get("required") or {}
     keys = ZONE_LABELS if any(field in spec for field in TRANSLATED) else {}

@@ -11,7 +11,7 @@ from dataclasses import replace
 import numpy as np
 
 from scheduler.gang import decision_machine, effects, events, machine_state, queues, replacements, serving
-from scheduler.gang.node_choice import closed_domains, followed_gangs, short_gangs
+from scheduler.gang.node_choice import closed_domains, even_domains, followed_gangs, short_gangs
 from scheduler.kube.cluster import foreign_usage
 from scheduler.kube.device_requests import claim_drivers
 from scheduler.kube.reports import empty_domains
@@ -79,7 +79,7 @@ def of_effect(
 ) -> effects.Effect:
     """Return an effect as it is reported; the `event` that it follows says which pods of a gang run."""
     if isinstance(effect, effects.Reject):
-        refusal = _of_places(machine, effect.gang, effect.rejection)
+        refusal = _of_skew(effect.gang, _of_places(machine, effect.gang, effect.rejection))
         return replace(effect, rejection=_of_leaders(machine, effect.gang, refusal))
     if not isinstance(effect, effects.Wait):
         return effect
@@ -96,6 +96,11 @@ def of_effect(
 
 def restated(machine: decision_machine.Machine, refusal: reasons.Rejection) -> reasons.Rejection:
     """Return a refusal with the constraint that blocks."""
+    entry, refusal = machine.queue.waiting.get(refusal.gang), _by_constraint(machine, refusal)
+    return refusal if entry is None else _of_skew(entry.gang, refusal)
+
+
+def _by_constraint(machine: decision_machine.Machine, refusal: reasons.Rejection) -> reasons.Rejection:
     entry = machine.queue.waiting.get(refusal.gang)
     refusal = refusal if entry is None else _by_kind_of_holder(machine, entry, refusal)
     if refusal.reason is Reason.SPREAD and gangs.DISKS in refusal.detail:
@@ -166,6 +171,14 @@ def selects_any(machine: decision_machine.Machine, gang: gangs.Gang, nodes: froz
     fleet = machine.scoring.topology
     rows = [fleet.row[name] for name in nodes if name in fleet.row]
     return bool(admissions.of_any_pod(fleet, gang).lasting[rows].any())
+
+
+def _of_skew(gang: gangs.Gang, refusal: reasons.Rejection) -> reasons.Rejection:
+    """Return a refusal without a number of pods where a topology spread binds: the engine counts equal parts, not the skew."""
+    rule = next((rule for rule in gang.balances if rule.skew and not (rule.soft or rule.most)), None)
+    if rule is None or refusal.resource != "pods" or gang.size < 2:
+        return refusal
+    return replace(refusal, nearest="", detail=refusal.detail or even_domains.refusal(gang, rule, gang.size).detail)
 
 
 def _of_places(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> reasons.Rejection:

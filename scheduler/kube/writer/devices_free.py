@@ -103,10 +103,13 @@ def _in_the_way(known: world.World, new: plans.Plan) -> list[Holder]:
 
 
 def _has_room_of(known: world.World, victim: pods.Pod, coming: list[pods.Pod]) -> bool:
-    """Return whether pods that come to the node of a victim may lack its slot, CPU or memory, or a port or the like."""
+    """Return whether pods that come to the node of a victim may lack its slot, CPU, memory, port or other driver's device."""
     node = known.live.node(victim.node)
     there = [*(pod for pod in known.indexed.on_node(victim.node) if not pod.finished), *coming]
     if node is None or len(there) > node.max_pods or sum(pod.cpu_milli for pod in there) > node.cpu_milli:
+        return True
+    has_foreign = any((victim.namespace, ref.claim) in known.foreign_claims for ref in victim.claims)
+    if has_foreign and any(len(pod.claims) > 1 for pod in coming):
         return True
     had = {name for name, _ in (*victim.resources, *victim.extended)}
     wanted = (name for pod in coming for name, _ in (*pod.resources, *pod.extended))

@@ -72,10 +72,12 @@ def _closed(fleet: topologies.Topology, pod: demands.Demand, able: admissions.Ma
     """Name the domains of some nodes that are closed to a pod, and say why others are."""
     vertices, first, last = trees.vertices(fleet.tree), fleet.tree.first_node, fleet.tree.last_node
     there = ((name, vertices[name]) for name in pod.request.nodes.closed if name in vertices)
-    names = [name for name, vertex in there if able[first[vertex] : last[vertex]].any()]
-    rules = (_with_nodes(fleet, each, able) for each in pod.request.nodes.selector if each.passing)
+    passing = [each for each in pod.request.nodes.selector if each.passing]
+    explained = {name for each in passing if each.field and each.operator == "NotIn" for name in each.values}
+    names = [name for name, vertex in there if able[first[vertex] : last[vertex]].any() and name not in explained]
+    rules = (_with_nodes(fleet, each, able) for each in passing)
     domains = blocks.join(*names[:NAMED], f"and {len(names) - NAMED} more" if len(names) > NAMED else "")
-    return "; closed too: ".join(filter(None, (domains, blocks.join(*dict.fromkeys(rules)))))
+    return "; others by ".join(filter(None, (domains, blocks.join(*dict.fromkeys(rules)))))
 
 
 def _with_nodes(fleet: topologies.Topology, rule: node_admission.Requirement, able: admissions.Mask) -> str:

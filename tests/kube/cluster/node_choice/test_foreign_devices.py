@@ -12,6 +12,7 @@ from tests.kube.cluster.node_choice import test_other_drivers
 from tests.kube.cluster.node_choice.test_other_drivers import DRIVER, pinned, publish, with_port
 from tests.kube.cluster.test_pods_beside_others import SLICES, nodes, notes
 from tests.kube.cluster.test_refusals_foreseen import label
+from tests.testbed.embedded import controllers
 
 home = test_other_drivers.home
 
@@ -171,6 +172,25 @@ async def test_a_device_that_somebody_else_has_is_waited_for(home: live.Cluster)
     await home.start()
     await waits(home, with_port("w"))
     await home.api.delete(f"{CLAIMS}/theirs")
+    assert await pinned(home, "w") == node
+
+
+async def test_the_device_of_a_pod_that_is_being_deleted_is_waited_for(home: live.Cluster) -> None:
+    node = (await nodes(home))[1]
+    await ports(home, node, 1)
+    await claim(home, "p")
+    await home.start()
+    old, path = with_port("old", resourceClaimName="p"), paths.of("v1", "pods", "default", "old")
+    old["metadata"]["finalizers"] = ["example.com/slow"]
+    await home.create(old)
+    await allocate(home, "p", await pinned(home, "old"))
+    await home.bound("old")
+    await home.api.delete(path, grace_s=30)
+    await waits(home, with_port("w"), "being deleted")
+    assert not controllers.pinned((await home.pods())["w"])
+    await home.api.delete(path, grace_s=0)
+    await home.api.patch(path, {"metadata": {"finalizers": None}}, client.MERGE)
+    await home.api.patch(f"{CLAIMS}/p/status", {"status": {"allocation": None, "reservedFor": None}}, client.MERGE)
     assert await pinned(home, "w") == node
 
 

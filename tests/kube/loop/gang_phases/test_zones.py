@@ -164,3 +164,24 @@ def test_a_spread_by_revision_does_not_count_the_pods_of_the_last_one(lived, lef
         assert sorted(zones[controllers.pinned(pod)] for pod in new) == list("abc")
 
     lived(play, 1)
+
+
+@pytest.mark.parametrize("has_gpus", [False, True])
+def test_a_gang_that_a_tainted_node_keeps_from_being_even_is_told_of_that_node(lived, has_gpus):
+    async def play(town, zones):
+        tainted = nodes(town)[0]
+        town.patch("nodes", tainted, {"spec": {"taints": [{"key": "kept", "effect": "NoSchedule"}]}})
+        for each in town.of("resourceslices"):
+            if each["spec"]["nodeName"] == tainted and not has_gpus:
+                town.delete("resourceslices", each["metadata"]["name"], 0)
+        await town.restart()
+        rule = SPREAD | {"topologyKey": levels.HOSTNAME, "whenUnsatisfiable": "DoNotSchedule"}
+        for rank in range(5):
+            pod = live.pod(f"s-{rank}", "s", 5, "gpus-1")
+            pod["metadata"]["labels"], pod["spec"]["topologySpreadConstraints"] = {"gang": "s"}, [rule]
+            town.create("pods", pod)
+        await asyncio.sleep(20)
+        said = message(town, "gang-s")
+        assert f"also counts {tainted} (" in said and "1 pod" not in said, said
+
+    lived(play, 1)
