@@ -401,6 +401,10 @@ class MachineState:
             rows = np.flatnonzero(self.snapshot.up & (self.snapshot.gpu_free.sum(axis=1) >= need))
             fleet = self.scoring.topology.nodes
             self.pressed = self.foreign.pressed((fleet[row].name for row in rows), gang.in_pods)
+            if (
+                self.config.edition > 23
+            ):  # they leave only with their gangs, of which kube-scheduler might take another pod
+                self.pressed -= {holder for holder, name in self.foreign.members.items() if name in self.held}
         return bool(self.pressed)
 
     def _entered(self, gang: gangs.Gang, room: snapshots.Snapshot) -> snapshots.Snapshot:

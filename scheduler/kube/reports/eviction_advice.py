@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from scheduler.apiserver import timestamps
 from scheduler.gang import decision_machine
+from scheduler.gang.forecasts import run_times
 from scheduler.kube.gangs import marks, observed_gangs, outlines
 from scheduler.kube.gangs.owners import batch_pod_groups
 from scheduler.kube.reports import true_reasons
@@ -34,7 +35,24 @@ def text(
         return ""
     cooling = _cooling(machine, gang, ends_at) if refusal.reason in LACKS_ROOM and not _has_room(machine, gang) else ""
     staying = _less_important(machine, workload, refusal, objects) or _borrowers(machine, gang, refusal)
-    return (staying + cooling or _in_vain(machine, gang, refusal)) + _above_minimum(machine, workload, refusal, objects)
+    order = _above_minimum(machine, workload, refusal, objects) or _overtaken(machine, gang, refusal)
+    return (staying + cooling or _in_vain(machine, gang, refusal)) + order
+
+
+def _overtaken(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:
+    """Say for how long less important gangs may go first, once one has on the nodes of a gang; "" else."""
+    entry, config = machine.queue.waiting.get(gang.name), machine.config
+    if entry is None or refusal.reason not in LACKS_ROOM or config.mode not in ("quick", "skip"):
+        return ""
+    waits_s = entry.key[1] - entry.since if config.mode == "quick" else config.patience_s
+    later = [each for each in machine.held if each.since > entry.since and each.gang.priority < gang.priority]
+    if not later or machine.now >= entry.since + waits_s:
+        return ""
+    usable = admissions.of_any_pod(machine.scoring.topology, gang).both
+    if not any(usable[grant.node] for each in later for grant in each.placement.grants):
+        return ""
+    kept = f"nodes are kept for it after {run_times.span(waits_s)} of waiting, or after --patience-s"
+    return f"; less important gangs that fit go before it: {kept}"
 
 
 def _in_vain(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:

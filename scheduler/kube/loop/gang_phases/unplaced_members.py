@@ -54,9 +54,9 @@ def awaited(
     may_evict = _may_evict(core, workload)
     if may_evict or _may_reclaim(core, workload):
         judged = _beyond_evictions(core, gang, workload, unplaced, spare, now)
-        if may_evict or judged is not workload:
+        if judged is not workload or (may_evict and gang.key not in core.machine.held):
             return judged
-    refused = [pod for pod in unplaced if NO_ROOM.match(pod.unbound)]
+    refused = [pod for pod in unplaced if NO_ROOM.match(pod.unbound) and not may_evict]
     if len(refused) > spare:
         why = f"room for pod {refused[0].name}, which needs no devices; kube-scheduler says: {refused[0].unbound}"
         return replace(workload, waiting_for=why, unbindable=True)

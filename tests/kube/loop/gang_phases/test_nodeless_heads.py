@@ -182,3 +182,55 @@ def test_a_gang_keeps_its_gpus_while_its_large_head_is_being_bound(tmp_path, mon
         assert "x-0" in running(town)
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+async def with_launcher(town, gang, **spec):
+    """Make a gang of three pods with 42 CPUs each, and bind its launcher as kube-scheduler would."""
+    node = town.of("nodes")[0]["metadata"]["name"]
+    pod(town, f"{gang}-head", 3, 0, 42, **spec)
+    for rank in range(2):
+        pod(town, f"{gang}-{rank}", 3, 1, 42, **spec)
+    for _ in range(20):
+        await asyncio.sleep(0.2)
+        if not is_gated(town, f"{gang}-head"):
+            await asyncio.sleep(0.2)
+            target = {"target": {"kind": "Node", "name": node}}
+            town.server.objects.bind(town.target("pods", f"{gang}-head", "binding"), target, "test")
+            break
+    await asyncio.sleep(5)
+
+
+@pytest.mark.parametrize("preempt", ["offer", "execute"])
+def test_a_gang_takes_the_cpu_of_another_one_s_launcher_only_where_that_gang_leaves(tmp_path, monkeypatch, preempt):
+    async def play(town):
+        await with_launcher(town, "low")
+        await with_launcher(town, "x")
+        workers = {name for name in running(town) if not name.endswith("head")}
+        assert workers == ({"x-0", "x-1"} if preempt == "execute" else {"low-0", "low-1"})
+        assert preempt == "execute" or is_gated(town, "x-0")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt=preempt)
+
+
+def test_a_gang_that_may_evict_waits_for_the_cpu_that_its_launcher_takes(tmp_path, monkeypatch):
+    async def play(town):
+        pod(town, "low-0", 1, 1, 126)
+        await asyncio.sleep(5)
+        await with_launcher(town, "x")
+        assert running(town) == {"x-head", "x-0", "x-1"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+
+
+def test_a_gang_that_less_important_ones_overtake_is_told_for_how_long(tmp_path, monkeypatch):
+    async def play(town):
+        pod(town, "first-0", 1, 4)
+        await asyncio.sleep(5)
+        pod(town, "x-0", 1, 8)
+        await asyncio.sleep(20)
+        assert "go before it" not in message(town, "gang-x")
+        pod(town, "later-0", 1, 2)
+        await asyncio.sleep(60)
+        assert "nodes are kept for it after 5 h of waiting" in message(town, "gang-x")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, queue="quick")
