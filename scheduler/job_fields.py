@@ -10,7 +10,7 @@ DISRUPTED = "DisruptionTarget"
 """The condition of pods that are evicted."""
 
 POLICY = f"podFailurePolicy.rules: [{{action: Ignore, onPodConditions: [{{type: {DISRUPTED}}}]}}]"
-NEVER = "restartPolicy: Never, which a podFailurePolicy needs"
+NEVER = "restartPolicy: Never (a podFailurePolicy needs it)"
 PER_INDEX = "backoffLimitPerIndex"
 
 

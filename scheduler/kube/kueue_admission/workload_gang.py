@@ -21,6 +21,7 @@ from scheduler.kube.gangs import (
 )
 from scheduler.kube.gangs.owners import batch_pod_groups, group_rules, jobs, jobsets, leader_worker_sets
 from scheduler.kube.kueue_admission import admission_check, annotated_sets, coming_pods, plain_pods
+from scheduler.kube.loop.gang_phases.operators import unmarked_pods
 from scheduler.kube.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.kube.views import gang_views, workload_priorities
 from scheduler.model import annotations, gangs, names, node_admission, requests
@@ -132,6 +133,8 @@ def _gang(
 ) -> observed_gangs.ObservedGang:
     asked, identity = _completed(asked, raw, view), identities.of_workload(raw)
     every = asked.podsets
+    if identity is not None and (unmarked := unmarked_pods.text(view.known, identity, asked)):
+        raise NoGang(unmarked)
     if identity is not None and identity.kind == "KueuePodGroup":
         members = list(view.known.gangs.members(identity.key))
         asked = _with_common_volumes(_with_wishes(_without_old_pins(asked, members), members), members, view)

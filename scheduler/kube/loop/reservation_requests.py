@@ -10,6 +10,7 @@ from scheduler.kube.cluster import mirror
 from scheduler.kube.gangs import identities, observed_gangs
 from scheduler.kube.loop import decisions, gang_updates, patience, room_search
 from scheduler.kube.loop.gang_phases import queued_groups
+from scheduler.kube.loop.gang_phases.operators import unmarked_pods
 from scheduler.kube.objects import kueue, pods
 from scheduler.kube.reports import reservation_answer, true_reasons
 from scheduler.kube.tracking import messages, tracked_gangs
@@ -207,9 +208,22 @@ class ReservationRequests:
                 self.core.registry.look_at(gang, due)
             elif gang.placement is not None:
                 workloads = workloads or {each.uid: each for each in self.core.known.store[kueue.WORKLOADS].values()}
+                if self._ends_for_unmarked(gang, workloads.get(gang.reserver), now):
+                    continue
                 members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
                 suspended = remade_gangs.is_suspended(self.core.view, gang.workload.identity)
                 self._say_obstacle(gang, _held_by(members, workloads.get(gang.reserver), suspended), now)
+
+    def _ends_for_unmarked(self, gang: tracked_gangs.TrackedGang, workload: kueue.Workload | None, now: float) -> bool:
+        """Give back what is kept for pods that have come as no gang; return whether they have."""
+        if workload is None or not workload.admitted:
+            return False
+        if why := unmarked_pods.text(self.core.known, gang.workload.identity, workload):
+            self.core.executor.came(gang.reserver)
+            self.core.executor.reword(gang.reserver, why)
+            self._withdraw(gang, now)
+            self.core.known.wake.set()
+        return bool(why)
 
     def _say_obstacle(self, gang: tracked_gangs.TrackedGang, obstacle: str, now: float) -> None:
         """Say in the status at once what keeps the pods from their devices, and in an Event when it lasts."""
