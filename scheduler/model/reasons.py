@@ -111,7 +111,11 @@ def amount(number: int, resource: str) -> str:
     ('1 GPU', '1 pod slot', '1 example.com/nics')
     >>> amount(1, "ephemeral-storage"), amount(1, "a node's port 80/TCP"), amount(2, "a node's port 80/TCP")
     ('1 MiB of ephemeral-storage', 'port 80/TCP on 1 node', 'port 80/TCP on 2 nodes')
+    >>> amount(28000, "milli-CPU"), amount(1500, "milli-CPU")
+    ('28 CPUs', '1500 milli-CPU')
     """
+    if resource == "milli-CPU" and not number % 1000:
+        return counted(number // 1000, "CPU")
     if resource == "ephemeral-storage" or resource.startswith("hugepages-"):
         return f"{number} MiB of {resource}"
     if resource.startswith(f"{requests.ONE_PER_NODE}port "):

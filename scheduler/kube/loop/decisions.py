@@ -342,7 +342,8 @@ class Decisions:
         if asked and refusal.reason in (reasons.Reason.CPU, reasons.Reason.MEMORY):
             holders += device_holders.companions_text(self.machine, asked, self.view.companions(gang.workload))
         holders += share_advice.rounding(self.known, gang.workload, refusal)
-        empty = empty_domains.text(self.known, self.machine, asked, refusal) if asked else ""
+        waiting = {member.role for member in gang.workload.members if not member.pod.place} if gang.plan else ()
+        empty = empty_domains.text(self.known, self.machine, asked, refusal, waiting) if asked else ""
         entry = self.machine.queue.waiting.get(gang.key)
         queued = asked or (entry.gang if entry else None)  # its pods may be being made anew
         overdue = self.overdue.in_the_way(queued, self.compiled.topology) if queued else self.overdue.text()

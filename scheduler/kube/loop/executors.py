@@ -374,6 +374,11 @@ class Executor(gang_reports.GangReports):
         for pod in waiting:
             self._show(pod, "SchedulingGated", "Scheduling is blocked due to non-empty scheduling gates")
 
+    def keep_gated(self, pod: pods.Pod, why: str) -> None:
+        """Say why a pod keeps its gate that is of no gang with a status."""
+        self._show(pod, "SchedulingGated", why)
+        self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_WAITING, why)
+
     def ask_again(self, pod: pods.Pod) -> None:
         """Mark the refusal of a released pod as old, so that it shows when kube-scheduler repeats it."""
         text = pod.unbound + scheduler_signs.ASKED_AGAIN

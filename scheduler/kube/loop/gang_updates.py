@@ -33,7 +33,7 @@ from scheduler.kube.loop.gang_phases import (
     stale_gangs,
     unplaced_members,
 )
-from scheduler.kube.loop.gang_phases.operators import spark_drivers, spark_executors
+from scheduler.kube.loop.gang_phases.operators import driver_gates, spark_drivers, spark_executors
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import queue_places, tracked_gangs
 from scheduler.kube.views import (
@@ -82,12 +82,14 @@ class GangUpdates:
     _fellows: fellow_gangs.FellowGangs = field(init=False)
     _inherited: inherited_claims.InheritedClaims = field(init=False)
     _subgroups: stale_gangs.StaleSubgroups = field(init=False)
+    _drivers: driver_gates.DriverGates = field(init=False)
 
     def __post_init__(self) -> None:
         self._missing = missing_pods.MissingPods(self.core, self.patience)
         self._fellows = fellow_gangs.FellowGangs(self.core)
         self._inherited = inherited_claims.InheritedClaims(self.core, self.usage)
         self._subgroups = stale_gangs.StaleSubgroups(self.core)
+        self._drivers = driver_gates.DriverGates(self.core)
         self._ends = gang_ends.GangEnds(self.core, self.usage, self._missing)
         self._running = running_gangs.RunningGangs(self.core, self._missing, self.refused, self.priorities)
         self._incomplete = incomplete_gangs.IncompleteGangs(
@@ -204,7 +206,7 @@ class GangUpdates:
         self.core.executor.say_missing_volumes(identity.key)
         if not seen and identity.kind != "Pod":
             self._say_without_level(identity)
-        gated_members.release(self.core, identity, now)
+        gated_members.release(self.core, identity, self._drivers, now)
 
     def _say_without_level(self, identity: observed_gangs.Identity) -> None:
         """Say once that kube-scheduler places a group without regard to its level."""

@@ -1,6 +1,6 @@
 """Domains that a topology spread counts although its pods can't run there: they keep the pods out of all others."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 
 import numpy as np
 
@@ -17,12 +17,31 @@ NAMED = 3
 LOOKED_AT = 16
 """Nodes of such domains of which it is said what keeps pods off them."""
 
+STARTING = (
+    "node.kubernetes.io/not-ready",
+    "node.cloudprovider.kubernetes.io/uninitialized",
+    "karpenter.sh/unregistered",
+    "startup-taint.cluster-autoscaler.kubernetes.io/",
+)
+"""So begin the taints of a node that starts. A spread that left it out would put volumes into the other domains for good."""
 
-def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:
-    """Name the emptiest domains of a spread that holds a gang back, if its pods have no room there; "" else."""
+
+def text(
+    known: world.World,
+    machine: decision_machine.Machine,
+    gang: gangs.Gang,
+    refusal: reasons.Rejection,
+    waiting: Container[str] = (),
+) -> str:
+    """Name the emptiest domains of a spread that holds a gang back, if its pods have no room there; "" else.
+
+    Where some pods run, `waiting` names the roles of the others.
+    """
     fleet = machine.snapshot.topology
     if pinned := pinned_text(machine, gang):
         return pinned
+    if roles := tuple(gangs.Role(role.name, role.count, role.request) for role in gang.roles if role.name in waiting):
+        gang = gangs.Gang(gang.name, roles, balances=gang.balances)
     for rule in gang.balances:
         if rule.soft or not rule.skew or fleet.tree.level_index(rule.level) is None:
             continue
@@ -45,7 +64,12 @@ def text(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang
             remedy = (
                 "leave such nodes out with a nodeSelector and nodeAffinityPolicy: Honor, or nodeTaintsPolicy: Honor"
             )
+            if all(any(f"has taint {taint}" in each for taint in STARTING) for each in said):
+                remedy = "wait until these nodes are ready"
             return f"; its topology spread also counts {', '.join(said)}, where its pods can't run: {remedy}"
+        if refusal.reason is reasons.Reason.SPREAD and len(counts) < rule.wanted:
+            few = f"its nodes are in {reasons.counted(len(counts), rule.level)}"
+            return f"; its topology spread has minDomains {rule.wanted}, and {few}: each takes only {rule.skew} of its like"
         if refusal.reason is reasons.Reason.SPREAD and (full := _full(machine, gang, counts, least)):
             names = ", ".join(fleet.tree.names[vertex] for vertex in full)
             rows = np.flatnonzero(np.isin(above, full))[:LOOKED_AT].tolist()

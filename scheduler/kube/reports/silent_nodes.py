@@ -31,14 +31,22 @@ def text(live: fleet.Fleet, topology: topologies.Topology, gang: gangs.Gang, ref
 
 
 def _selected_in_vain(live: fleet.Fleet, topology: topologies.Topology, gang: gangs.Gang) -> str:
-    """Name the nodes of a role that selects only such without GPUs, as the first of a pool is before its driver runs."""
-    for role in (role for role in gang.roles if role.request.gpus):
+    """Name the nodes of a role that selects only such without GPUs, as the first of a pool is before its driver runs.
+
+    Or those whose driver is down: it may publish other devices than before, such as partitions.
+    """
+    for role in (role for role in gang.roles if role.request.kind is not requests.RequestKind.CPU):
         selected = admissions.admitted(topology, role.request.nodes).selected
-        nodes = filter(None, (live.node(topology.nodes[row].name) for row in np.flatnonzero(selected)))
-        if not topology.gpus[selected].any() and (some := reasons.first([each.name for each in nodes], NAMED)):
+        nodes = [
+            node.name for node in map(live.node, (topology.nodes[row].name for row in np.flatnonzero(selected))) if node
+        ]
+        if nodes and (role.request.gpus or role.request.mig) and not topology.gpus[selected].any():
+            some = reasons.first(nodes, NAMED)
             return (
                 f"; the nodes that it selects publish no GPUs, see whether they have any and their driver runs: {some}"
             )
+        if some := reasons.first(list(filter(live.lacks_driver, nodes)), NAMED):
+            return f"; nodes that it selects publish no devices any more, see whether their driver runs: {some}"
     return ""
 
 

@@ -140,6 +140,7 @@ def running(gang: tracked_gangs.TrackedGang) -> str:
     needed = gang.workload.gang.minimum - running if gang.workload.gang else 0
     waits = reasons.counted(waiting, "more waits", "more wait")
     waits += f" ({needed} for its minimum)" if 0 < needed < waiting else ""
+    waits += f" (its minimum is {needed + running})" if needed >= waiting and gang.workload.min_member else ""
     return f"{reasons.counted(running, 'pod runs', 'pods run')}, {waits}: "
 
 

@@ -13,6 +13,7 @@ from scheduler.model.machine_models import catalog
 from scheduler.model.nodes import NodeTopology
 from scheduler.model.resource_slices import node_slices
 from tests.kube import live
+from tests.kube.cluster import test_later_devices
 from tests.kube.cluster.test_pods_beside_others import SLICES, nodes, notes
 from tests.kube.days import clocks
 from tests.model import test_media_counters
@@ -105,3 +106,18 @@ async def test_a_gpu_of_twelve_memory_slices_is_filled_without_overlap(tmp_path:
         parts = (part for part in claims.partitions_of(machine.gpus[0]) if part.name in given)
         used = [part.start + at for part in parts for at in range(part.profile.memory_slices)]
         assert sorted(used) == [at for at in range(12) if at - at % 3 != broken]
+
+
+async def test_a_pod_for_a_partition_is_told_that_the_driver_of_its_node_is_down(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await start(home, lambda _: {})
+        other = await test_later_devices.add(home, "hgx-b200")
+        await home.create(live.pod("first"))
+        await home.bound("first")
+        for item in (await home.api.list(SLICES))[0]:
+            if item["spec"]["nodeName"] == other:
+                await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
+        pod = live.pod("p", claim="3g.40gb")
+        pod["spec"]["nodeSelector"] = {"kubernetes.io/hostname": other}
+        await home.create(pod)
+        assert f"whether their driver runs: {other}" in " ".join(await home.until(lambda: notes(home, "p")))

@@ -393,7 +393,9 @@ class Group:
             # The API server writes the size 1 where users write none.
             left = (key for key in part if part[key] and key not in held and (key, part[key]) != (SIZE, 1))
             which = f" (of {_policy_name(part)}, which has no matchLabelKeys)" if planned else ""
-            yield from (key + which if key in (SIZE, LEAST_OF_POLICY) else key for key in left)
+            notes = dict.fromkeys((SIZE, LEAST_OF_POLICY), which)
+            notes[CONSTRAINT] = "" if (part.get(CONSTRAINT) or {}).get("topology") else " (it names no topology)"
+            yield from (key + notes.get(key, "") for key in left)
             if read and (part.get(CONSTRAINT) or {}).get(PREFERRED):
                 yield f"{CONSTRAINT}.{PREFERRED}"
 

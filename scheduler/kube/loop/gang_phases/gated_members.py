@@ -5,6 +5,7 @@ import time
 from scheduler.apiserver import timestamps
 from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.loop import decisions, patience
+from scheduler.kube.loop.gang_phases.operators import driver_gates
 from scheduler.kube.objects import pods
 from scheduler.model import names
 
@@ -23,7 +24,9 @@ def is_gated(pod: pods.Pod) -> bool:
     return names.GATE in pod.gates and not (pod.claims or pod.gone)
 
 
-def release(core: decisions.Decisions, identity: observed_gangs.Identity, now: float) -> None:
+def release(
+    core: decisions.Decisions, identity: observed_gangs.Identity, drivers: driver_gates.DriverGates, now: float
+) -> None:
     """Let the members without devices of a gang go to kube-scheduler, unless they would only wait for the others."""
     living = [pod for pod in core.known.gangs.members(identity.key) if not (pod.gone or pod.deleting)]
     gated = list(filter(is_gated, living))
@@ -39,6 +42,7 @@ def release(core: decisions.Decisions, identity: observed_gangs.Identity, now: f
         if left_s > 0 and _is_forming(core, identity, workload, living):
             core.registry.look_for(identity, now + min(left_s, patience.BEHIND_S))
             return
+        gated = [pod for pod in gated if not drivers.keeps(identity, pod, now)]
     for pod in gated:
         core.executor.let_go(pod, _too_full(core, identity.key, pod))
 

@@ -11,6 +11,7 @@ from tests.kube import live
 from tests.kube.days import test_later_runs, towns
 from tests.kube.loop.gang_phases.test_anchored_gangs import running
 from tests.kube.loop.gang_phases.test_kept_gpus import message
+from tests.kube.loop.gang_phases.test_nodeless_heads import head_node
 from tests.kube.views.test_batch_pod_groups import STORAGE, VOLCANO, make, marked, serve
 
 
@@ -125,11 +126,12 @@ def test_a_job_that_runs_in_part_gets_its_own_gpus_at_once_when_all_pods_are_mad
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
-def spark(town, application, role, gpus):
+def spark(town, application, role, gpus, **spec):
     labels = {"spark-role": role, "spark-app-selector": application}
     metadata = {"annotations": {names.VOLCANO_GROUPS[0]: application}, "labels": {"gang": application, **labels}}
     pod = live.pod(f"{application}-{role}", claim=f"gpus-{gpus}")
     pod["metadata"] |= metadata
+    pod["spec"] |= spec
     town.create("pods", pod)
 
 
@@ -285,3 +287,46 @@ def test_the_gpus_of_an_annotated_job_of_an_operator_are_kept_for_a_moment(tmp_p
         assert running(town) == started
 
     test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.parametrize(("pool", "free"), [("gpus", 8), ("cpu", 10)])
+def test_drivers_without_claims_leave_the_cpu_of_one_application_s_executors(tmp_path, monkeypatch, pool, free):
+    def ungated(town):
+        return sorted(pod["metadata"]["name"] for pod in town.pods() if not pod["spec"].get("schedulingGates"))
+
+    async def play(town):
+        await serve(town, VOLCANO)
+        town.patch("nodes", town.of("nodes")[0]["metadata"]["name"], {"metadata": {"labels": {"pool": "gpus"}}})
+        head_node(town)
+        for name in "abcdefghij":
+            spec = {"minMember": 1, "minResources": {"cpu": "66"}}
+            town.create(STORAGE[VOLCANO], {"metadata": {"name": name}, "spec": spec})
+            pod = live.pod(name)
+            pod["metadata"] |= {"annotations": {names.VOLCANO_GROUPS[0]: name}, "labels": {"spark-role": "driver"}}
+            del pod["spec"]["resourceClaims"]
+            pod["spec"]["nodeSelector"] = {"pool": "gpus" if pool == "gpus" else "heads"}
+            pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = "22"
+            town.create("pods", pod)
+        await asyncio.sleep(30)
+        assert ungated(town) == list("abcdefghij"[:free])
+        warned = {event["involvedObject"]["name"] for event in town.of("events") if "CPU that the" in event["message"]}
+        assert warned == set("abcdefghij"[free:])
+        town.delete("pods", "a", 0)
+        await asyncio.sleep(10)
+        assert ungated(town) == list("abcdefghij"[1 : free + 1])
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+def test_a_driver_leaves_the_gpus_of_its_pool_to_the_executors_of_an_earlier_one(tmp_path, monkeypatch):
+    async def play(town):
+        await serve(town, VOLCANO)
+        town.patch("nodes", town.of("nodes")[0]["metadata"]["name"], {"metadata": {"labels": {"pool": "a"}}})
+        for name in "ab":
+            spec = {"minMember": 1, "minResources": {"nvidia.com/gpu": "8"}}
+            town.create(STORAGE[VOLCANO], {"metadata": {"name": name}, "spec": spec})
+            spark(town, name, "driver", 4, nodeSelector={"pool": "a"})
+            await asyncio.sleep(10)
+        assert running(town) == {"a-driver"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")

@@ -185,3 +185,47 @@ def test_a_gang_that_a_tainted_node_keeps_from_being_even_is_told_of_that_node(l
         assert f"also counts {tainted} (" in said and "1 pod" not in said, said
 
     lived(play, 1)
+
+
+def test_a_successor_that_is_tied_to_a_full_zone_is_told_why_it_can_not_use_the_empty_one(lived):
+    async def play(town, zones):
+        late = [node for node in zones if zones[node] == "c"]
+        for node in late:
+            town.patch("nodes", node, {"metadata": {"labels": {ZONE: "b"}}})
+        await town.restart()
+        for rank, zone in enumerate("abb"):
+            member(town, rank, 3, zone, **EVEN)
+        await asyncio.sleep(20)
+        free = next(node for node in reversed(zones) if node not in map(controllers.pinned, town.pods("s")))
+        town.patch("nodes", free, {"metadata": {"labels": {ZONE: "c"}}})
+        await town.restart()
+        town.delete("pods", "s-2", 0)
+        member(town, 2, 3, "b", **EVEN)
+        await asyncio.sleep(20)
+        assert f"also counts c, where no pod of it has room now (it needs {ZONE}=b)" in message(town, "gang-s")
+
+    lived(play)
+
+
+def test_a_gang_is_told_that_it_has_fewer_domains_than_its_spread_wants(lived):
+    async def play(town, _):
+        rule = EVEN["topologySpreadConstraints"][0] | {"minDomains": 4}
+        for rank in range(4):
+            member(town, rank, 4, least=4, topologySpreadConstraints=[rule])
+        await asyncio.sleep(20)
+        assert "minDomains 4, and its nodes are in 3 zones" in message(town, "gang-s")
+
+    lived(play)
+
+
+def test_nobody_is_advised_to_leave_a_zone_out_whose_node_starts(lived):
+    async def play(town, _):
+        starts = {"key": "node.cloudprovider.kubernetes.io/uninitialized", "effect": "NoSchedule"}
+        for node in nodes(town)[:2]:
+            town.patch("nodes", node, {"spec": {"taints": [starts]}})
+        for rank in range(3):
+            member(town, rank, 3, **EVEN)
+        await asyncio.sleep(20)
+        assert "wait until these nodes are ready" in message(town, "gang-s")
+
+    lived(play)

@@ -1,24 +1,24 @@
 """Holds a driver of Spark back that would take the GPUs of an earlier driver's executors: then neither might ever end."""
 
-from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from scheduler.gang import quotas
 from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.gangs.owners import batch_pod_groups, marked_groups
 from scheduler.kube.loop import decisions, patience
-from scheduler.kube.loop.gang_phases.operators import spark_executors
+from scheduler.kube.loop.gang_phases.operators import spark_executors, spark_turns
 from scheduler.kube.tracking import tracked_gangs
-from scheduler.model import gangs, reasons
+from scheduler.model import gangs, node_admission, reasons
+from scheduler.snapshot import admissions
 
 
 @dataclass(frozen=True, slots=True)
 class _Application:
-    """One that lacks executors; it `has` so many GPU milli, or will with its driver, and `lacks` so many more."""
+    """One that lacks executors, with its share in GPU milli and the nodes of its driver."""
 
     gang: gangs.Gang
-    has: int
-    lacks: int
+    share: spark_turns.Share
+    nodes: node_admission.Admission
 
 
 def awaited(
@@ -33,6 +33,10 @@ def awaited(
         return workload
     if any(member.pod.place for member in workload.members) or (own := _application(core, workload)) is None:
         return workload
+    if core.known.look_for(own.nodes) or core.known.fleet_changed:  # the next turn has the labels that it selects
+        core.registry.look_at(gang, now)
+        core.known.wake.set()
+        return replace(workload, waiting_for="the labels of its nodes")
     known = (_application(core, other.workload) for key, other in core.registry.gangs.items() if machine.knows(key))
     others = [other for other in known if other is not None and other.gang.priority >= asked.priority]
     of_tenant = [other for other in others if other.gang.tenant == asked.tenant]
@@ -46,32 +50,24 @@ def awaited(
     def in_open_nodes(milli: int) -> bool:
         return milli <= int(machine.scoring.topology.gpus[machine.snapshot.up].sum()) * quotas.WHOLE
 
+    def in_own_nodes(milli: int) -> bool:
+        fleet = machine.scoring.topology
+        return milli <= int(fleet.gpus[admissions.admitted(fleet, own.nodes).both].sum()) * quotas.WHOLE
+
     limits = (
         (of_tenant if machine.ledger.quotas else [], in_quota, f"quota of tenant {asked.tenant}"),
         (others, in_fleet, "GPUs"),
         (others, in_open_nodes, "GPUs"),
+        ([other for other in others if other.nodes == own.nodes], in_own_nodes, "GPUs"),
     )
     for earlier, holds, what in limits:
-        able = [each for each in earlier if holds(each.has + each.lacks)]
-        if able and _can_end(earlier, holds) and not _can_end([*earlier, own], holds):
+        able, shares = [each for each in earlier if holds(each.share.whole)], [each.share for each in earlier]
+        if able and spark_turns.can_end(shares, holds) and not spark_turns.can_end([*shares, own.share], holds):
             core.registry.look_at(gang, now + patience.BEHIND_S)
             first = reasons.some(sorted(other.gang.name for other in able), 1)
             why = f"{what} that the executors of {first} need, by spec.minResources: else they might wait for good"
             return replace(workload, waiting_for=why, unbindable=True)
     return workload
-
-
-def _can_end(applications: list[_Application], holds: Callable[[int], bool]) -> bool:
-    """Return whether some applications can get all their executors within a limit, each when those before have ended.
-
-    One that asks for more than the limit is not waited for, and keeps what it has.
-    """
-    able = [each for each in applications if holds(each.has + each.lacks)]
-    least = held = sum(each.has for each in applications) - sum(each.has for each in able)
-    for each in sorted(able, key=lambda each: -each.lacks):  # the one that lacks most is served last
-        held += each.has
-        least = max(least, held + each.lacks)
-    return holds(least)
 
 
 def _application(core: decisions.Decisions, workload: observed_gangs.ObservedGang) -> _Application | None:
@@ -82,7 +78,8 @@ def _application(core: decisions.Decisions, workload: observed_gangs.ObservedGan
     name = workload.gang.name
     counted = machine.held[name].counted(machine.config.edition) if name in machine.held else workload.gang
     has = machine.ledger.need(counted)
-    return _Application(workload.gang, has, whole - has) if whole > has else None
+    nodes = next(member.pod.nodes for member in workload.members if member.pod.labels.get(marks.SPARK_ROLE) == "driver")
+    return _Application(workload.gang, spark_turns.Share(has, whole - has), nodes) if whole > has else None
 
 
 def _asked_milli(core: decisions.Decisions, workload: observed_gangs.ObservedGang) -> int:

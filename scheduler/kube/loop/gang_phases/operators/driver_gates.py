@@ -1,0 +1,132 @@
+"""Keeps the gate on a driver of Spark without claims that would take the CPU or memory of earlier drivers' executors."""
+
+import math
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.kube.gangs import marks, observed_gangs
+from scheduler.kube.gangs.owners import batch_pod_groups
+from scheduler.kube.loop import decisions, patience
+from scheduler.kube.loop.gang_phases.operators import spark_executors, spark_turns
+from scheduler.kube.objects import pods
+from scheduler.model import names, node_admission
+from scheduler.snapshot import admissions
+
+
+@dataclass(frozen=True, slots=True)
+class _Resource:
+    """CPU or memory: its `key` in ``minResources``, by which `factor` that gives our unit, and what a pod asks."""
+
+    name: str
+    key: str
+    factor: float
+    asked: Callable[[pods.Pod], int]
+
+
+CPU = _Resource("CPU", "cpu", 1000, lambda pod: pod.cpu_milli)
+MEMORY = _Resource("memory", "memory", 2**-20, lambda pod: pod.memory_mib)
+
+
+@dataclass(frozen=True, slots=True)
+class _Application:
+    """A driver with its PodGroup, and with those of its executors that have a place."""
+
+    driver: pods.Pod
+    group: batch_pod_groups.Group
+    executors: list[pods.Pod]
+
+    def share(self, resource: _Resource) -> spark_turns.Share:
+        has = sum(map(resource.asked, (self.driver, *self.executors)))
+        return spark_turns.Share(has, int(spark_executors.amount(self.group, resource.key) * resource.factor) - has)
+
+
+@dataclass(slots=True, eq=False)
+class DriverGates:
+    """Lets drivers go in the order of their priorities and ages.
+
+    Attributes
+    ----------
+    _held : dict of Admission to dict of UID to str
+        By the nodes of drivers, why each is held; as of the time `_at`. All that are held are looked at in one turn.
+    _said : set of str
+        UIDs of the drivers that were told.
+    """
+
+    core: decisions.Decisions
+    _at: float = -math.inf
+    _held: dict[node_admission.Admission, dict[str, str]] = field(default_factory=dict)
+    _said: set[str] = field(default_factory=set)
+
+    def keeps(self, identity: observed_gangs.Identity, pod: pods.Pod, now: float) -> bool:
+        """Return whether a gated pod is a driver that has to wait, and say that once."""
+        if identity.kind != marks.MARKED_GROUP or pod.labels.get(marks.SPARK_ROLE) != "driver":
+            return False
+        known = self.core.known
+        if known.look_for(pod.nodes) or known.fleet_changed:  # the next turn has the labels that it selects
+            self.core.registry.look_for(identity, now)
+            known.wake.set()
+            return True
+        if now != self._at:
+            self._at, self._held, self._said = now, {}, {uid for uid in self._said if uid in known.by_uid}
+        if pod.nodes not in self._held:
+            self._held[pod.nodes] = dict(self._waiting(pod.nodes))
+        if not (why := self._held[pod.nodes].get(pod.uid)):
+            return False
+        self.core.registry.look_for(identity, (now // patience.BEHIND_S + 1) * patience.BEHIND_S)
+        if pod.uid not in self._said:
+            self._said.add(pod.uid)
+            self.core.executor.keep_gated(pod, why)
+        return True
+
+    def _waiting(self, nodes: node_admission.Admission) -> Iterator[tuple[str, str]]:
+        """Yield the drivers for some nodes that have to wait, each with the reason. Nodes without GPUs have no executors."""
+        fleet, room = self.core.compiled.topology, self.core.machine.snapshot
+        usable = admissions.admitted(fleet, nodes).both & room.up
+        if not fleet.gpus[usable].any():
+            return
+        every = list(self._applications(nodes, usable))
+        placed = [pod for each in every for pod in (each.driver, *each.executors) if self._is_on(pod, usable)]
+        for resource, total, free in (
+            (CPU, fleet.cpu_milli, room.cpu_free),
+            (MEMORY, fleet.memory_mib, room.memory_free),
+        ):
+            limit = int(free[usable].sum()) + sum(map(resource.asked, placed))
+            for driver in _beyond(every, resource, int(total[usable].sum()), limit):
+                needed = f"{resource.name} that the executors of earlier applications need, by spec.minResources"
+                yield driver.uid, f"waiting for {needed}: else they might wait for good"
+
+    def _applications(self, nodes: node_admission.Admission, usable: NDArray[np.bool_]) -> Iterator[_Application]:
+        """Yield those whose drivers run on some nodes or ask for the same; those with a gate come last, in their order."""
+        known = self.core.known
+        drivers = (
+            pod for pod in known.indexed.with_label(marks.SPARK_ROLE, "driver") if not (pod.gone or pod.deleting)
+        )
+        there = (pod for pod in drivers if (self._is_on(pod, usable) if pod.node else pod.nodes == nodes))
+        for pod in sorted(there, key=lambda pod: (bool(pod.gates), -pod.priority, pod.created, pod.key)):
+            identity, group = (
+                known.gangs.gang_of((pod.namespace, pod.name)),
+                batch_pod_groups.of(pod, self.core.view.object),
+            )
+            if identity and group and (not pod.gates or (pod.gates == (names.GATE,) and not pod.claims)):
+                others = (other for other in known.gangs.members(identity.key) if other.uid != pod.uid)
+                yield _Application(pod, group, [other for other in others if other.place and not other.finished])
+
+    def _is_on(self, pod: pods.Pod, usable: NDArray[np.bool_]) -> bool:
+        row = self.core.compiled.topology.row.get(pod.place)
+        return row is not None and bool(usable[row])
+
+
+def _beyond(every: list[_Application], resource: _Resource, total: int, limit: int) -> Iterator[pods.Pod]:
+    """Yield the gated drivers beside which those before them could not all end within a `limit`.
+
+    Applications that ask for more than the `total` of the nodes do not count, nor do less important ones.
+    """
+    shares = ((each.driver, each.share(resource)) for each in every)
+    lacking = [(driver, share) for driver, share in shares if share.lacks > 0 and share.whole <= total]
+    for priority in {driver.priority for driver, _ in lacking if driver.gates}:
+        rivals = [(driver, share) for driver, share in lacking if driver.priority >= priority]
+        fitting = spark_turns.fitting([share for _, share in rivals], limit)
+        yield from (driver for driver, _ in rivals[max(1, fitting) :] if driver.gates and driver.priority == priority)
