@@ -121,7 +121,8 @@ class QueueConfig:
         - up to 21: a wish to spread or to keep apart does not part the pods that join a gang together.
         - up to 22: a gang with a topology spread waits where an earlier role takes the only domains of a later one.
         - up to 23: an elastic one waits whose pods that are tied to a domain are too many for all to be even.
-          A gang counts on kube-scheduler to evict the launcher of a less important gang that runs.
+          A gang counts on kube-scheduler to evict the launcher of a less important gang that runs, and evicts no
+          gang for the CPU or memory of such a pod alone.
     """
 
     mode: Mode = "skip"

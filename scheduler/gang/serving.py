@@ -45,6 +45,8 @@ class Service:
         Gangs for which others did not start that their tenants' quotas allow.
     _members : dict of holder to str
         Pods without devices that a search takes for gone, with the gangs that have to leave for that.
+    _for_members : bool
+        Whether these gangs may leave for that alone.
     """
 
     state: machine_state.MachineState
@@ -55,6 +57,7 @@ class Service:
     left_quota_to: set[str] = field(default_factory=set)
     _decisions: int = -1
     _members: dict[str, str] = field(default_factory=dict)
+    _for_members: bool = False
 
     def run(self) -> None:
         """Start the gangs that may start.
@@ -389,19 +392,43 @@ class Service:
         return not followed and self._evict_with_members(entry, gang, holders)
 
     def _evict_with_members(self, entry: queues.Waiting, gang: gangs.Gang, holders: room_search.Holders) -> bool:
-        """Make room once more, as if the pods without devices had left with the gangs that may; return whether it started."""
+        """Make room once more, as if the pods without devices had left with the gangs that may; return whether it started.
+
+        At first only those gangs leave whose GPUs it needs.
+        """
         state = self.state
         if not state.foreign.members:
             return False
         weaker = {each.gang.name for _, able in room_search.victim_sets(gang, holders, widely=True) for each in able}
-        state.press(gang, everywhere=True)
-        members = state.foreign.members.items()
-        self._members = {holder: name for holder, name in members if name in weaker and holder not in state.pressed}
-        state.pressed |= self._members.keys()
-        started = bool(self._members) and self._make_room(entry, True)
-        state.pressed -= self._members.keys()
-        self._members = {}
+        members, started = state.foreign.members.items(), False
+        for for_members in (False, True) if state.config.edition > 23 else (False,):
+            self._for_members = for_members
+            state.press(gang, everywhere=True)
+            self._members = {holder: name for holder, name in members if name in weaker and holder not in state.pressed}
+            state.pressed |= self._members.keys()
+            started = bool(self._members) and self._make_room(entry, True)
+            state.pressed -= self._members.keys()
+            if started or not self._members:
+                break
+        self._members, self._for_members = {}, False
         return started
+
+    def _with_owners(
+        self, gang: gangs.Gang, plan: preemption.Preemption, weaker: Sequence[victim_search.Running]
+    ) -> preemption.Preemption:
+        """Return a plan in which those gangs leave too whose pods without devices have its room; the less important go first."""
+        state = self.state
+        there = {holder: name for holder, name in self._members.items() if _is_on(state, holder, plan.placement.nodes)}
+        whole = (each for each in weaker if len(each.grants) == len(state.held[each.gang.name].placement.grants))
+        owners = [each for each in whole if each.gang.name in there.values()]
+        victims = {each.gang.name: each for each in plan.victims}
+        for owner in sorted(owners, key=lambda each: (-each.gang.as_victim, -each.cost)):
+            own = {holder for holder, name in there.items() if name == owner.gang.name} & state.pressed
+            state.pressed -= own
+            if not self._has_places_soon(gang, plan):
+                victims[owner.gang.name] = owner
+                state.pressed |= own
+        return replace(plan, victims=tuple(victims.values()), cost=sum(each.cost for each in victims.values()))
 
     def _lacks_room_of_members(self, gang: gangs.Gang, plan: preemption.Preemption) -> bool:
         """Return whether a plan counts on the room of pods whose gangs stay. From now on these pods stay too."""
@@ -467,6 +494,7 @@ class Service:
                 break
             if state.config.shrink:
                 plan = room_search.lessened(search, gang, plan, weaker, holders)
+            plan = self._with_owners(gang, plan, weaker) if self._for_members else plan
             if not room_search.is_fair(gang, plan.victims, holders):
                 break
             plan = plan if opens else room_search.borrowing(search, gang, plan, holders)

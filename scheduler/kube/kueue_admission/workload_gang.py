@@ -134,7 +134,7 @@ def _gang(
     asked, identity = _completed(asked, raw, view), identities.of_workload(raw)
     every = asked.podsets
     if identity is not None and (unmarked := unmarked_pods.text(view.known, identity, asked)):
-        raise NoGang(unmarked)
+        raise NoGang(unmarked) if asked.admitted else outlines.NotYet(unmarked)
     if identity is not None and identity.kind == "KueuePodGroup":
         members = list(view.known.gangs.members(identity.key))
         asked = _with_common_volumes(_with_wishes(_without_old_pins(asked, members), members), members, view)

@@ -74,24 +74,28 @@ async def test_a_launcher_that_has_got_nothing_from_kueue_runs_too(home: live.Cl
     await home.bound("launcher", *WORKERS)
 
 
-@pytest.mark.parametrize("early", [False, True])
-async def test_nothing_is_kept_for_pods_that_have_got_nothing_from_kueue(home: live.Cluster, early: bool) -> None:
+async def test_nothing_is_kept_for_pods_that_have_got_nothing_from_kueue(home: live.Cluster) -> None:
     await home.start()
-    owner, bare = await training_job(home, "m", 2, "master", "PyTorchJob"), {"labels": {}, "annotations": {}}
-    if early:
-        await make(home, owner, bare, "master", *WORKERS[:2])
-        await home.bound("master", *WORKERS[:2])
+    owner = await training_job(home, "m", 2, "master", "PyTorchJob")
     await admit(home, "m", 1)
     await state(home, "m", "Ready")
-    if not early:
-        status = (await home.api.get(workload_path("m")))["status"]
-        status["conditions"].append({**status["conditions"][0], "type": "Admitted"})
-        await home.api.patch(f"{workload_path('m')}/status", {"status": status}, client.MERGE)
-        await make(home, owner, bare, "master", *WORKERS[:2])
+    status = (await home.api.get(workload_path("m")))["status"]
+    status["conditions"].append({**status["conditions"][0], "type": "Admitted"})
+    await home.api.patch(f"{workload_path('m')}/status", {"status": status}, client.MERGE)
+    await make(home, owner, {"labels": {}, "annotations": {}}, "master", *WORKERS[:2])
     await asyncio.sleep(2 * patience.SAY_S)
     assert "lack what Kueue writes" in (await state(home, "m", "Ready"))["message"]
     await home.create(live.pod("rival"))
     await home.bound("rival", "master", *WORKERS[:2])
+
+
+async def test_pods_from_before_the_admission_are_named(home: live.Cluster) -> None:
+    await home.start()
+    owner = await training_job(home, "m", 2, "master", "PyTorchJob")
+    await make(home, owner, {"labels": {}, "annotations": {}}, "master", *WORKERS[:2])
+    await home.bound("master", *WORKERS[:2])
+    await admit(home, "m", 1)
+    assert "which were made before the admission" in (await state(home, "m", "Retry"))["message"]
 
 
 async def test_the_devices_of_a_lost_launcher_are_kept_for_the_next(home: live.Cluster) -> None:

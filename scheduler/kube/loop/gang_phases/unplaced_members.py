@@ -121,7 +121,8 @@ def _has_no_node(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod) -> 
         fitting = admitted & (room.cpu_free >= pod.cpu_milli) & (room.memory_free >= pod.memory_mib)
         return [int(row) for row in np.flatnonzero(fitting)[: FEW_NODES + 1]]
 
-    if not admitted.any() or len(able(machine.snapshot)) > FEW_NODES:
+    rows = able(machine.snapshot)
+    if not admitted.any() or len(rows) > FEW_NODES or not fleet.gpus[rows].all():
         return not admitted.any()
     room = yielding_gangs.room_without(machine, gang, max(gang.in_pods, pod.priority), machine.foreign.waiting)
     rows = able(room)

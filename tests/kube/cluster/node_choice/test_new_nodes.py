@@ -51,7 +51,7 @@ async def test_room_is_left_for_the_pod_of_a_daemon_set_while_it_can_still_get_i
     await home.create(with_cpus(live.pod("a"), 224))
     assert await home.bound("a") == {"a": second}
     await home.create(with_cpus(live.pod("b"), 224))
-    assert "lacks 4000 milli-CPU" in " ".join(await home.until(lambda: notes(home, "b")))
+    assert "lacks 4 CPUs" in " ".join(await home.until(lambda: notes(home, "b")))
     if end == "deleted":
         await home.api.delete(paths.of("v1", "pods", "default", "daemon"), grace_s=0)
     else:

@@ -6,7 +6,7 @@ import pytest
 
 from scheduler.model import levels, names
 from tests.kube import live
-from tests.kube.days import test_later_runs, truths
+from tests.kube.days import test_later_runs
 from tests.kube.loop.gang_phases.test_anchored_gangs import running
 from tests.kube.loop.gang_phases.test_kept_gpus import message
 
@@ -62,14 +62,12 @@ def test_a_borrower_stays_beside_a_pod_that_keeps_the_cpu_and_the_status_says_so
         pod(town, "wanted", "own", 8, 100)
         await asyncio.sleep(60)
         assert running(town) == {"other", "worker"}
-        assert "nobody is evicted for it" in message(town, "gang-own") and "lack 76000 milli-CPU" in message(
-            town, "gang-own"
-        )
+        assert "nobody is evicted for it" in message(town, "gang-own") and "lack 76 CPUs" in message(town, "gang-own")
 
     lived(play, 1)
 
 
-def test_nobody_leaves_for_the_cpu_of_a_head_whose_gang_stays(lived):
+def test_a_borrower_leaves_whole_of_which_only_the_head_is_in_the_way(lived):
     """The head is on the first node, and its worker on another one, which the owner does not select."""
 
     async def play(town, first, second):
@@ -79,7 +77,7 @@ def test_nobody_leaves_for_the_cpu_of_a_head_whose_gang_stays(lived):
         await asyncio.sleep(20)
         pod(town, "wanted", "own", 8, 100, first)
         await asyncio.sleep(60)
-        assert running(town) == {"head", "worker", "near"} and "wanted" not in truths.given(town)
+        assert running(town) == {"wanted"}
 
     lived(play, 2)
 

@@ -234,3 +234,18 @@ def test_a_gang_that_less_important_ones_overtake_is_told_for_how_long(tmp_path,
         assert "nodes are kept for it after 5 h of waiting" in message(town, "gang-x")
 
     test_later_runs.live(tmp_path, monkeypatch, play, queue="quick")
+
+
+def test_a_gang_leaves_whole_for_the_cpu_of_its_head_alone(tmp_path, monkeypatch):
+    async def play(town):
+        first = town.of("nodes")[0]["metadata"]["name"]
+        for gang, cpu in (("low", 200), ("small", 1)):
+            pod(town, f"{gang}-head", 2, 0, cpu, nodeName=first, schedulingGates=[])
+            pod(town, f"{gang}-0", 2, 1, nodeSelector={"kubernetes.io/hostname": first})
+        await asyncio.sleep(20)
+        for rank in range(2):
+            pod(town, f"x-{rank}", 2, 4, 120)
+        await asyncio.sleep(60)
+        assert running(town) == {"small-head", "small-0", "x-0", "x-1"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")

@@ -289,24 +289,29 @@ def test_the_gpus_of_an_annotated_job_of_an_operator_are_kept_for_a_moment(tmp_p
     test_later_runs.live(tmp_path, monkeypatch, play)
 
 
-@pytest.mark.parametrize(("pool", "free"), [("gpus", 8), ("cpu", 10)])
-def test_drivers_without_claims_leave_the_cpu_of_one_application_s_executors(tmp_path, monkeypatch, pool, free):
-    def ungated(town):
-        return sorted(pod["metadata"]["name"] for pod in town.pods() if not pod["spec"].get("schedulingGates"))
+def plain_driver(town, name, cpu, amounts, **spec):
+    """Make an application whose driver has no claim."""
+    town.create(STORAGE[VOLCANO], {"metadata": {"name": name}, "spec": {"minMember": 1, "minResources": amounts}})
+    pod = live.pod(name)
+    pod["metadata"] |= {"annotations": {names.VOLCANO_GROUPS[0]: name}, "labels": {"spark-role": "driver"}}
+    del pod["spec"]["resourceClaims"]
+    pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = str(cpu)
+    pod["spec"] |= spec
+    town.create("pods", pod)
 
+
+def ungated(town):
+    return sorted(pod["metadata"]["name"] for pod in town.pods() if not pod["spec"].get("schedulingGates"))
+
+
+@pytest.mark.parametrize(("pool", "free"), [("gpus", 8), ("heads", 10)])
+def test_drivers_without_claims_leave_the_cpu_of_one_application_s_executors(tmp_path, monkeypatch, pool, free):
     async def play(town):
         await serve(town, VOLCANO)
         town.patch("nodes", town.of("nodes")[0]["metadata"]["name"], {"metadata": {"labels": {"pool": "gpus"}}})
         head_node(town)
         for name in "abcdefghij":
-            spec = {"minMember": 1, "minResources": {"cpu": "66"}}
-            town.create(STORAGE[VOLCANO], {"metadata": {"name": name}, "spec": spec})
-            pod = live.pod(name)
-            pod["metadata"] |= {"annotations": {names.VOLCANO_GROUPS[0]: name}, "labels": {"spark-role": "driver"}}
-            del pod["spec"]["resourceClaims"]
-            pod["spec"]["nodeSelector"] = {"pool": "gpus" if pool == "gpus" else "heads"}
-            pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = "22"
-            town.create("pods", pod)
+            plain_driver(town, name, 22, {"cpu": "66"}, nodeSelector={"pool": pool})
         await asyncio.sleep(30)
         assert ungated(town) == list("abcdefghij"[:free])
         warned = {event["involvedObject"]["name"] for event in town.of("events") if "CPU that the" in event["message"]}
@@ -314,6 +319,20 @@ def test_drivers_without_claims_leave_the_cpu_of_one_application_s_executors(tmp
         town.delete("pods", "a", 0)
         await asyncio.sleep(10)
         assert ungated(town) == list("abcdefghij"[1 : free + 1])
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.parametrize("amounts", [{"cpu": "200"}, {"memory": "1e400"}])
+def test_an_application_that_can_not_get_its_executors_anyway_holds_no_driver_back(tmp_path, monkeypatch, amounts):
+    async def play(town):
+        await serve(town, VOLCANO)
+        plain_driver(town, "service", 60, {}, nodeName=town.of("nodes")[0]["metadata"]["name"], schedulingGates=[])
+        town.patch("pods", "service", {"metadata": {"labels": {"spark-role": None}}})
+        plain_driver(town, "a", 2, amounts)
+        plain_driver(town, "b", 1, {"cpu": "3"})
+        await asyncio.sleep(30)
+        assert ungated(town) == ["a", "b", "service"]
 
     test_later_runs.live(tmp_path, monkeypatch, play)
 
@@ -328,5 +347,8 @@ def test_a_driver_leaves_the_gpus_of_its_pool_to_the_executors_of_an_earlier_one
             spark(town, name, "driver", 4, nodeSelector={"pool": "a"})
             await asyncio.sleep(10)
         assert running(town) == {"a-driver"}
+        spark(town, "a", "executor", 1, nodeSelector={levels.HOSTNAME: town.of("nodes")[1]["metadata"]["name"]})
+        await asyncio.sleep(10)
+        assert "b-driver" in running(town), "its executors may run elsewhere"
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")

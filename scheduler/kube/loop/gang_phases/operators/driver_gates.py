@@ -3,6 +3,7 @@
 import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from fractions import Fraction
 
 import numpy as np
 from numpy.typing import NDArray
@@ -13,21 +14,21 @@ from scheduler.kube.loop import decisions, patience
 from scheduler.kube.loop.gang_phases.operators import spark_executors, spark_turns
 from scheduler.kube.objects import pods
 from scheduler.model import names, node_admission
-from scheduler.snapshot import admissions
+from scheduler.snapshot import admissions, snapshots
 
 
 @dataclass(frozen=True, slots=True)
 class _Resource:
-    """CPU or memory: its `key` in ``minResources``, by which `factor` that gives our unit, and what a pod asks."""
+    """CPU or memory: its `key` in ``minResources``, by which `factor` that gives our unit, and what a pod asks or has."""
 
     name: str
     key: str
-    factor: float
-    asked: Callable[[pods.Pod], int]
+    factor: Fraction
+    asked: Callable[[pods.Pod | snapshots.Grant], int]
 
 
-CPU = _Resource("CPU", "cpu", 1000, lambda pod: pod.cpu_milli)
-MEMORY = _Resource("memory", "memory", 2**-20, lambda pod: pod.memory_mib)
+CPU = _Resource("CPU", "cpu", Fraction(1000), lambda pod: pod.cpu_milli)
+MEMORY = _Resource("memory", "memory", spark_executors.MIB, lambda pod: pod.memory_mib)
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,13 +89,13 @@ class DriverGates:
         if not fleet.gpus[usable].any():
             return
         every = list(self._applications(nodes, usable))
-        placed = [pod for each in every for pod in (each.driver, *each.executors) if self._is_on(pod, usable)]
-        for resource, total, free in (
-            (CPU, fleet.cpu_milli, room.cpu_free),
-            (MEMORY, fleet.memory_mib, room.memory_free),
-        ):
-            limit = int(free[usable].sum()) + sum(map(resource.asked, placed))
-            for driver in _beyond(every, resource, int(total[usable].sum()), limit):
+        own = (pod for each in every for pod in (each.driver, *each.executors))
+        placed = [pod for pod in own if self._is_on(pod, usable) and pod.uid not in self.core.known.holders]
+        ending = (each for each in self.core.machine.held if not (each.gang.serves or each.gang.resident))
+        grants = [grant for each in ending for grant in each.placement.grants if usable[grant.node]]
+        for resource, free in ((CPU, room.cpu_free), (MEMORY, room.memory_free)):
+            limit = int(free[usable].sum()) + sum(map(resource.asked, placed)) + sum(map(resource.asked, grants))
+            for driver in _beyond(every, resource, limit):
                 needed = f"{resource.name} that the executors of earlier applications need, by spec.minResources"
                 yield driver.uid, f"waiting for {needed}: else they might wait for good"
 
@@ -119,14 +120,15 @@ class DriverGates:
         return row is not None and bool(usable[row])
 
 
-def _beyond(every: list[_Application], resource: _Resource, total: int, limit: int) -> Iterator[pods.Pod]:
+def _beyond(every: list[_Application], resource: _Resource, limit: int) -> Iterator[pods.Pod]:
     """Yield the gated drivers beside which those before them could not all end within a `limit`.
 
-    Applications that ask for more than the `total` of the nodes do not count, nor do less important ones.
+    An application that asks for more is not waited for, and keeps what it has. Less important ones do not count.
     """
-    shares = ((each.driver, each.share(resource)) for each in every)
-    lacking = [(driver, share) for driver, share in shares if share.lacks > 0 and share.whole <= total]
-    for priority in {driver.priority for driver, _ in lacking if driver.gates}:
-        rivals = [(driver, share) for driver, share in lacking if driver.priority >= priority]
-        fitting = spark_turns.fitting([share for _, share in rivals], limit)
-        yield from (driver for driver, _ in rivals[max(1, fitting) :] if driver.gates and driver.priority == priority)
+    lacking = [(each.driver, share) for each in every if (share := each.share(resource)).lacks > 0]
+    left = limit - sum(share.has for driver, share in lacking if driver.node and share.whole > limit)
+    able = [(driver, share) for driver, share in lacking if share.whole <= left]
+    for priority in {driver.priority for driver, _ in able if driver.gates}:
+        rivals = [(driver, share) for driver, share in able if driver.priority >= priority]
+        fitting = spark_turns.fitting([share for _, share in rivals], left)
+        yield from (driver for driver, _ in rivals[fitting:] if driver.gates and driver.priority == priority)

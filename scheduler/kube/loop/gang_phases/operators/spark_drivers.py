@@ -14,11 +14,12 @@ from scheduler.snapshot import admissions
 
 @dataclass(frozen=True, slots=True)
 class _Application:
-    """One that lacks executors, with its share in GPU milli and the nodes of its driver."""
+    """One that lacks executors, with its share in GPU milli and the nodes of its driver; executors may ask for others."""
 
     gang: gangs.Gang
     share: spark_turns.Share
     nodes: node_admission.Admission
+    elsewhere: bool
 
 
 def awaited(
@@ -58,7 +59,7 @@ def awaited(
         (of_tenant if machine.ledger.quotas else [], in_quota, f"quota of tenant {asked.tenant}"),
         (others, in_fleet, "GPUs"),
         (others, in_open_nodes, "GPUs"),
-        ([other for other in others if other.nodes == own.nodes], in_own_nodes, "GPUs"),
+        ([other for other in others if other.nodes == own.nodes and not other.elsewhere], in_own_nodes, "GPUs"),
     )
     for earlier, holds, what in limits:
         able, shares = [each for each in earlier if holds(each.share.whole)], [each.share for each in earlier]
@@ -79,7 +80,8 @@ def _application(core: decisions.Decisions, workload: observed_gangs.ObservedGan
     counted = machine.held[name].counted(machine.config.edition) if name in machine.held else workload.gang
     has = machine.ledger.need(counted)
     nodes = next(member.pod.nodes for member in workload.members if member.pod.labels.get(marks.SPARK_ROLE) == "driver")
-    return _Application(workload.gang, spark_turns.Share(has, whole - has), nodes) if whole > has else None
+    elsewhere = any(member.pod.nodes != nodes for member in workload.members)
+    return _Application(workload.gang, spark_turns.Share(has, whole - has), nodes, elsewhere) if whole > has else None
 
 
 def _asked_milli(core: decisions.Decisions, workload: observed_gangs.ObservedGang) -> int:

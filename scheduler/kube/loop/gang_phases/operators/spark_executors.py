@@ -13,6 +13,9 @@ from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.model import quantities, requests
 
+MIB = Fraction(1, 2**20)
+"""Of one byte. A float would overflow on the amounts that the API server takes."""
+
 NUMBER = "spark-exec-id"
 """A driver counts its executors from 1, and uses no number again."""
 
@@ -50,7 +53,7 @@ def _counts(
     known = (
         (marked_groups.MIN_GPUS, 1, 0, request.gpus),
         ("cpu", 1000, sum(pod.cpu_milli for pod in drivers), executor.cpu_milli),
-        ("memory", 2**-20, sum(pod.memory_mib for pod in drivers), executor.memory_mib),
+        ("memory", MIB, sum(pod.memory_mib for pod in drivers), executor.memory_mib),
     )
     for name, units, of_drivers, each in known:
         if each and (whole := int(amount(group, name) * units)):

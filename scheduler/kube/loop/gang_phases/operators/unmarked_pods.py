@@ -12,7 +12,7 @@ NAMED = 2
 def text(known: world.World, identity: observed_gangs.Identity, workload: kueue.Workload) -> str:
     """Say that the job of a Workload has only such pods, for which nothing can be kept; "" if it has none, or others too.
 
-    One launcher may be such a pod in any job.
+    Before the admission it says what to wait for. One launcher may be such a pod in any job.
     """
     if identity.kind != "Annotated" or workload.owner.kind not in identities.TOGETHER:
         return ""
@@ -23,7 +23,6 @@ def text(known: world.World, identity: observed_gangs.Identity, workload: kueue.
     names = sorted(pod.name for pod in living if not identities.written_name(pod))
     if len(names) <= (workload.owner.kind in identities.LATE):
         return ""
-    return (
-        f"its pods {reasons.some(names, NAMED)} lack what Kueue writes at the admission, and are placed as they come; "
-        "delete them to have the operator make them anew"
-    )
+    if not workload.admitted:
+        return f"the end of its pods {reasons.some(names, NAMED)}, which were made before the admission: delete them"
+    return f"its pods {reasons.some(names, NAMED)} lack what Kueue writes at the admission, and are placed as they come"
