@@ -35,8 +35,22 @@ def text(
         return ""
     cooling = _cooling(machine, gang, ends_at) if refusal.reason in LACKS_ROOM and not _has_room(machine, gang) else ""
     staying = _less_important(machine, workload, refusal, objects) or _borrowers(machine, gang, refusal)
+    staying += _by_pods_alone(machine, gang, refusal)
     order = _above_minimum(machine, workload, refusal, objects) or _overtaken(machine, gang, refusal)
     return (staying + cooling or _in_vain(machine, gang, refusal)) + order
+
+
+def _by_pods_alone(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:
+    """Say that pods without devices would leave for a gang if its pods had the priority of their group; "" else."""
+    if refusal.reason not in (reasons.Reason.CPU, reasons.Reason.MEMORY) or not gang.preempts or refusal.permanent:
+        return ""
+    if not gang.in_pods < gang.priority > machine.foreign.least:
+        return ""
+    nodes = (node.name for node in machine.scoring.topology.nodes)
+    room = machine.foreign.without(machine.snapshot, machine.foreign.pressed(nodes, gang.priority))
+    if gang.name in machine.held or not engine.fits(room, gang, machine.scoring, machine.tiers):
+        return ""
+    return "; kube-scheduler evicts other pods only by the priority of its own: write a priorityClassName on them too"
 
 
 def _overtaken(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:

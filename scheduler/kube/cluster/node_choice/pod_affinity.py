@@ -272,9 +272,9 @@ def _of_others(terms: Iterable[Term], gang: Gang, known: world.World) -> Iterato
     for (topology, rule), keys in apart.items():
         there = _values(topology, _placed(known.indexed.of(keys), gang, known), known)
         if there:
-            yield _apart(
-                topology, there, f"the {rule} that runs there" if rule else "the podAntiAffinity of pods that run there"
-            )
+            where = "there" if topology == levels.HOSTNAME else f"on any node with the same {topology}"
+            whose = f"the {rule} that runs" if rule else "the podAntiAffinity of pods that run"
+            yield _apart(topology, there, f"{whose} {where}")
 
 
 def _gang(pod: pods.Pod, known: world.World) -> Gang:

@@ -5,7 +5,7 @@ import time
 from scheduler.apiserver import timestamps
 from scheduler.kube.gangs import marks, observed_gangs
 from scheduler.kube.loop import decisions, patience
-from scheduler.kube.loop.gang_phases.operators import driver_gates
+from scheduler.kube.loop.gang_phases.operators import driver_gates, outranked_gangs
 from scheduler.kube.objects import pods
 from scheduler.model import names
 
@@ -44,7 +44,18 @@ def release(
             return
         gated = [pod for pod in gated if not drivers.keeps(identity, pod, now)]
     for pod in gated:
-        core.executor.let_go(pod, _too_full(core, identity.key, pod))
+        if not _is_dangerous(core, identity.key, pod, now):
+            core.executor.let_go(pod, _too_full(core, identity.key, pod))
+
+
+def _is_dangerous(core: decisions.Decisions, key: str, member: pods.Pod, now: float) -> bool:
+    """Return whether a member keeps its gate for the sake of a more important gang; autoscalers see it meanwhile."""
+    gang = core.registry.gangs.get(key)
+    asked = gang.workload.gang if gang is not None else None
+    why = outranked_gangs.danger(core, gang, asked, member, now) if gang and asked else ""
+    if why and not member.unbound and not core.known.fleet_changed:
+        core.executor.mark_unschedulable([member], f"It waits for {why}", True)
+    return bool(why)
 
 
 def _too_full(core: decisions.Decisions, key: str, member: pods.Pod) -> tuple[str, ...]:

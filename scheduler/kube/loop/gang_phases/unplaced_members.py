@@ -13,6 +13,7 @@ from scheduler.kube.cluster import world
 from scheduler.kube.cluster.node_choice import pod_affinity
 from scheduler.kube.gangs import observed_gangs
 from scheduler.kube.loop import decisions, patience
+from scheduler.kube.loop.gang_phases.operators import outranked_gangs
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs, yielding_gangs
 from scheduler.model import gangs, names
@@ -51,6 +52,10 @@ def awaited(
         return workload
     if workload.identity in core.known.leaving.values():
         return workload
+    assert workload.gang is not None
+    dangers = list(filter(None, (outranked_gangs.danger(core, gang, workload.gang, pod, now) for pod in unplaced)))
+    if len(dangers) > spare:
+        return replace(workload, waiting_for=dangers[0], unbindable=True)
     may_evict = _may_evict(core, workload)
     if may_evict or _may_reclaim(core, workload):
         judged = _beyond_evictions(core, gang, workload, unplaced, spare, now)

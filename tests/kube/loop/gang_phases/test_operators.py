@@ -9,9 +9,9 @@ from scheduler.kube.objects import kueue
 from scheduler.model import levels, names
 from tests.kube import live
 from tests.kube.days import test_later_runs, towns
+from tests.kube.loop.gang_phases import test_nodeless_heads
 from tests.kube.loop.gang_phases.test_anchored_gangs import running
 from tests.kube.loop.gang_phases.test_kept_gpus import message
-from tests.kube.loop.gang_phases.test_nodeless_heads import head_node
 from tests.kube.views.test_batch_pod_groups import STORAGE, VOLCANO, make, marked, serve
 
 
@@ -309,7 +309,7 @@ def test_drivers_without_claims_leave_the_cpu_of_one_application_s_executors(tmp
     async def play(town):
         await serve(town, VOLCANO)
         town.patch("nodes", town.of("nodes")[0]["metadata"]["name"], {"metadata": {"labels": {"pool": "gpus"}}})
-        head_node(town)
+        test_nodeless_heads.head_node(town)
         for name in "abcdefghij":
             plain_driver(town, name, 22, {"cpu": "66"}, nodeSelector={"pool": pool})
         await asyncio.sleep(30)
@@ -352,3 +352,44 @@ def test_a_driver_leaves_the_gpus_of_its_pool_to_the_executors_of_an_earlier_one
         assert "b-driver" in running(town), "its executors may run elsewhere"
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+async def important_group(town, cpu):
+    """Make a gang of two pods with the priority 100 on its PodGroup alone."""
+    await serve(town, VOLCANO)
+    town.create("priorityclasses.scheduling.k8s.io", {"metadata": {"name": "high"}, "value": 100})
+    town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 2, "priorityClassName": "high"}})
+    for name in "ab":
+        pod = live.pod(name, claim="gpus-1")
+        pod["metadata"] |= marked(VOLCANO) | {"labels": {"gang": "g"}}
+        pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = str(cpu)
+        town.create("pods", pod)
+    await asyncio.sleep(20)
+
+
+def test_a_master_keeps_its_gate_while_it_would_displace_a_more_important_group(tmp_path, monkeypatch):
+    async def play(town):
+        await important_group(town, 110)
+        test_nodeless_heads.pod(town, "x-head", 2, 0, 8)
+        test_nodeless_heads.pod(town, "x-0", 2, 1)
+        await asyncio.sleep(60)
+        assert ungated(town) == ["a", "b"] and "more important gang default/group-g" in message(town, "gang-x")
+        [condition] = town.store.get("pods", "default", "x-head")["status"]["conditions"]
+        assert condition["reason"] == "Unschedulable"
+        for name in "ab":
+            town.delete("pods", name, 0)
+        await asyncio.sleep(20)
+        assert ungated(town) == ["x-0", "x-head"]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+
+
+def test_a_group_is_told_that_its_priority_evicts_no_pods_without_devices(tmp_path, monkeypatch):
+    async def play(town):
+        test_nodeless_heads.pod(
+            town, "cpu-0", 1, 0, 200, nodeName=town.of("nodes")[0]["metadata"]["name"], schedulingGates=[]
+        )
+        await important_group(town, 50)
+        assert "write a priorityClassName on them too" in message(town, "group-g")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")

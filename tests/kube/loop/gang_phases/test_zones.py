@@ -229,3 +229,18 @@ def test_nobody_is_advised_to_leave_a_zone_out_whose_node_starts(lived):
         assert "wait until these nodes are ready" in message(town, "gang-s")
 
     lived(play)
+
+
+def test_a_pod_is_told_that_the_anti_affinity_of_another_one_reaches_over_the_zone(lived):
+    async def play(town, _):
+        term = {"labelSelector": {"matchLabels": {"gang": "s"}}, "topologyKey": ZONE}
+        other = live.pod("other")
+        other["spec"]["nodeSelector"] = {ZONE: "a"}
+        other["spec"]["affinity"] = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+        town.create("pods", other)
+        await asyncio.sleep(10)
+        member(town, 0, 1, "a", least=1)
+        await asyncio.sleep(20)
+        assert f"podAntiAffinity of pods that run on any node with the same {ZONE}" in message(town, "gang-s")
+
+    lived(play)
