@@ -268,7 +268,7 @@ def _of_other_gangs(
     """
     if identity.kind == marks.JOB:
         pod = replace(asked.podsets[0].template, namespace=asked.namespace, owner=asked.owner)
-        return group_rules.is_part(pod, view.object)
+        return marks.JOBSET_NAME in pod.labels or group_rules.is_part(pod, view.object)
     if identity.kind not in PLAIN:
         return False
     owners = (owner["name"] for owner in raw["metadata"].get("ownerReferences") or () if owner.get("kind") == "Pod")

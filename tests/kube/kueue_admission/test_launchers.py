@@ -137,3 +137,14 @@ async def test_workers_that_name_their_own_gang_do_not_wait_for_what_is_kept_for
     await make(home, owner, worker | {"annotations": worker["annotations"] | own}, *WORKERS)
     await asyncio.sleep(patience.SAY_S)
     assert set(await home.claims()) == set(WORKERS)
+
+
+async def test_nothing_is_kept_for_a_job_of_a_jobset_that_is_queued_by_itself(home: live.Cluster) -> None:
+    await home.start()
+    await test_kueue_whole.job(home, "s-w-0", 2)
+    of_set = template() | {"metadata": {"labels": {names.JOBSET_NAME: "s"}}}
+    podsets = [{"name": "main", "count": 2, "template": of_set}]
+    await home.api.patch(workload_path("s-w-0"), {"spec": {"podSets": podsets}}, client.MERGE)
+    await admit(home, "s-w-0", 2)
+    assert "are placed as they come" in (await state(home, "s-w-0", "Ready"))["message"]
+    assert not len(shell(home).machine.held)
