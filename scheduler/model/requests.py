@@ -269,8 +269,10 @@ def _constraint_problems(pod: PodRequest) -> Iterator[str]:
             yield f"{pod.gpus} GPUs and {pod.nics} NICs can't be dealt to {rule.sets} equal sets"
         if rule.sets > 1 and (rule.distinct or pod.kind is not RequestKind.WHOLE):
             yield "sets are of whole GPUs that agree in an attribute"
-        if rule.distinct and (rule.gpus == rule.nics or len(pod.device_constraints) > 1):
-            yield "distinct values are planned for GPUs alone or NICs alone, without another constraint"
+        if rule.distinct and len(pod.device_constraints) > 1:
+            yield "distinct values are planned only without another constraint: select a value in each request instead"
+        if rule.distinct and rule.gpus and rule.nics and not (pod.gpus and pod.nics):
+            yield "distinct values of GPUs and NICs together need a pod with both"
         if rule.distinct and rule.gpus and pod.kind is not RequestKind.WHOLE:
             yield "distinct values are planned for whole GPUs"
         if pod.gpu_parts and rule.gpus and (rule.distinct or rule.sets > 1):

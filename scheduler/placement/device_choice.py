@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import lru_cache, reduce
+from itertools import combinations
 from operator import or_
 
 import numpy as np
@@ -232,9 +233,11 @@ def _agreeing(
     snapshot: snapshots.Snapshot, pod: demands.Demand, node: int, count: int, rule: scoring_policies.DeviceRule
 ) -> list[snapshots.Grant]:
     """Choose devices that fulfil the pod's constraints, pod by pod on a copy of the snapshot."""
-    work, given = snapshot.copy(), []
+    work, given, apart = snapshot.copy(), [], pod.groups is not None and pod.groups.parts_kinds
     for left in range(count, 0, -1):
-        parts = tuple(_sets(work, pod, node, rule, left if pod.parts else 1))
+        parts = tuple(
+            _apart(work, pod, node, rule) if apart else _sets(work, pod, node, rule, left if pod.parts else 1)
+        )
         for part in parts:
             work.release(part)
         mask, nics = _mask_of(part.mask for part in parts), _mask_of(part.nic_mask for part in parts)
@@ -256,6 +259,40 @@ def _agreeing(
         work.take(grant)
         given.append(grant)
     return given
+
+
+def _apart(
+    work: snapshots.Snapshot, pod: demands.Demand, node: int, rule: scoring_policies.DeviceRule
+) -> Iterator[snapshots.Grant]:
+    """Take the GPUs and NICs of one pod, each of another group, and yield what was taken."""
+    assert pod.groups is not None
+    shape = int(work.topology.shape[node])
+    bare = replace(pod.request, accelerators=(), resources=())
+    single = replace(pod, request=bare, cpu_milli=0, memory_mib=0, gpus=1, nics=0, groups=None)
+    of_gpus, of_nics = _groups_apart(work, pod, node)
+    parts = []
+    for group in of_gpus:
+        there = replace(single, eligible=pod.eligible & pod.groups.gpus[work.topology.shape, group])
+        parts.append(replace(grants(work, there, node, 1, rule)[0], pods=0))
+    mask, free = _mask_of(part.mask for part in parts), _free_nics(work, pod, node)
+    nics = (_shape(work, node).nics(mask, 1, free & int(pod.groups.nics[shape, group])) for group in of_nics)
+    for part in (*parts, snapshots.Grant(node, nic_mask=_mask_of(nics), pods=0)):
+        work.take(part)
+        yield part
+
+
+def _groups_apart(work: snapshots.Snapshot, pod: demands.Demand, node: int) -> tuple[tuple[int, ...], tuple[int, ...]]:
+    """Return the groups of a pod's GPUs and of its NICs that leave room for the most further pods, the fullest first."""
+    gpus, nics = device_capacity.devices_by_group(work, pod, np.array([node]))
+    [pods] = device_capacity.pods_apart(gpus, nics, pod.gpus, pod.nics)
+    every = np.arange(gpus.shape[1])
+    order = np.argsort(-(gpus + nics)[0], kind="stable").tolist()
+    for of_gpus in combinations([group for group in order if gpus[0, group]], pod.gpus) if pods else ():
+        for of_nics in combinations([group for group in order if nics[0, group] and group not in of_gpus], pod.nics):
+            left = gpus - np.isin(every, of_gpus), nics - np.isin(every, of_nics)
+            if device_capacity.pods_apart(*left, pod.gpus, pod.nics)[0] == pods - 1:
+                return of_gpus, of_nics
+    raise snapshots.InvariantError(f"node {node} has no {device_capacity.spelled(pod)} left")
 
 
 def _sets(

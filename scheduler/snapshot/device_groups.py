@@ -28,6 +28,11 @@ class DeviceGroups:
     gpus: Masks
     nics: Masks
 
+    @property
+    def parts_kinds(self) -> bool:
+        """Return whether the GPUs of a pod have to differ from its NICs too."""
+        return self.rule.distinct and self.rule.gpus and self.rule.nics
+
 
 def groups(fleet: topologies.Topology, pod: requests.PodRequest) -> DeviceGroups | None:
     """Return the groups that a pod's constraints make of the devices of each shape, None without constraints."""

@@ -185,7 +185,9 @@ def demanding(draw: strategies.DrawFn) -> Gang:
     if pod.gpus and draw(strategies.booleans()):
         pod = replace(pod, nics=draw(strategies.integers(0, 2)))
         rule = requests.DeviceConstraint("numa", draw(strategies.booleans()) and pod.gpu_milli == 1000)
-        scope = strategies.sampled_from(((True, False),) if rule.distinct else ((True, True), (True, False)))
+        scope = strategies.sampled_from(
+            ((True, False),) if rule.distinct and not pod.nics else ((True, True), (True, False))
+        )
         rule = replace(rule, **dict(zip(("gpus", "nics"), draw(scope), strict=True)))
         if pod.gpu_milli == 1000 and not rule.distinct and not (rule.nics and pod.nics % pod.gpus):
             rule = replace(rule, sets=draw(strategies.sampled_from((1, pod.gpus))))
@@ -224,7 +226,7 @@ def agree(places: Devices, rule: requests.DeviceConstraint, gpus: Sequence[int],
     kinds = [[places[0][g] for g in gpus]] if rule.gpus else []
     kinds += [[places[1][n] for n in nics]] if rule.nics and nics else []
     if rule.distinct:
-        return all(len(set(kind)) == len(kind) for kind in kinds)
+        return len({place for kind in kinds for place in kind}) == sum(map(len, kinds))
     # The sets are equal, so the devices of each kind on a NUMA node have to make equally many whole sets there.
     every = {place for kind in kinds for place in kind}
     shares = [{place: kind.count(place) * rule.sets / len(kind) for place in every} for kind in kinds]

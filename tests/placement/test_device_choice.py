@@ -1,11 +1,14 @@
 """Which devices a pod gets on its node."""
 
+import random
+from dataclasses import replace
+
 import pytest
 
 from scheduler.model import devices, nodes, requests
 from scheduler.model.machine_models import catalog, gpu_models
 from scheduler.placement import device_choice, scoring_policies
-from scheduler.placement.feasibility import partitions
+from scheduler.placement.feasibility import node_capacity, partitions
 from scheduler.snapshot import demands, shapes, snapshots
 from tests.placement import fleets
 
@@ -140,3 +143,27 @@ def test_grants_of_a_role_are_those_of_its_nodes(kind: str) -> None:
             g for n, c in ((0, 1), (1, 1), (2, 2)) for g in device_choice.grants(snapshot, wanted, n, c, "best-subset")
         ]
         assert list(together) == apart
+
+
+@pytest.mark.parametrize(("gpus", "nics"), [(1, 1), (2, 1), (1, 2), (2, 2)])
+def test_gpus_and_nics_that_differ_serve_as_many_pods_as_any_choice(gpus: int, nics: int) -> None:
+    rule, draw, made = (
+        requests.DeviceConstraint("numa", distinct=True),
+        random.Random(gpus + 3 * nics),
+        catalog.build("hgx-h100", "n"),
+    )
+    pod = requests.PodRequest(gpus=gpus, nics=nics, device_constraints=(rule,))
+    for _ in range(40):
+        own = (tuple(replace(each, numa=draw.randrange(5)) for each in kind) for kind in (made.gpus, made.nics))
+        machine = replace(made, **dict(zip(("gpus", "nics"), own, strict=True)))
+        fleet = fleets.fleet({"n": ("", "")}, {"n": machine})
+        snapshot, wanted = snapshots.empty(fleet), demands.compile_demand(fleet, pod)
+        snapshot.take(snapshots.Grant(0, 0b11, 1000, nic_mask=draw.randrange(256) | 0b11))
+        [count] = node_capacity.pods_that_fit(snapshot, wanted)
+        assert count == fleets.room(snapshot, 0, pod)
+        for grant in device_choice.grants(snapshot, wanted, 0, count, "best-subset"):
+            near = [nic for nic in range(8) if grant.nic_mask >> nic & 1]
+            assert (len(grant.gpus), len(near)) == (gpus, nics) and fleets.agree(
+                fleets.numa(machine), rule, grant.gpus, near
+            )
+            snapshot.take(grant)

@@ -3,6 +3,7 @@
 from collections.abc import Container, Iterable, Iterator, Mapping
 
 import numpy as np
+from numpy.typing import NDArray
 
 from scheduler.gang import decision_machine
 from scheduler.gang.node_choice import closed_domains
@@ -41,7 +42,7 @@ def text(
     if pinned := pinned_text(machine, gang):
         return pinned
     if roles := tuple(gangs.Role(role.name, role.count, role.request) for role in gang.roles if role.name in waiting):
-        gang = gangs.Gang(gang.name, roles, balances=gang.balances)
+        gang = gangs.Gang(gang.name, roles, balances=gang.balances, label_rules=gang.label_rules)
     for rule in gang.balances:
         if rule.soft or not rule.skew or fleet.tree.level_index(rule.level) is None:
             continue
@@ -76,6 +77,16 @@ def text(
             whys = list(dict.fromkeys(why for row in rows for why in _obstacles(machine, gang, row)))
             why = f" ({'; '.join(whys[:NAMED])})" if whys else ""
             return f"; its topology spread also counts {names}, where no pod of it has room now{why}"
+    return _of_label(machine, gang, refusal)
+
+
+def _of_label(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:
+    """Name the values without room where a gang is refused for its spread over a label that is no level; "" else."""
+    for rule in (rule for rule in gang.label_rules if rule.kind == "even" and str(rule) in refusal.detail):
+        column = admissions.compared(machine.snapshot.topology, rule.label)
+        roomy = {column.values[code] for code in column.code[_fitting(machine, gang) > 0].tolist()}
+        if full := [value for value, _ in sorted(rule.there, key=lambda each: each[1]) if value not in roomy]:
+            return f"; no pod of it has room now where {rule.label} is {reasons.first(full, NAMED)}"
     return ""
 
 
@@ -109,11 +120,17 @@ def pinned_text(machine: decision_machine.Machine, gang: gangs.Gang) -> str:
 
 def _full(machine: decision_machine.Machine, gang: gangs.Gang, counts: Mapping[int, int], least: int) -> list[int]:
     """Return the first of the emptiest domains that have room for no pod of a gang."""
-    tree, room = machine.snapshot.topology.tree, machine.open_to(gang)
-    asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
-    fit = sum(node_capacity.pods_that_fit(room, machine.scoring.demand(each)).astype(np.int64) for each in asked)
-    held = tree.sums(np.asarray(fit))
+    held = machine.snapshot.topology.tree.sums(_fitting(machine, gang))
     return [vertex for vertex, pods in counts.items() if pods == least and not held[vertex]][:NAMED]
+
+
+def _fitting(machine: decision_machine.Machine, gang: gangs.Gang) -> NDArray[np.int64]:
+    """Return by node how many pods of each role and alternative would fit, summed."""
+    room = machine.open_to(gang)
+    asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
+    return np.asarray(
+        sum(node_capacity.pods_that_fit(room, machine.scoring.demand(each)).astype(np.int64) for each in asked)
+    )
 
 
 def _obstacles(machine: decision_machine.Machine, gang: gangs.Gang, row: int) -> Iterator[str]:

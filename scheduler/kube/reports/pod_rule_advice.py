@@ -1,12 +1,13 @@
 """Rules between pods that narrow the nodes of a gang, where its refusal shows only what follows from them."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from scheduler.kube.cluster import world
 from scheduler.kube.cluster.node_choice import pod_affinity
 from scheduler.kube.gangs import observed_gangs, outlines
 from scheduler.kube.objects import pods
-from scheduler.model import levels, names, reasons
+from scheduler.model import levels, names, node_admission, reasons
 from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import admissions, topologies
 
@@ -71,10 +72,19 @@ def _rules(fleet: topologies.Topology, pod: pods.Pod, refusal: reasons.Rejection
     beside = (term for term in pod.affinity if not term.apart)
     for rule, terms in (("topology spread", spreads), ("podAffinity", beside)):
         for label in (term.topology for term in terms if term.topology != levels.HOSTNAME):
-            if label in refusal.detail and None in admissions.labelled(fleet, label).values:
+            if label in refusal.detail and _is_missing(fleet, pod, label):
                 yield f"its {rule} takes only nodes with the label {label}, its topologyKey"
     if refusal.reason is reasons.Reason.SPREAD or (refusal.reason is reasons.Reason.CLOSED and runs):
         apart = {term.topology for term in pod.affinity if term.apart}
         for label, most in pod.caps:
             if label in apart and most == 1:
                 yield f"its podAntiAffinity allows one of its pods for each {label}"
+
+
+def _is_missing(fleet: topologies.Topology, pod: pods.Pod, label: str) -> bool:
+    """Return whether a node lacks a label that a pod would select but for that."""
+    others = tuple(each for each in pod.nodes.selector if each != node_admission.Requirement(label, "Exists"))
+    without, selected = (
+        admissions.admitted(fleet, replace(pod.nodes, selector=each)).selected for each in (others, pod.nodes.selector)
+    )
+    return bool((without & ~selected).any())

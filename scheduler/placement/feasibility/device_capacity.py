@@ -98,6 +98,8 @@ def sets_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part 
     find g devices each if and only if the groups, each with at most p devices, have p times g.
     """
     assert pod.groups is not None
+    if pod.groups.parts_kinds:
+        return pods_apart(*devices_by_group(snapshot, pod, part), pod.gpus, pod.nics)
     held = sets_by_group(snapshot, pod, part)
     if not pod.groups.rule.distinct:
         return np.asarray(held.sum(axis=1, dtype=np.int32) // np.int32(pod.groups.rule.sets))
@@ -106,6 +108,29 @@ def sets_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part 
     for pods in range(1, int(held.sum(axis=1).max(initial=0)) // each + 1):
         fit[np.minimum(held, pods).sum(axis=1) >= pods * each] = pods
     return fit
+
+
+def pods_apart(gpus: Counts, nics: Counts, own_gpus: int, own_nics: int) -> Counts:
+    """Return for how many pods some GPUs and NICs by node and group suffice, if no pod may have two devices of a group.
+
+    Notes
+    -----
+    Exact. A group serves each of p pods once at most. The three sums are the cuts of the flow from both kinds to the groups,
+    and an equitable colouring of its edges deals that flow out to the pods.
+    """
+    fit = np.zeros(len(gpus), dtype=np.int32)
+    cuts = (gpus, own_gpus), (nics, own_nics), (gpus + nics, own_gpus + own_nics)
+    for pods in range(1, int(gpus.sum(axis=1).max(initial=0)) // own_gpus + 1):
+        fit[np.all([np.minimum(held, pods).sum(axis=1) >= pods * each for held, each in cuts], axis=0)] = pods
+    return fit
+
+
+def devices_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part) -> tuple[Counts, Counts]:
+    """Return `sets_by_group` of the GPUs and of the NICs of a pod whose devices all have to differ."""
+    assert pod.groups is not None
+    rules = replace(pod.groups.rule, nics=False), replace(pod.groups.rule, gpus=False)
+    gpus, nics = (sets_by_group(snapshot, replace(pod, groups=replace(pod.groups, rule=rule)), part) for rule in rules)
+    return gpus, nics
 
 
 def sets_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part = ALL) -> Counts:

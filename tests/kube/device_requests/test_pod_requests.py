@@ -680,6 +680,11 @@ def test_nodes_whose_devices_lack_the_attribute_of_a_constraint_are_closed() -> 
     assert asks(wanted, of=fleets.told(named("hgx-h100", "h0"), bare)).nodes.closed == ("bare",)
 
 
+def test_a_gpu_and_a_nic_may_have_to_differ() -> None:
+    wanted = spec(exactly("g", GPU), exactly("n", NIC), constraints=[{"distinctAttribute": PCIE_ROOT}])
+    assert asks(wanted).device_constraints == (requests.DeviceConstraint("pcie_root", distinct=True),)
+
+
 def test_requests_tolerate_a_taint_however_each_says_so() -> None:
     wide, narrow = {"key": "xid", "operator": "Exists"}, {"key": "xid", "operator": "Equal", "value": "79"}
     wanted = asks(spec(exactly("a", GPU, tolerations=[wide]), exactly("b", GPU, tolerations=[narrow])))

@@ -244,3 +244,22 @@ def test_a_pod_is_told_that_the_anti_affinity_of_another_one_reaches_over_the_zo
         assert f"podAntiAffinity of pods that run on any node with the same {ZONE}" in message(town, "gang-s")
 
     lived(play)
+
+
+def test_a_spread_over_a_label_names_the_full_value_and_not_a_node_that_it_does_not_select(lived):
+    async def play(town, _):
+        first, second, other = nodes(town)
+        for node, labels in ((first, {"kind": "1"}), (second, {"kind": "2"}), (other, {"pool": "b"})):
+            town.patch("nodes", node, {"metadata": {"labels": labels}})
+        town.submit(towns.Gang("other", "job", 1, 8, node=second))
+        await asyncio.sleep(5)
+        rule = SPREAD | {"topologyKey": "kind", "whenUnsatisfiable": "DoNotSchedule"}
+        for rank in range(2):
+            pod = live.pod(f"s-{rank}", "s", 2, "gpus-2")
+            pod["metadata"]["labels"] = {"gang": "s"}
+            pod["spec"] |= {"topologySpreadConstraints": [rule], "nodeSelector": {"pool": "a"}}
+            town.create("pods", pod)
+        await asyncio.sleep(20)
+        assert message(town, "gang-s").endswith("; no pod of it has room now where kind is 2")
+
+    lived(play, 1)
