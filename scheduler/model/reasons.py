@@ -140,8 +140,10 @@ def called(resource: str) -> str:
     """Return a `Rejection.resource` without a number, in the words of users.
 
     >>> called("addresses for port 80/TCP"), called("milli-CPU"), called("1g.10gb,4g.40gb partition sets")
-    ('a free port 80/TCP', 'milli-CPU', 'GPUs with room for the partitions 1g.10gb + 4g.40gb')
+    ('a free port 80/TCP', 'CPU', 'GPUs with room for the partitions 1g.10gb + 4g.40gb')
     """
+    if resource == "milli-CPU":
+        return "CPU"
     if resource.startswith(requests.ADDRESSES):
         return f"a free {resource.removeprefix(requests.ADDRESSES)}"
     if resource.startswith(requests.DISK_USES):

@@ -327,7 +327,11 @@ def _with_other_shortages(
         need = min(role.count, asked.minimum)
         for limit in short_resources.decisive(room, machine.scoring.demand(role.request), need):
             name = short_resources.called(limit.unit)
-            named = name == short_resources.called(refusal.resource) or limit.unit in refusal.detail
+            named = (
+                name == short_resources.called(refusal.resource)
+                or limit.unit in refusal.detail
+                or name in refusal.detail
+            )
             if not (named or (limit.reason in of_gpus and refusal.reason in of_gpus)):
                 units[name] = None
     detail = f"other nodes lack only {' or '.join(units)}" if units else ""

@@ -478,7 +478,7 @@ def without_sandbox(waiting: list[pods.Pod], after_s: float) -> str:
     """Say which bound pods their kubelets have not begun to start, for a cause that only their Events tell."""
     nodes, which = _some(sorted({pod.node for pod in waiting})), _some([pod.name for pod in waiting])
     count = reasons.counted(len(waiting), "pod is bound and has", "pods are bound and have")
-    such = "FailedPrepareDynamicResources where a driver is down, FailedMount, or Pulling for a large image"
+    such = "FailedPrepareDynamicResources where a driver is down, FailedAttachVolume, FailedMount, or Pulling for a large image"
     causes = f"the kubelet's Events say why, such as {such}"
     return f"{count} not started after {after_s:.0f} s, {which} on {nodes}: {causes}; the gang keeps its devices"
 

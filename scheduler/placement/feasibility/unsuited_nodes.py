@@ -84,6 +84,8 @@ def _with_nodes(fleet: topologies.Topology, rule: node_admission.Requirement, ab
     """Say why a rule closes nodes, and which of some it names."""
     named = rule.values if rule.field and rule.operator == "NotIn" else ()
     nodes = reasons.first([name for name in named if name in fleet.row and able[fleet.row[name]]], NAMED)
+    if rule.passing.startswith(node_admission.SPREAD_OVER) and not rule.field:
+        return f"{rule.passing}, and {reasons.first(rule.values, NAMED)} can take no more of its like"
     return f"{rule.passing} [{nodes}]" if nodes else rule.passing
 
 
