@@ -122,7 +122,7 @@ class QueueConfig:
         - up to 22: a gang with a topology spread waits where an earlier role takes the only domains of a later one.
         - up to 23: an elastic one waits whose pods that are tied to a domain are too many for all to be even.
           A gang counts on kube-scheduler to evict the launcher of a less important gang that runs, and evicts no
-          gang for the CPU or memory of such a pod alone.
+          gang for the CPU or memory of such a pod alone. It evicts gangs for CPU that less important pods have.
     """
 
     mode: Mode = "skip"

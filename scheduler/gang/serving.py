@@ -368,6 +368,8 @@ class Service:
             weaker = [each for each in able if state.held[each.gang.name].ending] if enough_ends else able
             plan = self._victims(entry, gang, weaker, holders) if weaker else None
             if plan is not None:
+                if not pressing and self._spares_by_pressing(entry, gang, weaker, holders, plan):
+                    return True
                 soon = not followed and self._is_free_soon(entry, plan)
                 contested = followed or (bool(state.foreign.short) and not soon)
                 names = self._clear(plan, reason, weaker, holders, gang)
@@ -390,6 +392,27 @@ class Service:
         if state.press(gang, everywhere=True) and self._make_room(entry, True):
             return True
         return not followed and self._evict_with_members(entry, gang, holders)
+
+    def _spares_by_pressing(
+        self,
+        entry: queues.Waiting,
+        gang: gangs.Gang,
+        weaker: Sequence[victim_search.Running],
+        holders: room_search.Holders,
+        plan: preemption.Preemption,
+    ) -> bool:
+        """Start a gang without the most important victims of a plan, if less important pods have the CPU that it lacks."""
+        state, top = self.state, max((each.gang.as_victim for each in plan.victims), default=-math.inf)
+        if state.config.edition <= 23 or state.foreign.least >= top:
+            return False
+        state.press(gang, everywhere=True)
+        state.pressed &= state.foreign.pressed((node.name for node in state.scoring.topology.nodes), int(top))
+        other = self._victims(entry, gang, weaker, holders) if state.pressed else None
+        lower = other is not None and other.victims and all(each.gang.as_victim < top for each in other.victims)
+        started = bool(lower) and self._make_room(entry, True)
+        if not started:
+            state.pressing = ""
+        return started
 
     def _evict_with_members(self, entry: queues.Waiting, gang: gangs.Gang, holders: room_search.Holders) -> bool:
         """Make room once more, as if the pods without devices had left with the gangs that may; return whether it started.

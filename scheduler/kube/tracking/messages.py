@@ -28,7 +28,7 @@ SPARED = {
     "budget": "a PodDisruptionBudget or an annotation protects what would lose less than this gang",
     "priority": "what would lose less than this gang is more important",
     "resident": "what would lose less than this gang is a DaemonSet's pod, which leaves last, or is of no help",
-    "place": "what would lose less than this gang has no devices that would do",
+    "place": "what would lose less than this gang would not make room",
 }
 """Why a gang leaves and not another one, by `effects.Evict.spared`."""
 

@@ -249,3 +249,16 @@ def test_a_gang_leaves_whole_for_the_cpu_of_its_head_alone(tmp_path, monkeypatch
         assert running(town) == {"small-head", "small-0", "x-0", "x-1"}
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+def test_no_gang_leaves_for_cpu_that_less_important_pods_have(tmp_path, monkeypatch):
+    async def play(town):
+        pod(town, "cpu-0", 1, 0, 110, nodeName=town.of("nodes")[0]["metadata"]["name"], schedulingGates=[])
+        pod(town, "mid-0", 1, 4, 108, priority=5)
+        pod(town, "low-0", 1, 4, 2)
+        await asyncio.sleep(20)
+        pod(town, "x-0", 1, 4, 56)
+        await asyncio.sleep(20)
+        assert "low-0" not in running(town) and "mid-0" in running(town) and not is_gated(town, "x-0")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")

@@ -393,3 +393,19 @@ def test_a_group_is_told_that_its_priority_evicts_no_pods_without_devices(tmp_pa
         assert "write a priorityClassName on them too" in message(town, "group-g")
 
     test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+
+
+@pytest.mark.parametrize(("api", "warned"), [("batch.volcano.sh/v1alpha1", False), ("example.com/v1", True)])
+def test_nobody_is_warned_of_the_amounts_that_volcano_s_controller_always_writes(tmp_path, monkeypatch, api, warned):
+    async def play(town):
+        await serve(town, VOLCANO)
+        town.create(
+            STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 1, "minResources": {"cpu": "1"}}}
+        )
+        pod = live.pod("a")
+        pod["metadata"] |= marked(VOLCANO) | {"ownerReferences": [town.controller(api, "Job", "g")]}
+        town.create("pods", pod)
+        await asyncio.sleep(20)
+        assert any("spec.minResources" in event["message"] for event in town.of("events")) == warned
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
