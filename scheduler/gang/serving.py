@@ -11,6 +11,7 @@ appears that could matter, which changes no decision.
 import heapq
 import itertools
 import math
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence, Set
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -423,35 +424,41 @@ class Service:
         if not state.foreign.members:
             return False
         weaker = {each.gang.name for _, able in room_search.victim_sets(gang, holders, widely=True) for each in able}
-        members, started = state.foreign.members.items(), False
-        for for_members in (False, True) if state.config.edition > 23 else (False,):
-            self._for_members = for_members
-            state.press(gang, everywhere=True)
-            self._members = {holder: name for holder, name in members if name in weaker and holder not in state.pressed}
-            state.pressed |= self._members.keys()
-            started = bool(self._members) and self._make_room(entry, True)
+        state.press(gang, everywhere=True)
+        members = state.foreign.members.items()
+        self._members = {holder: name for holder, name in members if name in weaker and holder not in state.pressed}
+        state.pressed |= self._members.keys()
+        started = bool(self._members) and self._make_room(entry, True)
+        state.pressed -= self._members.keys()
+        if self._members and not started and state.config.edition > 23:
+            self._for_members = True
+            started = self._make_room(entry, True)
             state.pressed -= self._members.keys()
-            if started or not self._members:
-                break
         self._members, self._for_members = {}, False
         return started
 
-    def _with_owners(
-        self, gang: gangs.Gang, plan: preemption.Preemption, weaker: Sequence[victim_search.Running]
-    ) -> preemption.Preemption:
-        """Return a plan in which those gangs leave too whose pods without devices have its room; the less important go first."""
+    def _with_members(
+        self, gang: gangs.Gang, weaker: Sequence[victim_search.Running], holders: room_search.Holders
+    ) -> preemption.Preemption | reasons.Rejection:
+        """Choose victims that give back what their pods without devices have too; from now on those pods count as gone."""
         state = self.state
-        there = {holder: name for holder, name in self._members.items() if _is_on(state, holder, plan.placement.nodes)}
-        whole = (each for each in weaker if len(each.grants) == len(state.held[each.gang.name].placement.grants))
-        owners = [each for each in whole if each.gang.name in there.values()]
-        victims = {each.gang.name: each for each in plan.victims}
-        for owner in sorted(owners, key=lambda each: (-each.gang.as_victim, -each.cost)):
-            own = {holder for holder, name in there.items() if name == owner.gang.name} & state.pressed
-            state.pressed -= own
-            if not self._has_places_soon(gang, plan):
-                victims[owner.gang.name] = owner
-                state.pressed |= own
-        return replace(plan, victims=tuple(victims.values()), cost=sum(each.cost for each in victims.values()))
+        state.pressed -= self._members.keys()
+        theirs = defaultdict(list)
+        for holder, name in self._members.items():
+            if holder not in state.foreign.ending and (taken := state.foreign.taken(holder)):
+                theirs[name].append(taken)
+        whole = {
+            each.gang.name: each
+            for each in weaker
+            if len(each.grants) == len(state.held[each.gang.name].placement.grants)
+        }
+        larger = [replace(each, grants=(*each.grants, *theirs[name])) for name, each in whole.items()]
+        plan = room_search.preempt(self._search_soon(gang), gang, larger, holders)
+        if isinstance(plan, reasons.Rejection):
+            return plan
+        names = [each.gang.name for each in plan.victims]
+        state.pressed |= {holder for holder, name in self._members.items() if name in names}
+        return replace(plan, victims=tuple(whole[name] for name in names))
 
     def _lacks_room_of_members(self, gang: gangs.Gang, plan: preemption.Preemption) -> bool:
         """Return whether a plan counts on the room of pods whose gangs stay. From now on these pods stay too."""
@@ -506,8 +513,9 @@ class Service:
         state, closed = self.state, set[str]()
         followed = state.asked_whole(entry).size > entry.gang.size
         for _ in range(CONTESTED_SEARCHES if state.config.edition > 6 else 1):
+            with_members = self._with_members(gang, weaker, holders) if self._for_members else None
             search = state.search_for(gang) if followed else self._search_soon(gang)
-            plan = room_search.preempt(search, gang, weaker, holders)
+            plan = room_search.preempt(search, gang, weaker, holders) if with_members is None else with_members
             if room_search.is_uneven(search, gang, plan, holders):
                 plan = room_search.preempt_evenly(state.search.on(state.open_to(gang)), gang, weaker, holders)
             first = plan
@@ -515,9 +523,8 @@ class Service:
             opens = plan is not first
             if not isinstance(plan, preemption.Preemption):
                 break
-            if state.config.shrink:
+            if state.config.shrink and not self._for_members:
                 plan = room_search.lessened(search, gang, plan, weaker, holders)
-            plan = self._with_owners(gang, plan, weaker) if self._for_members else plan
             if not room_search.is_fair(gang, plan.victims, holders):
                 break
             plan = plan if opens else room_search.borrowing(search, gang, plan, holders)

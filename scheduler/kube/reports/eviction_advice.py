@@ -54,19 +54,24 @@ def _by_pods_alone(machine: decision_machine.Machine, gang: gangs.Gang, refusal:
 
 
 def _overtaken(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:
-    """Say for how long less important gangs may go first, once one has on the nodes of a gang; "" else."""
+    """Say for how long less important gangs may go first, where some run on the nodes of a gang that evicts nobody; "" else."""
     entry, config = machine.queue.waiting.get(gang.name), machine.config
-    if entry is None or refusal.reason not in LACKS_ROOM or config.mode not in ("quick", "skip"):
+    if (
+        entry is None
+        or refusal.reason not in LACKS_ROOM
+        or config.mode != "quick"
+        or (config.preempt and gang.preempts)
+    ):
         return ""
-    waits_s = entry.key[1] - entry.since if config.mode == "quick" else config.patience_s
-    later = [each for each in machine.held if each.since > entry.since and each.gang.priority < gang.priority]
-    if not later or machine.now >= entry.since + waits_s:
+    lower = [each for each in machine.held if each.gang.priority < gang.priority]
+    due = entry.key[1]
+    if not lower or machine.now >= due:
         return ""
     usable = admissions.of_any_pod(machine.scoring.topology, gang).both
-    if not any(usable[grant.node] for each in later for grant in each.placement.grants):
+    if not any(usable[grant.node] for each in lower for grant in each.placement.grants):
         return ""
-    kept = f"nodes are kept for it after {run_times.span(waits_s)} of waiting, or after --patience-s"
-    return f"; less important gangs that fit go before it: {kept}"
+    waits = run_times.span(due - machine.submitted.get(gang.name, entry.since))
+    return f"; less important gangs that fit may go before it: nodes are kept for it after {waits} of waiting, or after --patience-s"
 
 
 def _in_vain(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:

@@ -110,8 +110,8 @@ def test_a_gang_beside_free_gpus_waits_for_whoever_is_first_now(lived):
 @pytest.mark.parametrize(
     ("asked", "words"),
     [
-        ({"size": 3, "cpu": "150"}, "milli-CPU (for one more pod, and 3 pods lack room)"),
-        ({"gpus": 1, "cpu": "40", "level": "node"}, "it has the devices, but lacks milli-CPU"),
+        ({"size": 3, "cpu": "150"}, "CPUs (for one more pod, and 3 pods lack room)"),
+        ({"gpus": 1, "cpu": "40", "level": "node"}, "it has the devices, but lacks CPU"),
     ],
 )
 def test_cpu_is_named_where_gpus_are_free(lived, asked, words):

@@ -78,7 +78,9 @@ async def test_other_heads_hold_nobody_up(tmp_path: Path, pod, verdict) -> None:
         await home.create(pod)
         if verdict:
             await home.refuse("head", verdict)
-        await home.create(live.pod("w", "ray", int(pod["metadata"]["annotations"]["muster.dev/gang-size"])))
+        worker = live.pod("w", "ray", int(pod["metadata"]["annotations"]["muster.dev/gang-size"]))
+        worker["metadata"]["labels"] = {"role": "worker"}
+        await home.create(worker)
         await asyncio.sleep(unplaced_members.VERDICT_S + 1)
         assert free_gpus(home) == 24
 

@@ -224,7 +224,7 @@ def test_a_gang_that_may_evict_waits_for_the_cpu_that_its_launcher_takes(tmp_pat
 
 def test_a_gang_that_less_important_ones_overtake_is_told_for_how_long(tmp_path, monkeypatch):
     async def play(town):
-        pod(town, "first-0", 1, 4)
+        pod(town, "y-0", 1, 4)
         await asyncio.sleep(5)
         pod(town, "x-0", 1, 8)
         await asyncio.sleep(20)
@@ -247,6 +247,24 @@ def test_a_gang_leaves_whole_for_the_cpu_of_its_head_alone(tmp_path, monkeypatch
             pod(town, f"x-{rank}", 2, 4, 120)
         await asyncio.sleep(60)
         assert running(town) == {"small-head", "small-0", "x-0", "x-1"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_the_least_important_gang_whose_head_is_in_the_way_leaves_alone(tmp_path, monkeypatch, order):
+    async def play(town):
+        for (gang, priority), node in zip((("mid", 9), ("low", 0)), town.of("nodes")[::order], strict=True):
+            name = node["metadata"]["name"]
+            there = {"nodeSelector": {"kubernetes.io/hostname": name}}
+            pod(town, f"{gang}-head", 2, 0, 200, nodeName=name, schedulingGates=[], priority=priority)
+            pod(town, f"{gang}-0", 2, 4, priority=priority, **there)
+            await asyncio.sleep(100)
+            pod(town, f"by{gang}-0", 1, 4, **there)
+        await asyncio.sleep(20)
+        pod(town, "x-0", 1, 4, 100)
+        await asyncio.sleep(60)
+        assert running(town) == {"mid-head", "mid-0", "bymid-0", "bylow-0", "x-0"}
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 

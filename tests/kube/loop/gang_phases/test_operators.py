@@ -384,6 +384,19 @@ def test_a_master_keeps_its_gate_while_it_would_displace_a_more_important_group(
     test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
 
 
+def test_a_more_important_group_that_need_not_leave_keeps_no_gang_from_evicting_others(tmp_path, monkeypatch):
+    async def play(town):
+        await important_group(town, 1)
+        test_nodeless_heads.pod(town, "low-0", 1, 4, 200)
+        await asyncio.sleep(20)
+        test_nodeless_heads.pod(town, "x-head", 2, 0, 50)
+        test_nodeless_heads.pod(town, "x-0", 2, 4, 100)
+        await asyncio.sleep(60)
+        assert ungated(town) == ["a", "b", "x-0", "x-head"]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+
+
 def test_a_group_is_told_that_its_priority_evicts_no_pods_without_devices(tmp_path, monkeypatch):
     async def play(town):
         test_nodeless_heads.pod(

@@ -126,7 +126,9 @@ def _beyond(every: list[_Application], resource: _Resource, limit: int) -> Itera
     An application that asks for more is not waited for, and keeps what it has. Less important ones do not count.
     """
     lacking = [(each.driver, share) for each in every if (share := each.share(resource)).lacks > 0]
-    left = limit - sum(share.has for driver, share in lacking if driver.node and share.whole > limit)
+    left = limit
+    for driver, share in sorted(lacking, key=lambda each: -each[1].whole):
+        left -= share.has if not driver.gates and share.whole > left else 0
     able = [(driver, share) for driver, share in lacking if share.whole <= left]
     for priority in {driver.priority for driver, _ in able if driver.gates}:
         rivals = [(driver, share) for driver, share in able if driver.priority >= priority]

@@ -1,8 +1,9 @@
 """Gangs whose priority stands on their group alone: kube-scheduler would evict their pods for a less important gang's master."""
 
+from scheduler.gang import decision_machine
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import pods
-from scheduler.kube.tracking import tracked_gangs
+from scheduler.kube.tracking import tracked_gangs, yielding_gangs
 from scheduler.model import gangs, names
 from scheduler.snapshot import admissions
 
@@ -26,18 +27,30 @@ def danger(
         core.registry.look_at(gang, now + patience.LOOK_S)
         core.known.wake.set()
         return f"the labels of the nodes for pod {member.name}"
-    holding = core.holding(gang) if gang.plan is None else None  # kube-scheduler does not see what is only kept
-    room = machine.foreign.without(
-        machine.snapshot, machine.foreign.ending, holding.placement.grants if holding else ()
-    )
-    usable = admissions.admitted(fleet, member.nodes).both & room.up
-    if (usable & (room.cpu_free >= member.cpu_milli) & (room.memory_free >= member.memory_mib)).any():
+    own = {gang.key} if gang.plan is None else set()  # kube-scheduler does not see what is only kept
+    lower = {each.gang.name for each in machine.held if each.gang.in_pods < member.priority}
+    leaving = own | yielding_gangs.names(machine, asked) | (lower - {each.gang.name for each in exposed})
+    if _nodes_for(machine, member, leaving).any():
         return ""
-    other = min((each.gang.name for each in exposed if any(usable[row] for row in each.placement.nodes)), default="")
+    opened = _nodes_for(machine, member, leaving | lower)
+    other = min((each.gang.name for each in exposed if any(opened[row] for row in each.placement.nodes)), default="")
     if not other:
         return ""
     core.registry.look_at(gang, now + patience.BEHIND_S)
     return (
-        f"room for pod {member.name}, which needs no devices; kube-scheduler might evict pods of the more important gang "
+        f"room for pod {member.name}, which needs no devices; kube-scheduler would evict pods of the more important gang "
         f"{other} for it, since their own priority is lower"
     )
+
+
+def _nodes_for(machine: decision_machine.Machine, member: pods.Pod, leaving: set[str]) -> admissions.Mask:
+    """Return the nodes with room for a member once some gangs have left, and the other pods that would for it."""
+    fleet, foreign = machine.scoring.topology, machine.foreign
+    grants = [
+        grant for name in sorted(leaving) if name in machine.held for grant in machine.held[name].placement.grants
+    ]
+    gone = foreign.pressed((node.name for node in fleet.nodes), member.priority)
+    gone -= {holder for holder, name in foreign.members.items() if name in machine.held and name not in leaving}
+    room = foreign.without(machine.snapshot, gone | foreign.ending, grants)
+    usable = admissions.admitted(fleet, member.nodes).both & room.up
+    return usable & (room.cpu_free >= member.cpu_milli) & (room.memory_free >= member.memory_mib)
