@@ -8,7 +8,7 @@ from numpy.typing import NDArray
 from scheduler.gang import decision_machine
 from scheduler.gang.node_choice import closed_domains
 from scheduler.kube.cluster import world
-from scheduler.model import gangs, node_admission, reasons
+from scheduler.model import gangs, levels, node_admission, reasons
 from scheduler.placement.feasibility import node_capacity, short_resources
 from scheduler.snapshot import admissions, topologies
 
@@ -39,7 +39,10 @@ def text(
     Where some pods run, `waiting` names the roles of the others.
     """
     fleet = machine.snapshot.topology
-    if pinned := pinned_text(machine, gang):
+    pinned = pinned_text(machine, gang)
+    if few := _too_few(known, machine, gang) if pinned or refusal.reason is reasons.Reason.SPREAD else "":
+        return few
+    if pinned:
         return pinned
     if roles := tuple(gangs.Role(role.name, role.count, role.request) for role in gang.roles if role.name in waiting):
         gang = gangs.Gang(gang.name, roles, balances=gang.balances, label_rules=gang.label_rules)
@@ -68,9 +71,6 @@ def text(
             if all(any(f"has taint {taint}" in each for taint in STARTING) for each in said):
                 remedy = "wait until these nodes are ready"
             return f"; its topology spread also counts {', '.join(said)}, where its pods can't run: {remedy}"
-        if refusal.reason is reasons.Reason.SPREAD and len(counts) < rule.wanted:
-            few = f"its nodes are in {reasons.counted(len(counts), rule.level)}"
-            return f"; its topology spread has minDomains {rule.wanted}, and {few}: each takes only {rule.skew} of its like"
         if refusal.reason is reasons.Reason.SPREAD and (full := _full(machine, gang, counts, least)):
             names = ", ".join(fleet.tree.names[vertex] for vertex in full)
             rows = np.flatnonzero(np.isin(above, full))[:LOOKED_AT].tolist()
@@ -78,6 +78,23 @@ def text(
             why = f" ({'; '.join(whys[:NAMED])})" if whys else ""
             return f"; its topology spread also counts {names}, where no pod of it has room now{why}"
     return _of_label(machine, gang, refusal)
+
+
+def _too_few(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang) -> str:
+    """Say that a spread has fewer domains than its `minDomains`; "" if it has not."""
+    fleet, members = machine.snapshot.topology, known.gangs.members(gang.name)
+    # A pinned pod has a spread over nodes only as a limit for each node.
+    of_nodes = {rule.group: rule.wanted for pod in members for rule in pod.loose_rules if rule.level == levels.HOSTNAME}
+    for rule in (rule for rule in gang.balances if rule.skew and not rule.soft):
+        wanted = of_nodes.get(rule.group, 0) if rule.most else rule.wanted
+        if wanted and fleet.tree.level_index(rule.level) is not None:
+            there = len(closed_domains.pods_by_domain(gang, rule, machine.held, fleet))
+            if there < wanted:
+                has = f"it may use {reasons.counted(there, rule.level)}"
+                return (
+                    f"; its topology spread has minDomains {wanted}, and {has}: each takes only {rule.skew} of its like"
+                )
+    return ""
 
 
 def _of_label(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:

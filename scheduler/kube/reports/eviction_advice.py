@@ -71,7 +71,8 @@ def _overtaken(machine: decision_machine.Machine, gang: gangs.Gang, refusal: rea
     if not any(usable[grant.node] for each in lower for grant in each.placement.grants):
         return ""
     waits = run_times.span(due - machine.submitted.get(gang.name, entry.since))
-    return f"; less important gangs that fit may go before it: nodes are kept for it after {waits} of waiting, or after --patience-s"
+    kept = f"nodes are kept for it after {waits} of waiting, or after --patience-s"
+    return f"; less important gangs that fit may go before it: {kept}"
 
 
 def _in_vain(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:

@@ -213,9 +213,23 @@ def test_a_gang_is_told_that_it_has_fewer_domains_than_its_spread_wants(lived):
         for rank in range(4):
             member(town, rank, 4, least=4, topologySpreadConstraints=[rule])
         await asyncio.sleep(20)
-        assert "minDomains 4, and its nodes are in 3 zones" in message(town, "gang-s")
+        assert "minDomains 4, and it may use 3 zones" in message(town, "gang-s")
 
     lived(play)
+
+
+def test_a_gang_with_too_few_nodes_for_its_spread_is_not_told_that_its_pin_is_the_cause(lived):
+    async def play(town, _):
+        rule = SPREAD | {"topologyKey": levels.HOSTNAME, "whenUnsatisfiable": "DoNotSchedule", "minDomains": 2}
+        for rank in range(2):
+            pod = live.pod(f"s-{rank}", "s", 2, "gpus-1")
+            pod["metadata"]["labels"] = {"gang": "s"}
+            pod["spec"] |= {"topologySpreadConstraints": [rule], "nodeSelector": {ZONE: "a"}}
+            town.create("pods", pod)
+        await asyncio.sleep(20)
+        assert "minDomains 2, and it may use 1 node" in message(town, "gang-s")
+
+    lived(play, 1)
 
 
 def test_nobody_is_advised_to_leave_a_zone_out_whose_node_starts(lived):
