@@ -39,6 +39,7 @@ from scheduler.gang.node_choice import (
 from scheduler.model import gangs, node_admission, reasons
 from scheduler.placement import alternatives, bandwidths, engine, placements, scorings, searches
 from scheduler.placement.feasibility import node_capacity, role_pools
+from scheduler.placement.packing import separate_shares
 from scheduler.snapshot import bulk, snapshots
 
 KNOWN = 1000
@@ -463,6 +464,7 @@ class MachineState:
             past = self.past_replicas.of(gang.replica, self.now) if gang.replica else ()
             answer = pool_replicas.preferred(search, gang, answer, self.held, past)
             answer = plain_gpus.preferred(search, gang, answer, self.held) if self.config.edition > 18 else answer
+            answer = separate_shares.preferred(lambda own: separate_roles.place(search, own, self.held), gang, answer)
         if isinstance(answer, reasons.Rejection):
             return answer
         return followed_gangs.leaders(entry.gang, answer, self.scoring, self.tiers)

@@ -46,6 +46,7 @@ READ = (
     names.DECISION,
     names.CHECKPOINT,
     names.ALIKE,
+    names.SEPARATE_GPUS,
 )
 """Annotations that are read; every other one under our prefix is written by Muster, or is a slip."""
 
@@ -75,6 +76,7 @@ PLACING = (
     names.SPREAD_LEVEL,
     names.MIN_MEMBER,
     names.ALIKE,
+    names.SEPARATE_GPUS,
 )
 """Those that only a plan can fulfil."""
 
@@ -117,6 +119,7 @@ class GangAnnotations:
     preemptible: bool | None = None
     decision_id: str = ""
     alike: tuple[str, ...] = ()
+    separate_gpus: bool = False
 
 
 class Contradiction(ValueError):
@@ -159,9 +162,10 @@ def read(annotations: Mapping[str, str], where: str, whole: bool = True) -> Gang
         spread_level=reader.level(names.SPREAD_LEVEL),
         spread_max=reader.count(names.SPREAD_MAX),
         expected_s=reader.seconds(),
-        preemptible=reader.truth(),
+        preemptible=reader.truth(names.PREEMPTIBLE),
         decision_id=reader.name(names.DECISION, _ID, DECISION_LENGTH, "an id of letters, digits, -, _, . and :"),
         alike=reader.attributes(),
+        separate_gpus=bool(reader.truth(names.SEPARATE_GPUS)),
     )
     reader.faults += _contradictions(wishes, annotations, where)
     if whole:
@@ -280,10 +284,10 @@ class _Reader:
             return ()
         return asked
 
-    def truth(self) -> bool | None:
-        text = self.annotations.get(names.PREEMPTIBLE)
+    def truth(self, key: str) -> bool | None:
+        text = self.annotations.get(key)
         if text not in (None, "true", "false"):
-            self._fault(names.PREEMPTIBLE, text, 'write "true" or "false"')
+            self._fault(key, text, 'write "true" or "false"')
         return None if text is None else text == "true"
 
     def _whole(self, key: str, least: int, words: str) -> int | None:

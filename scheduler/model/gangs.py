@@ -274,6 +274,8 @@ class Gang:
         their volumes and the anti-affinity of others.
     stateful : bool
         Each pod finds the volumes of the one that had its rank, which may tie it to that one's domain.
+    separate_gpus : bool
+        Its pods with shares would like GPUs that no other pod of it has.
     protected_pods : int
         Of a gang that is not `preemptible` only so many first pods have to stay, beside its minimum; 0 means all.
     preempts : bool
@@ -335,6 +337,7 @@ class Gang:
     protected_pods: int = 0
     anchored: bool = False
     stateful: bool = field(default=False, compare=False)
+    separate_gpus: bool = False
 
     def __post_init__(self) -> None:
         for problem in _problems(self):

@@ -46,6 +46,7 @@ ADDED: dict[type, tuple[str, ...]] = {
         "protected_pods",
         "anchored",
         "stateful",
+        "separate_gpus",
     ),
     gangs.Balance: ("counted", "wanted", "for_roles"),
     gangs.TopologyConstraint: ("together",),

@@ -34,6 +34,7 @@ def test_everything_is_read() -> None:
         names.DECISION: "gw:7f3a",
         names.CHECKPOINT: "2026-12-01T08:30:00Z",
         names.ALIKE: "gpu.muster.dev/rail, driverVersion",
+        names.SEPARATE_GPUS: "true",
     }
     assert set(said) == set(annotations.READ)
     assert annotations.read(said, "pod ml/w") == annotations.GangAnnotations(
@@ -52,6 +53,7 @@ def test_everything_is_read() -> None:
         False,
         "gw:7f3a",
         ("rail", "driverVersion"),
+        True,
     )
 
 

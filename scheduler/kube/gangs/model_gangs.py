@@ -113,6 +113,7 @@ def _described(
         serves=outline.identity.kind == marks.LWS or {pod.owner.kind for pod in members} == {"ReplicaSet"},
         resident=_is_resident(members),
         alike=next(filter(None, (each.alike for each in everyone)), ()),
+        separate_gpus=any(each.separate_gpus for each in everyone),
     )
 
 

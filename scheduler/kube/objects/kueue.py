@@ -150,6 +150,8 @@ class Workload:
         Kueue has turned the condition Requeued False, and Muster is still one of its field managers.
     ended : bool
         Its job has succeeded or failed. A Workload also finishes when its job goes on with another one.
+    judged : bool
+        Kueue has written the condition QuotaReserved, which says why there is no quota.
     """
 
     namespace: str
@@ -173,6 +175,7 @@ class Workload:
     unclaimed: bool = False
     requeue_overruled: bool = False
     ended: bool = False
+    judged: bool = False
 
     @property
     def key(self) -> str:
@@ -275,6 +278,7 @@ def read_workload(item: JsonObject) -> Workload:
         unclaimed=is_unclaimed(metadata),
         requeue_overruled="Requeued" not in true and _manages_requeued(metadata),
         ended=true.get("Finished", {}).get("reason") in ("Succeeded", "Failed"),
+        judged=any(each["type"] == "QuotaReserved" for each in status.get("conditions") or ()),
     )
 
 

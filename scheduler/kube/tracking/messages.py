@@ -11,6 +11,7 @@ from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs
 from scheduler.model import fabrics, gangs, names, node_admission, reasons, requests
 from scheduler.placement import placements
+from scheduler.placement.packing import separate_shares
 from scheduler.snapshot import admissions
 
 EVICTIONS = {
@@ -181,7 +182,15 @@ def planned(gang: tracked_gangs.TrackedGang) -> str:
 def where(gang: tracked_gangs.TrackedGang, sharing: int = 0) -> str:
     """Say where a gang goes; `sharing` counts its pods that no plan names, since they use the devices of another."""
     more = f"; {reasons.counted(sharing, 'more pod shares', 'more pods share')} the devices" if sharing else ""
-    return "placed" if gang.placement is None else placed(gang.placement) + more
+    return "placed" if gang.placement is None else placed(gang.placement) + more + _sharing(gang.placement)
+
+
+def _sharing(placement: placements.Placement) -> str:
+    """Say that pods of a gang have shares of one GPU; nothing for the replicas of a service."""
+    if placement.gang.serves or not separate_shares.overlap(placement):
+        return ""
+    why = ", for lack of others" if placement.gang.separate_gpus else f' ({names.SEPARATE_GPUS}: "true" parts them)'
+    return f"; some of them have shares of one GPU{why}"
 
 
 def after_others(everyone: Sequence[pods.Pod]) -> str:

@@ -43,6 +43,10 @@ def state(workload: kueue.Workload) -> str:
         return "has finished"
     if not workload.active:
         return "is deactivated: Kueue admits it only when its spec.active is true again"
+    if not (workload.reserved or workload.queue):
+        return f"names no queue: give its job the label {kueue.GROUP}/queue-name"
+    if not (workload.reserved or workload.judged):
+        return f"has no quota, and Kueue has not said why: see whether its LocalQueue {workload.queue} exists and is active"
     if not workload.reserved:
         return "has no quota: its conditions say why"
     pending = ", ".join(check.name for check in workload.checks if check.state != "Ready")

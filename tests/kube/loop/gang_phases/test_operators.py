@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from scheduler.kube.gangs import marks
+from scheduler.kube.loop.gang_phases import queued_groups
 from scheduler.kube.objects import kueue
 from scheduler.model import levels, names
 from tests.kube import live
@@ -422,3 +423,18 @@ def test_nobody_is_warned_of_the_amounts_that_volcano_s_controller_always_writes
         assert any("spec.minResources" in event["message"] for event in town.of("events")) == warned
 
     test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.parametrize(
+    ("queue", "conditions", "words"),
+    [
+        ("", [], "names no queue"),
+        ("q", ["PodsReady"], "LocalQueue q exists"),
+        ("q", ["QuotaReserved"], "conditions say why"),
+    ],
+)
+def test_only_a_workload_that_kueue_has_judged_is_said_to_tell_why(queue, conditions, words):
+    status = {"conditions": [{"type": kind, "status": "False"} for kind in conditions]}
+    metadata = {"namespace": "default", "name": "w", "uid": "w"}
+    item = {"metadata": metadata, "spec": {"podSets": [], "queueName": queue}, "status": status}
+    assert words in queued_groups.state(kueue.read_workload(item))
