@@ -402,9 +402,8 @@ class MachineState:
             rows = np.flatnonzero(self.snapshot.up & (self.snapshot.gpu_free.sum(axis=1) >= need))
             fleet = self.scoring.topology.nodes
             self.pressed = self.foreign.pressed((fleet[row].name for row in rows), gang.in_pods)
-            if (
-                self.config.edition > 23
-            ):  # they leave only with their gangs, of which kube-scheduler might take another pod
+            # Members leave only with their gangs: kube-scheduler might take another pod of these in their place.
+            if self.config.edition > 23:
                 self.pressed -= {holder for holder, name in self.foreign.members.items() if name in self.held}
         return bool(self.pressed)
 

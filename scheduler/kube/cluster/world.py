@@ -393,6 +393,12 @@ class World:
         self.fleet_changed |= news
         return news
 
+    def awaits_labels(self, wanted: node_admission.Admission) -> bool:
+        """Return whether only the next turn knows which nodes a pod selects, and have that turn come at once."""
+        if awaits := self.look_for(wanted) or self.fleet_changed:
+            self.wake.set()
+        return awaits
+
     def look_for_labels(self, terms: Iterable[pod_spreading.AffinityTerm]) -> None:
         """Have the labels kept with the nodes by which some terms compare them."""
         for term in terms:

@@ -206,7 +206,7 @@ class GangUpdates:
         self.core.executor.say_missing_volumes(identity.key)
         if not seen and identity.kind != "Pod":
             self._say_without_level(identity)
-        gated_members.release(self.core, identity, self._drivers, now)
+        gated_members.release(self.core, identity, now, self._drivers)
 
     def _say_without_level(self, identity: observed_gangs.Identity) -> None:
         """Say once that kube-scheduler places a group without regard to its level."""

@@ -40,10 +40,9 @@ def text(
     """
     fleet = machine.snapshot.topology
     pinned = pinned_text(machine, gang)
-    if few := _too_few(known, machine, gang) if pinned or refusal.reason is reasons.Reason.SPREAD else "":
-        return few
-    if pinned:
-        return pinned
+    few = _too_few(known, machine, gang) if pinned or refusal.reason is reasons.Reason.SPREAD else ""
+    if few or pinned:
+        return few or pinned
     if roles := tuple(gangs.Role(role.name, role.count, role.request) for role in gang.roles if role.name in waiting):
         gang = gangs.Gang(gang.name, roles, balances=gang.balances, label_rules=gang.label_rules)
     for rule in gang.balances:

@@ -44,7 +44,7 @@ def _by_pods_alone(machine: decision_machine.Machine, gang: gangs.Gang, refusal:
     """Say that pods without devices would leave for a gang if its pods had the priority of their group; "" else."""
     if refusal.reason not in (reasons.Reason.CPU, reasons.Reason.MEMORY) or not gang.preempts or refusal.permanent:
         return ""
-    if not gang.in_pods < gang.priority > machine.foreign.least or true_reasons.says_soon(refusal.detail):
+    if gang.priority <= max(gang.in_pods, machine.foreign.least) or true_reasons.says_soon(refusal.detail):
         return ""
     nodes = (node.name for node in machine.scoring.topology.nodes)
     room = machine.foreign.without(machine.snapshot, machine.foreign.pressed(nodes, gang.priority))

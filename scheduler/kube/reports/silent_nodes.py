@@ -35,12 +35,10 @@ def _selected_in_vain(live: fleet.Fleet, topology: topologies.Topology, gang: ga
 
     Or those whose driver is down: it may publish other devices than before, such as partitions.
     """
-    for role in (role for role in gang.roles if role.request.kind is not requests.RequestKind.CPU):
+    for role in (role for role in gang.roles if role.request.gpus):
         selected = admissions.admitted(topology, role.request.nodes).selected
-        nodes = [
-            node.name for node in map(live.node, (topology.nodes[row].name for row in np.flatnonzero(selected))) if node
-        ]
-        if nodes and (role.request.gpus or role.request.mig) and not topology.gpus[selected].any():
+        nodes = list(filter(live.node, (topology.nodes[row].name for row in np.flatnonzero(selected))))
+        if nodes and not topology.gpus[selected].any():
             some = reasons.first(nodes, NAMED)
             return (
                 f"; the nodes that it selects publish no GPUs, see whether they have any and their driver runs: {some}"

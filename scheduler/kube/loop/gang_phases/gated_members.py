@@ -25,7 +25,10 @@ def is_gated(pod: pods.Pod) -> bool:
 
 
 def release(
-    core: decisions.Decisions, identity: observed_gangs.Identity, drivers: driver_gates.DriverGates, now: float
+    core: decisions.Decisions,
+    identity: observed_gangs.Identity,
+    now: float,
+    drivers: driver_gates.DriverGates | None = None,
 ) -> None:
     """Let the members without devices of a gang go to kube-scheduler, unless they would only wait for the others."""
     living = [pod for pod in core.known.gangs.members(identity.key) if not (pod.gone or pod.deleting)]
@@ -42,7 +45,7 @@ def release(
         if left_s > 0 and _is_forming(core, identity, workload, living):
             core.registry.look_for(identity, now + min(left_s, patience.BEHIND_S))
             return
-        gated = [pod for pod in gated if not drivers.keeps(identity, pod, now)]
+        gated = [pod for pod in gated if not (drivers and drivers.keeps(identity, pod, now))]
     for pod in gated:
         if not _is_dangerous(core, identity.key, pod, now):
             core.executor.let_go(pod, _too_full(core, identity.key, pod))

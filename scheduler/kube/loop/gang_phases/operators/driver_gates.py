@@ -66,9 +66,8 @@ class DriverGates:
         if identity.kind != marks.MARKED_GROUP or pod.labels.get(marks.SPARK_ROLE) != "driver":
             return False
         known = self.core.known
-        if known.look_for(pod.nodes) or known.fleet_changed:  # the next turn has the labels that it selects
+        if known.awaits_labels(pod.nodes):
             self.core.registry.look_for(identity, now)
-            known.wake.set()
             return True
         if now != self._at:
             self._at, self._held, self._said = now, {}, {uid for uid in self._said if uid in known.by_uid}
@@ -107,10 +106,8 @@ class DriverGates:
         )
         there = (pod for pod in drivers if (self._is_on(pod, usable) if pod.node else pod.nodes == nodes))
         for pod in sorted(there, key=lambda pod: (bool(pod.gates), -pod.priority, pod.created, pod.key)):
-            identity, group = (
-                known.gangs.gang_of((pod.namespace, pod.name)),
-                batch_pod_groups.of(pod, self.core.view.object),
-            )
+            identity = known.gangs.gang_of((pod.namespace, pod.name))
+            group = batch_pod_groups.of(pod, self.core.view.object)
             if identity and group and (not pod.gates or (pod.gates == (names.GATE,) and not pod.claims)):
                 others = (other for other in known.gangs.members(identity.key) if other.uid != pod.uid)
                 yield _Application(pod, group, [other for other in others if other.place and not other.finished])

@@ -23,9 +23,8 @@ def danger(
     ]
     if not exposed:
         return ""
-    if core.known.look_for(member.nodes) or core.known.fleet_changed:
+    if core.known.awaits_labels(member.nodes):
         core.registry.look_at(gang, now + patience.LOOK_S)
-        core.known.wake.set()
         return f"the labels of the nodes for pod {member.name}"
     own = {gang.key} if gang.plan is None else set()  # kube-scheduler does not see what is only kept
     lower = {each.gang.name for each in machine.held if each.gang.in_pods < member.priority}

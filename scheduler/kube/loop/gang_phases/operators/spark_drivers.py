@@ -34,9 +34,8 @@ def awaited(
         return workload
     if any(member.pod.place for member in workload.members) or (own := _application(core, workload)) is None:
         return workload
-    if core.known.look_for(own.nodes) or core.known.fleet_changed:  # the next turn has the labels that it selects
+    if core.known.awaits_labels(own.nodes):
         core.registry.look_at(gang, now)
-        core.known.wake.set()
         return replace(workload, waiting_for="the labels of its nodes")
     known = (_application(core, other.workload) for key, other in core.registry.gangs.items() if machine.knows(key))
     others = [other for other in known if other is not None and other.gang.priority >= asked.priority]

@@ -21,7 +21,7 @@ def text(known: world.World, identity: observed_gangs.Identity, workload: kueue.
     own = (pod for pod in known.indexed.in_namespace(workload.namespace) if pod.owner.uid == workload.owner.uid)
     living = (pod for pod in own if pod.claims and not (pod.gone or pod.deleting))
     names = sorted(pod.name for pod in living if not identities.written_name(pod))
-    if len(names) <= (workload.owner.kind in identities.LATE):
+    if len(names) <= (1 if workload.owner.kind in identities.LATE else 0):
         return ""
     if not workload.admitted:
         return f"the end of its pods {reasons.some(names, NAMED)}, which were made before the admission: delete them"
