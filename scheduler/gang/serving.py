@@ -22,6 +22,7 @@ from scheduler.gang.node_choice import closed_domains, followed_gangs, separate_
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import preemption, victim_search
+from scheduler.placement.packing import separate_shares
 from scheduler.snapshot import bulk, snapshots
 
 ENDING = "pods that are being deleted still hold enough for it"
@@ -379,7 +380,7 @@ class Service:
                 # Foreign pods may have had a right to what is free now, and followers take nothing yet.
                 if contested:
                     return self._try(entry, set(names))
-                state.start(entry, replace(plan.placement, gang=entry.gang), self.now)
+                self._start_soon(entry, gang, plan.placement)
                 return True
         if state.config.edition > 13 and any(
             each.gang.protected_pods and each.since >= self.now for each in state.held
@@ -460,6 +461,22 @@ class Service:
         state.pressed |= {holder for holder, name in self._members.items() if name in names}
         return replace(plan, victims=tuple(whole[name] for name in names))
 
+    def _with_whole_owners(self, plan: preemption.Preemption, less: preemption.Preemption) -> preemption.Preemption:
+        """Return a lessened plan in which those victims still leave whole whose pods without devices are on its nodes."""
+        owners = {name for holder, name in self._members.items() if _is_on(self.state, holder, less.placement.nodes)}
+        victims = {each.gang.name: each for each in less.victims}
+        victims |= {each.gang.name: each for each in plan.victims if each.gang.name in owners}
+        return replace(less, victims=tuple(victims.values()))
+
+    def _start_soon(self, entry: queues.Waiting, gang: gangs.Gang, answer: placements.Placement) -> None:
+        """Start a gang in room that others have just left, or that pods still have which end now."""
+        state = self.state
+
+        def place(wished: gangs.Gang) -> placements.Placement | reasons.Rejection:
+            return separate_roles.place(state.search.on(state.open_soon(gang)), wished, state.held)
+
+        state.start(entry, replace(separate_shares.preferred(place, gang, answer), gang=entry.gang), self.now)
+
     def _lacks_room_of_members(self, gang: gangs.Gang, plan: preemption.Preemption) -> bool:
         """Return whether a plan counts on the room of pods whose gangs stay. From now on these pods stay too."""
         state = self.state
@@ -495,7 +512,7 @@ class Service:
         answer = separate_roles.place(state.search.on(state.open_soon(gang)), gang, state.held)
         if isinstance(answer, reasons.Rejection):
             return False
-        state.start(entry, replace(answer, gang=entry.gang), self.now)
+        self._start_soon(entry, gang, answer)
         return True
 
     def _victims(
@@ -523,8 +540,9 @@ class Service:
             opens = plan is not first
             if not isinstance(plan, preemption.Preemption):
                 break
-            if state.config.shrink and not self._for_members:
-                plan = room_search.lessened(search, gang, plan, weaker, holders)
+            if state.config.shrink:
+                less = room_search.lessened(search, gang, plan, weaker, holders)
+                plan = self._with_whole_owners(plan, less) if self._for_members else less
             if not room_search.is_fair(gang, plan.victims, holders):
                 break
             plan = plan if opens else room_search.borrowing(search, gang, plan, holders)

@@ -189,7 +189,7 @@ def _sharing(placement: placements.Placement) -> str:
     """Say that pods of a gang have shares of one GPU; nothing for the replicas of a service."""
     if placement.gang.serves or not separate_shares.overlap(placement):
         return ""
-    why = ", for lack of others" if placement.gang.separate_gpus else f' ({names.SEPARATE_GPUS}: "true" parts them)'
+    why = ", against its wish" if placement.gang.separate_gpus else f' ({names.SEPARATE_GPUS}: "true" parts them)'
     return f"; some of them have shares of one GPU{why}"
 
 

@@ -46,7 +46,9 @@ def state(workload: kueue.Workload) -> str:
     if not (workload.reserved or workload.queue):
         return f"names no queue: give its job the label {kueue.GROUP}/queue-name"
     if not (workload.reserved or workload.judged):
-        return f"has no quota, and Kueue has not said why: see whether its LocalQueue {workload.queue} exists and is active"
+        return (
+            f"has no quota, and Kueue has not said why: see whether Kueue runs, and has the LocalQueue {workload.queue}"
+        )
     if not workload.reserved:
         return "has no quota: its conditions say why"
     pending = ", ".join(check.name for check in workload.checks if check.state != "Ready")

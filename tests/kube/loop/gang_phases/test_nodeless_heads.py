@@ -269,6 +269,24 @@ def test_the_least_important_gang_whose_head_is_in_the_way_leaves_alone(tmp_path
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
 
+def test_an_elastic_gang_only_shrinks_beside_a_gang_that_leaves_for_its_head(tmp_path, monkeypatch):
+    async def play(town):
+        first, second = (node["metadata"]["name"] for node in town.of("nodes"))
+        here, there = ({"nodeSelector": {"kubernetes.io/hostname": name}} for name in (first, second))
+        pod(town, "low-head", 2, 0, 200, nodeName=first, schedulingGates=[])
+        pod(town, "low-0", 2, 8, **there)
+        for rank in range(4):
+            item = live.pod(f"e-{rank}", "e", 4, "gpus-2", min_member="2")
+            item["metadata"]["labels"], item["spec"] = {"gang": "e"}, item["spec"] | here
+            town.create("pods", item)
+        await asyncio.sleep(20)
+        pod(town, "x-0", 1, 2, 100, **here)
+        await asyncio.sleep(60)
+        assert running(town) == {"e-0", "e-1", "e-2", "x-0"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
 def test_no_gang_leaves_for_cpu_that_less_important_pods_have(tmp_path, monkeypatch):
     async def play(town):
         pod(town, "cpu-0", 1, 0, 110, nodeName=town.of("nodes")[0]["metadata"]["name"], schedulingGates=[])

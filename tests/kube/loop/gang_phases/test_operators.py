@@ -398,6 +398,22 @@ def test_a_more_important_group_that_need_not_leave_keeps_no_gang_from_evicting_
     test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
 
 
+@pytest.mark.parametrize(("own", "other", "waits"), [(50, 100, True), (1, 200, False)])
+def test_a_master_waits_if_kube_scheduler_would_spare_another_pod_rather_than_the_group(
+    tmp_path, monkeypatch, own, other, waits
+):
+    async def play(town):
+        await important_group(town, own)
+        node = town.of("nodes")[0]["metadata"]["name"]
+        test_nodeless_heads.pod(town, "cpu-0", 1, 0, other, nodeName=node, schedulingGates=[], priority=5)
+        test_nodeless_heads.pod(town, "x-head", 2, 0, 50)
+        test_nodeless_heads.pod(town, "x-0", 2, 1)
+        await asyncio.sleep(60)
+        assert ("x-head" not in ungated(town)) == waits
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+
+
 def test_a_group_is_told_that_its_priority_evicts_no_pods_without_devices(tmp_path, monkeypatch):
     async def play(town):
         test_nodeless_heads.pod(
@@ -429,7 +445,7 @@ def test_nobody_is_warned_of_the_amounts_that_volcano_s_controller_always_writes
     ("queue", "conditions", "words"),
     [
         ("", [], "names no queue"),
-        ("q", ["PodsReady"], "LocalQueue q exists"),
+        ("q", ["PodsReady"], "the LocalQueue q"),
         ("q", ["QuotaReserved"], "conditions say why"),
     ],
 )

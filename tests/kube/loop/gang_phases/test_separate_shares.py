@@ -15,7 +15,7 @@ from tests.kube.days import test_later_runs, towns
         ("false", (2, 1), 1, f'({names.SEPARATE_GPUS}: "true" parts them)'),
         ("true", (2, 1), 2, ""),
         ("true", (2, 8), 16, ""),
-        ("true", (4, 8), 16, "for lack of others"),
+        ("true", (4, 8), 16, "against its wish"),
     ],
 )
 def test_shares_of_one_gang(tmp_path, monkeypatch, wish, shape, gpus, words):
@@ -34,3 +34,18 @@ def test_shares_of_one_gang(tmp_path, monkeypatch, wish, shape, gpus, words):
         assert said.endswith(words) and ("shares of one GPU" in said) == bool(words)
 
     test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_a_gang_that_evicts_gets_separate_gpus_too(tmp_path, monkeypatch):
+    async def play(town):
+        await town.home.create(live.template("part", 1, capacity={"requests": {"milli": "250"}}))
+        town.submit(towns.Gang("low", "job", 1, 8))
+        await asyncio.sleep(20)
+        for rank in range(3):
+            pod = live.pod(f"w-{rank}", "g", 3, "part", separate_gpus="true")
+            pod["metadata"]["labels"], pod["spec"]["priority"] = {"gang": "g"}, 10
+            town.create("pods", pod)
+        await asyncio.sleep(60)
+        assert len({pod["metadata"]["annotations"][names.PLANNED_DEVICES] for pod in town.pods("g")}) == 3
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")

@@ -1,6 +1,9 @@
 """Gangs whose priority stands on their group alone: kube-scheduler would evict their pods for a less important gang's master."""
 
+from collections.abc import Iterator
+
 from scheduler.gang import decision_machine
+from scheduler.kube.cluster import world
 from scheduler.kube.loop import decisions, patience
 from scheduler.kube.objects import pods
 from scheduler.kube.tracking import tracked_gangs, yielding_gangs
@@ -27,12 +30,16 @@ def danger(
         core.registry.look_at(gang, now + patience.LOOK_S)
         return f"the labels of the nodes for pod {member.name}"
     own = {gang.key} if gang.plan is None else set()  # kube-scheduler does not see what is only kept
-    lower = {each.gang.name for each in machine.held if each.gang.in_pods < member.priority}
-    leaving = own | yielding_gangs.names(machine, asked) | (lower - {each.gang.name for each in exposed})
-    if _nodes_for(machine, member, leaving).any():
+    leaving, least = own | yielding_gangs.names(machine, asked), min(each.gang.in_pods for each in exposed)
+    usable = admissions.admitted(fleet, member.nodes).both & machine.snapshot.up
+    if (usable & _has_room(machine, member, leaving, least)).any():
         return ""
-    opened = _nodes_for(machine, member, leaving | lower)
-    other = min((each.gang.name for each in exposed if any(opened[row] for row in each.placement.nodes)), default="")
+    theirs = {each.gang.name for each in exposed}
+    nodes = sorted({fleet.nodes[row].name for each in exposed for row in each.placement.nodes if usable[row]})
+    hit = (
+        core.known.holders.get(pod.uid) for node in nodes for pod in _victims(core.known, member, node, leaving, theirs)
+    )
+    other = next((name for name in hit if name in theirs), "")
     if not other:
         return ""
     core.registry.look_at(gang, now + patience.BEHIND_S)
@@ -42,14 +49,32 @@ def danger(
     )
 
 
-def _nodes_for(machine: decision_machine.Machine, member: pods.Pod, leaving: set[str]) -> admissions.Mask:
-    """Return the nodes with room for a member once some gangs have left, and the other pods that would for it."""
-    fleet, foreign = machine.scoring.topology, machine.foreign
-    grants = [
-        grant for name in sorted(leaving) if name in machine.held for grant in machine.held[name].placement.grants
-    ]
-    gone = foreign.pressed((node.name for node in fleet.nodes), member.priority)
-    gone -= {holder for holder, name in foreign.members.items() if name in machine.held and name not in leaving}
-    room = foreign.without(machine.snapshot, gone | foreign.ending, grants)
-    usable = admissions.admitted(fleet, member.nodes).both & room.up
-    return usable & (room.cpu_free >= member.cpu_milli) & (room.memory_free >= member.memory_mib)
+def _has_room(machine: decision_machine.Machine, member: pods.Pod, leaving: set[str], least: int) -> admissions.Mask:
+    """Return the nodes with room for a member once some gangs have left, and all pods below a priority: these go first."""
+    foreign = machine.foreign
+    gangs_gone = [each for each in machine.held if each.gang.name in leaving or each.gang.in_pods < least]
+    gone = foreign.pressed((node.name for node in machine.scoring.topology.nodes), least) | foreign.ending
+    gone |= {holder for holder, name in foreign.members.items() if name in leaving}
+    room = foreign.without(machine.snapshot, gone, [grant for each in gangs_gone for grant in each.placement.grants])
+    return (room.cpu_free >= member.cpu_milli) & (room.memory_free >= member.memory_mib)
+
+
+def _victims(
+    known: world.World, member: pods.Pod, name: str, leaving: set[str], theirs: set[str]
+) -> Iterator[pods.Pod]:
+    """Yield the pods that kube-scheduler would evict from a node: it spares each that still fits, the most important first.
+
+    Among equals those of the gangs `theirs` are taken to come last.
+    """
+    node = known.live.node(name)
+    there = [pod for pod in known.indexed.on_node(name) if not (pod.finished or pod.deleting)]
+    there = [pod for pod in there if known.holders.get(pod.uid) not in leaving]
+    staying = [member, *(pod for pod in there if pod.priority >= member.priority)]
+    cpu = (node.cpu_milli if node else 0) - sum(pod.cpu_milli for pod in staying)
+    memory = (node.memory_mib if node else 0) - sum(pod.memory_mib for pod in staying)
+    lower = [pod for pod in there if pod.priority < member.priority] if min(cpu, memory) >= 0 else []
+    for pod in sorted(lower, key=lambda pod: (-pod.priority, known.holders.get(pod.uid) in theirs)):
+        if pod.cpu_milli > cpu or pod.memory_mib > memory:
+            yield pod
+        else:
+            cpu, memory = cpu - pod.cpu_milli, memory - pod.memory_mib
