@@ -292,7 +292,7 @@ def test_two_resources_that_block_together_are_both_named() -> None:
     answer = engine.place(snapshot, fleets.workers(4, gpus=1, cpu_milli=8_000), fleets.compiled(fleet))
     assert isinstance(answer, reasons.Rejection)
     assert (answer.reason, answer.missing, answer.resource) == (reasons.Reason.GPUS, 4, "pods")
-    assert answer.detail == "enough GPUs in all, but not on nodes with enough CPU"
+    assert answer.detail == "enough GPUs in all, but not on nodes with enough milli-CPU"
 
 
 def test_as_many_pods_as_fit_above_the_minimum() -> None:

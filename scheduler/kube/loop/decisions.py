@@ -405,7 +405,10 @@ class Decisions:
             case effects.Refill(keeps=(_, *_)):
                 self._run_on(gang, effect, now)
             case effects.Start(_, placement, decision, because) | effects.Refill(_, placement, _, decision, because):
+                since = gang.lacks_nodes_since
                 gang.placed(placement, decision, because)
+                if since is not None and len(placement.grants) < self._count_asking(gang):
+                    gang.refused(True, since)  # its other pods go on asking for nodes
                 self._start(gang, now)
                 self._replace_lost_pods(gang)
             case effects.Wait(_, rejection):
@@ -447,6 +450,10 @@ class Decisions:
                 self.drop_plan(gang)
                 self.known.wake.set()
                 self.executor.say_conflict(gang, detail)
+
+    def _count_asking(self, gang: tracked_gangs.TrackedGang) -> int:
+        """Return how many pods of a gang have or want devices; one that grows in part is read without the rest."""
+        return sum(bool(pod.claims) and not (pod.gone or pod.deleting) for pod in self.known.gangs.members(gang.key))
 
     def _awaits_devices(self, gang: tracked_gangs.TrackedGang) -> bool:
         """Return whether the pods of a gang that holds nothing ask for a class that has no published device."""

@@ -412,7 +412,7 @@ def _held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None, suspe
     if not living and workload is not None and workload.admitted:
         if LACKS_PODS in workload.true:
             return "its pods have to be made anew, by their owner or by hand: Kueue makes none"
-        why = "; if none come, look for Events FailedCreate or JobCreationFailed in the namespace"
+        why = "; if none come, look for Events FailedCreate or JobCreationFailed in the namespace, or at the status of its job"
         if suspended:
             why = ": Kueue has admitted the job and not resumed it yet; if that lasts, see Kueue's log"
         return f"its pods have still to be made{why}"

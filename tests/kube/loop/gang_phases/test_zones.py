@@ -277,3 +277,24 @@ def test_a_spread_over_a_label_names_the_full_value_and_not_a_node_that_it_does_
         assert message(town, "gang-s").endswith("; no pod of it has room now where kind is 2")
 
     lived(play, 1)
+
+
+def test_a_pod_goes_on_asking_for_a_node_when_another_one_of_its_gang_gets_room(lived):
+    def reason(town, rank):
+        conditions = town.store.get("pods", "default", f"s-{rank}")["status"]["conditions"]
+        return next(each.get("reason") for each in conditions if each["type"] == "PodScheduled")
+
+    async def play(town, _):
+        town.create("pods", live.pod("other"))
+        await asyncio.sleep(5)
+        for rank in range(4):
+            member(town, rank, 4, least=2)
+        await asyncio.sleep(60)
+        assert reason(town, 3) == "Unschedulable"
+        town.delete("pods", "other", 0)
+        for _ in range(60):
+            await asyncio.sleep(1)
+            assert reason(town, 3) == "Unschedulable"
+        assert controllers.pinned(town.store.get("pods", "default", "s-2"))
+
+    lived(play, 1)
