@@ -198,3 +198,6 @@ KUEUE_SLICE_LEVEL = "kueue.x-k8s.io/podset-slice-required-topology"
 KUEUE_SLICE_SIZE = "kueue.x-k8s.io/podset-slice-size"
 KUEUE_SLICE_LAYERS = "kueue.x-k8s.io/podset-slice-required-topology-constraints"
 KUEUE_SET_GROUP = "kueue.x-k8s.io/podset-group-name"
+
+VOLCANO_JOB_API = "batch.volcano.sh/v1alpha1"
+"""Of Volcano's own Job. Its controller sums the pods up in ``minResources``."""

@@ -344,9 +344,7 @@ def _unread_fields(
     if workload.gang is not None and workload.gang.tenant == group.queue:
         fields = [field for field in fields if field != QUEUE]
     of_driver = any(pod.labels.get(marks.SPARK_ROLE) == "driver" for pod in members)
-    summed = any(
-        pod.owner.api_version == "batch.volcano.sh/v1alpha1" for pod in members
-    )  # by its controller, from the pods
+    summed = any(pod.owner.api_version == marks.VOLCANO_JOB_API for pod in members)
     if summed or are_executors(workload) or (of_driver and MIN_GPUS in (group.spec.get("minResources") or ())):
         fields = [field for field in fields if field != "spec.minResources"]
     if group.priority_class(objects):

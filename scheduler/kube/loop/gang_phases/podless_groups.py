@@ -14,7 +14,7 @@ from scheduler.kube.writer import evictors, kubernetes_events
 
 STORE = gang_index.BATCH_GROUPS[marks.VOLCANO_POD_GROUP]
 
-WAITING = ("kubeflow.org/v1", "batch.volcano.sh/v1alpha1")
+WAITING = ("kubeflow.org/v1", marks.VOLCANO_JOB_API)
 """The APIs of jobs whose operators wait for that phase. They delete the PodGroup when its job ends."""
 
 WHY = (
