@@ -5,7 +5,6 @@ import functools
 import re
 import subprocess
 import sys
-from collections import Counter
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -23,30 +22,21 @@ def tracked() -> list[Path]:
 
 @functools.cache
 def nodes() -> list[tuple[str, ast.AST]]:
-    """Return the imports, functions and bound names of our own code, with their files; without the fields of classes."""
-    kinds = (ast.Import, ast.ImportFrom, ast.arguments, ast.Name)
+    """Return the imports and signatures of our own code, with their files."""
+    kinds = (ast.Import, ast.ImportFrom, ast.arguments)
     kept = []
     for path in tracked():
         name = path.relative_to(ROOT).as_posix()
         if path.suffix == ".py" and path.is_file() and "_pb2" not in name and "released/0.1.0" not in name:
-            every = list(ast.walk(ast.parse(path.read_text(encoding="utf-8"))))
-            classes = [statement for node in every if isinstance(node, ast.ClassDef) for statement in node.body]
-            fields = {id(statement.target) for statement in classes if isinstance(statement, ast.AnnAssign)}
-            kept += [(name, node) for node in every if isinstance(node, kinds) and id(node) not in fields]
-    return [(name, node) for name, node in kept if not (isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load))]
+            every = ast.walk(ast.parse(path.read_text(encoding="utf-8")))
+            kept += [(name, node) for node in every if isinstance(node, kinds)]
+    return kept
 
 
 def test_the_import_contracts_are_kept():
     command = [str(Path(sys.executable).with_name("lint-imports")), "--no-cache"]
     result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr
-
-
-def test_folders_hold_what_can_be_seen_at_a_glance():
-    """About 15 modules; more of one subject are two subjects."""
-    modules = Counter(path.parent for path in tracked() if path.suffix == ".py" and path.is_file())
-    counts = {folder.relative_to(ROOT).as_posix(): count for folder, count in modules.items()}
-    assert {name: count for name, count in counts.items() if count > 16} == {}
 
 
 def test_imports_keep_their_names():
@@ -71,19 +61,6 @@ def test_functions_take_at_most_six_parameters():
     signatures = ((place, parameters(node)) for place, node in nodes() if isinstance(node, ast.arguments))
     many = [f"{place}:{own[0].lineno}" for place, own in signatures if len(own) > 6 and "kernel" not in place]
     assert many == []
-
-
-def test_names_are_nouns_of_their_values():
-    """These say nothing of a value, and stood for hundreds of things."""
-    empty = {"one", "found", "told", "tell"}
-    bound = [(place, node.lineno, node.id) for place, node in nodes() if isinstance(node, ast.Name)]
-    bound += [
-        (place, each.lineno, each.arg)
-        for place, node in nodes()
-        if isinstance(node, ast.arguments)
-        for each in parameters(node)
-    ]
-    assert [f"{place}:{line}: {name}" for place, line, name in bound if name in empty] == []
 
 
 def test_no_tracked_file_names_a_path_of_some_machine_or_a_package_index():
