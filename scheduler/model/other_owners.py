@@ -1,0 +1,51 @@
+"""Names under which programs other than Muster give out GPUs and other accelerators.
+
+The scheduler, the DRA driver and `doctor` all recognize another owner of a node's devices by these two lists. They name
+accelerators one by one: the same vendors also serve NICs (`nvidia.com/hostdev`, `vpc.amazonaws.com/efa`) and NVLink domains
+(`compute-domain.nvidia.com`), which may share a node with Muster.
+"""
+
+import re
+
+GPU_RESOURCES = (
+    r"nvidia\.com/(p?gpu|gpumem|gpucores|vgpu)([.-].+)?",  # NVIDIA's plugin with time slices, Kata, HAMi
+    r"nvidia\.com/mig-.+",
+    r"nvidia\.com/((G[A-Z]|TU|AD)\d{3}|GRID_|NVIDIA_).*",  # passed through to virtual machines
+    r"amd\.com/(gpu([._-].+)?|[a-z]px_nps\d)",
+    r"gpu\.intel\.com/(i915|xe)",
+    r"habana\.ai/(gaudi|goya|greco)",
+    r"aws\.amazon\.com/neuron(core|device)?",
+    r"google\.com/tpu",
+    r"cloud-tpus\.google\.com/.+",
+    r"huawei\.com/(Ascend|npu).*",
+    r"cambricon\.com/v?mlu.*",
+    r"hygon\.com/dcu.*",
+    r"tenstorrent\.com/.+",
+    r"(xilinx\.com/fpga-|amd\.com/xilinx_).+",
+    r"volcano\.sh/v?gpu-.+",
+    r"aliyun\.com/gpu-.+",
+    r"(?!muster\.dev/)[^/]+/v?gpu",
+)
+"""Patterns of the extended resources of device plugins."""
+
+GPU_DRIVERS = (
+    r"(?!gpu\.muster\.dev$)v?gpu\..+",  # gpu.nvidia.com, gpu.amd.com, gpu.intel.com
+    r"gaudi\.intel\.com",
+    r"neuron\.aws\.com",
+    r"tpu\.google\.com",
+    r"npu\..+",
+)
+"""Patterns of the names of DRA drivers."""
+
+_RESOURCE = re.compile("|".join(GPU_RESOURCES))
+_DRIVER = re.compile("|".join(GPU_DRIVERS))
+
+
+def is_gpu_resource(name: str) -> bool:
+    """Return whether a device plugin gives out GPUs or other accelerators, or parts of them, as this extended resource."""
+    return _RESOURCE.fullmatch(name) is not None
+
+
+def is_other_gpu_driver(driver: str) -> bool:
+    """Return whether a DRA driver of this name serves GPUs or other accelerators and is not Muster's."""
+    return _DRIVER.fullmatch(driver) is not None
