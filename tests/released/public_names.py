@@ -14,10 +14,11 @@ import pkgutil
 import sys
 import warnings
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-PACKAGES = ("scheduler", "dra_driver", "simulator")
+PACKAGES = ("scheduler", "dra_driver", "simulator", "muster_gateway")
 WITHOUT = ("_pb2", "_pb2_grpc")  # generated
 
 
@@ -49,7 +50,7 @@ def fields(kind: type) -> list[str]:
 @functools.cache
 def written(module: str) -> dict[str, frozenset[str]]:
     """Return the names that a module assigns, under "", and the attributes that the methods of each class set."""
-    tree = ast.parse(inspect.getsource(importlib.import_module(module)))
+    tree = ast.parse(Path(inspect.getfile(importlib.import_module(module))).read_bytes())
     targets = [
         target
         for line in tree.body

@@ -6,12 +6,23 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-RELEASE = Path(__file__).parent / "0.1.0"
+import pytest
+
+RELEASES = tuple(Path(__file__).parent / name for name in ("0.1.0", "f5088670"))
+"""The folders of the releases, oldest first. Both call themselves 0.1.0, so the second goes by its commit."""
+RELEASE = RELEASES[0]
 
 
-def load(name: str) -> Any:
-    """Read a JSON file of the release."""
-    return json.loads((RELEASE / name).read_text())
+def load(name: str, release: Path = RELEASE) -> Any:
+    """Read a JSON file of a release."""
+    return json.loads((release / name).read_text())
+
+
+def having(name: str) -> Any:
+    """Run a test for the releases that have a file: the first one had no gateway, chart or planner."""
+    folders = [folder for folder in RELEASES if (folder / name).exists()]
+    assert folders, f"no release has {name}"
+    return pytest.mark.parametrize("release", folders, ids=lambda folder: folder.name)
 
 
 def differences(value: Any, was: Any, path: str = "") -> Iterator[str]:

@@ -1,30 +1,40 @@
-"""Command lines, routes, metrics, annotations and Event reasons that people and programs use."""
+"""Command lines, routes, metrics, annotations, Event reasons, custom resources and chart values that people use."""
 
+import json
+from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import Any
 
 import aiohttp
 import click
-from prometheus_client import metrics_core
+import jsonschema
+import pytest
+import yaml
 
-import dra_driver.cli
-import scheduler.cli
-import scheduler.kubectl.cli
-import simulator.cli
-from dra_driver.metrics import dcgm, otel, own, work
+from dra_driver.metrics import server
+from muster_gateway.admission import webhooks
+from muster_gateway.authorisation import evaluations
+from muster_gateway.scaling import room_metrics
+from muster_gateway.workers import operations
 from scheduler.kube.writer import kubernetes_events
 from scheduler.model import names
 from tests.kube import live
-from tests.released import stored
+from tests.kube.metrics import test_docs
+from tests.released import schemas, stored
 from tests.testbed.machine import ports
 
+DEPLOY = Path(__file__).parents[2] / "deploy"
 PROGRAMS = {
-    "muster-sim": simulator.cli.group,
-    "muster-dra-driver": dra_driver.cli.main,
-    "muster-scheduler": scheduler.cli.group,
-    "kubectl-muster": scheduler.kubectl.cli.group,
+    "muster-sim": "simulator.cli:group",
+    "muster-dra-driver": "dra_driver.cli:main",
+    "muster-scheduler": "scheduler.cli:group",
+    "muster-gateway": "muster_gateway.cli:group",
+    "kubectl-muster": "scheduler.kubectl.cli:group",
 }
+
+scheduler = test_docs.scheduler
 
 
 def lost(command: click.Command, was: dict[str, Any], path: str) -> Iterator[str]:
@@ -57,44 +67,89 @@ def lost(command: click.Command, was: dict[str, Any], path: str) -> Iterator[str
             yield from lost(inner, below, f"{path} {name}")
 
 
-def test_every_command_takes_the_options_that_it_took() -> None:
-    was = stored.load("commands.json")
-    problems = [problem for name, command in PROGRAMS.items() for problem in lost(command, was[name], name)]
+def test_every_command_takes_the_options_that_it_took(release: Path) -> None:
+    programs = stored.load("commands.json", release)
+    problems = [problem for name, was in programs.items() for problem in lost(resolve_name(PROGRAMS[name]), was, name)]
     assert not problems, "\n".join(problems)
 
 
-def test_annotations_labels_and_event_reasons_are_called_as_they_were() -> None:
-    was = stored.load("names.json")
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_annotations_labels_and_event_reasons_are_called_as_they_were(release: Path) -> None:
+    """The other reason codes are values of enumerations, which `test_public_names` holds."""
+    was = stored.load("names.json", release)
     assert list(stored.differences(names, was["constants"])) == []
+    for path, key in was.get("keys", {}).items():
+        assert resolve_name(":".join(path.rsplit(".", 1))) == key, path
     reasons = [list(reason.value) for reason in kubernetes_events.Reason]
     assert [reason for reason in was["reasons"] if reason not in reasons] == []
 
 
-async def test_routes_answer_and_metrics_are_there(tmp_path: Path) -> None:
-    was = stored.load("routes.json")
+async def test_the_routes_of_the_scheduler_answer(release: Path, tmp_path: Path) -> None:
+    was = stored.load("routes.json", release)
     port = ports.one()
     async with live.cluster(tmp_path, "hgx-h100=1") as home, aiohttp.ClientSession(f"http://127.0.0.1:{port}") as web:
         await home.start(port=port)
         await home.create(live.pod("w-0", "g", 1))
         await home.bound("w-0")
         for path, method in was["routes"]:
-            asked = path.format(namespace="default", kind="gang", name="g")
+            asked = path.format_map(defaultdict(lambda: "g", namespace="default", kind="gang"))
             async with web.request(method, asked, data=b"{}" if method == "POST" else None) as answer:
                 text = await answer.text()
                 assert answer.status != 405 and (answer.status, text) != (404, "Not Found"), f"{method} {path}"
         async with web.get("/openapi.json") as answer:
             schema = await answer.json()
-        assert home.scheduler is not None
-        families = [*home.scheduler.meters.registry.collect(), *work.WorkMetrics().registry.collect()]
     assert list(stored.differences(outline(schema), outline(was["openapi"]))) == []
-    families += own.families([], "node-a", own.Driver(0, True, ""))
-    families += [metrics_core.Metric(field.name, field.text, "unknown") for field in dcgm.FIELDS]
-    families += [metrics_core.Metric(field.name, field.text, field.kind) for field in otel.FIELDS]
-    metrics = {f"{row.name}_total" if row.type == "counter" else row.name: row for row in families}
-    for name, metric in stored.load("metrics.json").items():
-        assert name in metrics and metrics[name].type == metric["type"], name
-        labels = {label for sample in metrics[name].samples for label in sample.labels}
-        assert not labels or set(metric["labels"]) <= labels, name
+
+
+def test_the_driver_and_the_gateway_have_their_routes(release: Path) -> None:
+    was = stored.load("routes.json", release)
+    probes = server.Server("", 0, None, {}, {})._app().router.routes()
+    gateway = {
+        "evaluations": evaluations.Evaluations(None).routes(),
+        "operations": operations.app(None, None).routes,
+        "scaler": room_metrics.RoomMetrics(None).app().routes,
+        "webhooks": webhooks.Webhooks(None).routes(),
+    }
+    now = {name: [[row.path, method] for row in routes for method in row.methods] for name, routes in gateway.items()}
+    now["driver"] = [[route.resource.canonical, route.method] for route in probes]
+    assert [
+        (name, row) for name, routes in was.get("others", {}).items() for row in routes if row not in now[name]
+    ] == []
+    assert set(was.get("scaler_metrics", ())) <= room_metrics.GAUGES.keys()
+
+
+def test_metrics_have_their_types_and_labels(release: Path, scheduler: list[Any], tmp_path: Path) -> None:
+    families = {test_docs.shown(row): row for row in (*scheduler, *test_docs.driver(), *test_docs.gateway(tmp_path))}
+    for name, metric in stored.load("metrics.json", release).items():
+        assert name in families and families[name].type == metric["type"], name
+        labels = test_docs.labels(families[name])
+        assert labels is None or set(metric["labels"]) <= labels, name
+
+
+def custom_resources(*files: Path) -> dict[str, schemas.Outline]:
+    """Return the fields of each version that the CRDs in some files serve."""
+    documents = (item for path in files for item in yaml.safe_load_all(path.read_text()) if item)
+    return {
+        f"{item['metadata']['name']}/{version['name']}": schemas.outline(version["schema"]["openAPIV3Schema"])
+        for item in documents
+        if item["kind"] == "CustomResourceDefinition"
+        for version in item["spec"]["versions"]
+        if version["served"]
+    }
+
+
+def test_custom_resources_take_the_fields_that_they_took(release: Path) -> None:
+    now = custom_resources(DEPLOY / "scheduler/crd.yaml", DEPLOY / "gateway/approvals.yaml")
+    were = custom_resources(release / "manifests.yaml")
+    assert "gangplacements.muster.dev/v1alpha1" in were
+    assert [name + problem for name, was in were.items() for problem in schemas.narrowed(now[name], was)] == []
+
+
+@stored.having("chart.json")
+def test_the_chart_takes_the_values_that_it_took(release: Path) -> None:
+    was, schema = stored.load("chart.json", release), json.loads((DEPLOY / "chart/values.schema.json").read_text())
+    assert list(schemas.narrowed(schemas.outline(schema), was["values"])) == []
+    jsonschema.validate(was["defaults"], schema)
 
 
 def outline(document: dict[str, Any]) -> dict[str, Any]:

@@ -3,11 +3,13 @@
 import enum
 import importlib
 import inspect
+import itertools
 import subprocess
 import sys
 import types
 import warnings
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -15,23 +17,35 @@ import pytest
 from scheduler import former_names
 from tests.released import public_names, stored
 
-MODULES = stored.load("public_names.json")
 NUMBERS = {"int": ("int", "float"), "float": ("int", "float")}
 """What a constant may be instead."""
 
 
-@pytest.mark.parametrize("package", sorted({name.partition(".")[0] for name in MODULES}))
-def test_what_a_release_offered_is_there_and_is_used_the_same_way(package: str) -> None:
+class Reordered(str):
+    """A problem that only calls by position have."""
+
+
+@pytest.mark.parametrize("package", public_names.PACKAGES)
+def test_what_a_release_offered_is_there_and_is_used_the_same_way(release: Path, package: str) -> None:
+    modules = {
+        name: was for name, was in stored.load("public_names.json", release).items() if name.split(".")[0] == package
+    }
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)
-        problems = [problem for name in MODULES if name.split(".")[0] == package for problem in missing(name)]
+        problems = [problem for name, was in modules.items() for problem in missing(name, was)]
+    if release != stored.RELEASES[-1]:  # f5088670 put fields between those of 0.1.0; where they disagree, it holds
+        problems = [problem for problem in problems if not isinstance(problem, Reordered)]
     assert not problems, "\n".join(problems)
 
 
-def missing(module: str) -> Iterator[str]:
+def missing(module: str, offered: dict[str, Any]) -> Iterator[str]:
     """Yield what a module offered and does not offer any more."""
-    now = importlib.import_module(module)
-    for name, was in MODULES[module].items():
+    try:
+        now = importlib.import_module(module)
+    except ImportError as error:
+        yield f"{module} is gone: {error}"
+        return
+    for name, was in offered.items():
         path = f"{module}.{name}"
         if not hasattr(now, name):
             yield f"{path} is gone"
@@ -82,6 +96,7 @@ def refused(
     else:
         owner = ()
     former = getattr(function.__init__ if inspect.isclass(function) else function, "former_parameters", {})
+    by_position = list(itertools.takewhile(lambda row: not row[0].startswith("_"), were))
     were = [[former.get(row[0], row[0]), *row[1:]] for row in were if not (row[0].startswith("_") and row[2])]
     plain = [row for row in were if row[1] in ("POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD")]
     named = [row for row in were if row[1] == "KEYWORD_ONLY"]
@@ -96,6 +111,10 @@ def refused(
             signature.bind(*owner, *args, **kwargs)
         except TypeError as error:
             yield f"{path}: {error}"
+    order = [name for name, row in signature.parameters.items() if row.kind is row.POSITIONAL_OR_KEYWORD][len(owner) :]
+    for row, name in zip(plain[: len(by_position)], order, strict=False):
+        if row[0] != name and row[0] in order:
+            yield Reordered(f"{path}: {name} has taken the position of {row[0]}")
 
 
 def test_a_module_that_moved_is_the_same_object_and_says_so() -> None:

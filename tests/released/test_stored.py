@@ -1,8 +1,8 @@
-"""The tests beside this file rest on `stored.differences`."""
+"""The tests beside this file rest on `stored.differences` and `schemas.narrowed`."""
 
 import dataclasses
 
-from tests.released import stored
+from tests.released import schemas, stored
 
 
 def test_a_difference_is_seen() -> None:
@@ -17,4 +17,18 @@ def test_a_difference_is_seen() -> None:
         ".name is 'b', it was 'a'",
         ".parts has 1 entries, it had 2",
         ".old is gone",
+    ]
+
+
+def test_a_schema_that_refuses_more_is_seen() -> None:
+    was = {
+        "properties": {"a": {"type": "string"}, "b": {"enum": [1, 2]}, "c": {"items": {"type": ["string", "number"]}}}
+    }
+    now = {"properties": {"b": {"enum": [1, 3]}, "c": {"items": {"type": "string"}}, "d": {}}, "required": ["d"]}
+    assert list(schemas.narrowed(schemas.outline(was), schemas.outline(was))) == []
+    assert list(schemas.narrowed(schemas.outline(now), schemas.outline(was))) == [
+        ".d is required",
+        ".a is gone",
+        ".b takes only [1, 3]",
+        ".c.[] takes only ['string']",
     ]
