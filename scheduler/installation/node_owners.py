@@ -1,0 +1,192 @@
+"""Who serves the GPUs of each node, as the API server shows it: Muster's driver, a device plugin, or another DRA driver.
+
+The driver decides the same for its own node, and sees the node's files too. This view from outside is for commands that
+speak of the whole cluster. It only reads, page by page, and keeps a few fields of each object.
+"""
+
+import sys
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Literal
+
+from scheduler.apiserver import client, paths
+from scheduler.apiserver.json_objects import JsonObject
+from scheduler.model import claims, names, other_owners, quantities
+
+NOT_FINISHED = "status.phase!=Succeeded,status.phase!=Failed"
+
+DEPLOY_PLUGIN = "nvidia.com/gpu.deploy.device-plugin"
+"""Node label of the GPU Operator: "false" takes its plugin off the node, "paused-..." only for a while."""
+
+MAX_POD_LISTS = 100
+"""Up to so many nodes, the pods are listed node by node. The API server has an index for that, and for no other choice."""
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class OtherOwner:
+    """Evidence that a program other than Muster serves a node.
+
+    `name` is the extended resource for `device-plugin` and `pod`, the DRA driver for `driver` and `claim`, and the value of
+    `DEPLOY_PLUGIN` for `paused`. `holder` is ``NAMESPACE/NAME`` of the pod or claim that remains.
+    """
+
+    kind: Literal["device-plugin", "paused", "driver", "pod", "claim"]
+    name: str
+    holder: str = ""
+
+    def __str__(self) -> str:
+        return {
+            "device-plugin": f"a device plugin offers {self.name}",
+            "paused": "the GPU Operator has paused its device plugin",
+            "driver": f"the DRA driver {self.name} publishes GPUs",
+            "pod": f"pods still hold {self.name} from a device plugin",
+            "claim": f"claims still hold GPUs of {self.name}",
+        }[self.kind]
+
+
+@dataclass(frozen=True, slots=True)
+class Slice:
+    """A ResourceSlice with devices. `unowned` names those that it does not publish with the ownership taint."""
+
+    driver: str
+    pool: str
+    devices: int
+    unowned: tuple[str, ...]
+    has_gpus: bool
+
+
+@dataclass(slots=True)
+class Node:
+    """A node and who serves it. `resources` are the GPU resources that its status names, also with an amount of 0."""
+
+    name: str
+    labels: Mapping[str, str] = field(default_factory=dict)
+    annotations: Mapping[str, str] = field(default_factory=dict)
+    kubelet: str = ""
+    resources: tuple[str, ...] = ()
+    slices: list[Slice] = field(default_factory=list)
+    others: list[OtherOwner] = field(default_factory=list)
+
+    @property
+    def published(self) -> bool:
+        """Return whether Muster's driver publishes devices for the node."""
+        return any(part.driver == claims.DRIVER for part in self.slices)
+
+    @property
+    def contested(self) -> bool:
+        """Return whether Muster's slices offer GPUs of a node that somebody else serves too."""
+        return bool(self.others) and any(part.driver == claims.DRIVER and part.has_gpus for part in self.slices)
+
+
+async def survey(api: client.Client, suspect: Callable[[Node], bool] = lambda _: False) -> dict[str, Node]:
+    """Return all nodes by name. Needs `list` of nodes, resourceslices, resourceclaims and pods.
+
+    Pods are read only where they can be the sole evidence: on nodes without another owner so far, whose status still names a
+    GPU resource (the kubelet keeps the name when a plugin has gone) or for which `suspect` holds.
+
+    Raises
+    ------
+    ApiError
+    """
+    listed, _ = await api.projected(paths.of("v1", "nodes"), _node)
+    nodes = {node.name: node for node in sorted(listed, key=lambda node: node.name)}
+    slices, _ = await api.projected(paths.of(paths.RESOURCE, "resourceslices"), _slice)
+    for name, part in slices:
+        # A slice can outlive its Node for a while, and kube-scheduler allocates nothing from it then.
+        if node := nodes.get(name):
+            node.slices.append(part)
+            if part.driver != claims.DRIVER:
+                node.others.append(OtherOwner("driver", part.driver))
+    held, _ = await api.projected(paths.of(paths.RESOURCE, "resourceclaims"), lambda item: [*_claim(item)] or None)
+    _add(nodes, held)
+    unclear = [node.name for node in nodes.values() if not node.others and (node.resources or suspect(node))]
+    _add(nodes, await _plugin_pods(api, set(unclear)))
+    for node in nodes.values():
+        node.others = sorted(set(node.others))
+    return nodes
+
+
+def _add(nodes: Mapping[str, Node], found: list[list[tuple[str, OtherOwner]]]) -> None:
+    """Add what remains of an owner that has gone; beside the owner itself it says nothing new."""
+    served = {name for name, node in nodes.items() if node.others}
+    for name, owner in (entry for entries in found for entry in entries):
+        if name in nodes and name not in served:
+            nodes[name].others.append(owner)
+
+
+async def _plugin_pods(api: client.Client, nodes: Collection[str]) -> list[list[tuple[str, OtherOwner]]]:
+    def project(item: JsonObject) -> list[tuple[str, OtherOwner]] | None:
+        return ([*_pod(item)] or None) if item["spec"].get("nodeName") in nodes else None
+
+    places = [f"spec.nodeName={name}" for name in sorted(nodes)] if len(nodes) <= MAX_POD_LISTS else ["spec.nodeName!="]
+    found = []
+    for place in places:
+        found += (await api.projected(paths.of("v1", "pods"), project, fieldSelector=f"{place},{NOT_FINISHED}"))[0]
+    return found
+
+
+def _node(item: JsonObject) -> Node:
+    metadata, status = item["metadata"], item.get("status") or {}
+    capacity, allocatable = (_gpu_amounts(status.get(key) or {}) for key in ("capacity", "allocatable"))
+    labels = metadata.get("labels") or {}
+    deploy = labels.get(DEPLOY_PLUGIN, "")
+    # When a plugin stops, the kubelet zeroes the allocatable amount at once and the capacity five minutes later.
+    offered = (*allocatable.items(), *(() if deploy == "false" else capacity.items()))
+    others = [OtherOwner("device-plugin", name) for name, some in offered if some]
+    if not others and deploy.startswith("paused-"):
+        others.append(OtherOwner("paused", deploy))
+    return Node(
+        metadata["name"],
+        labels,
+        {key: value for key, value in (metadata.get("annotations") or {}).items() if key.startswith(names.PREFIX)},
+        (status.get("nodeInfo") or {}).get("kubeletVersion", ""),
+        tuple(sorted({*capacity, *allocatable})),
+        others=others,
+    )
+
+
+def _gpu_amounts(amounts: Mapping[str, str]) -> dict[str, bool]:
+    """Return the GPU resources among some amounts, and whether each is above zero."""
+    return {name: _is_positive(text) for name, text in amounts.items() if other_owners.is_gpu_resource(name)}
+
+
+def _is_positive(amount: str) -> bool:
+    try:
+        return quantities.parse(amount) > 0
+    except quantities.QuantityError:  # the API server accepts exponents that are too large to compute with
+        return True
+
+
+def _slice(item: JsonObject) -> tuple[str, Slice] | None:
+    spec = item["spec"]
+    driver, devices = spec["driver"], spec.get("devices") or ()
+    if not devices or not (driver == claims.DRIVER or other_owners.is_other_gpu_driver(driver)):
+        return None
+    unowned = (each for each in devices if all(taint["key"] != names.OWNED for taint in each.get("taints") or ()))
+    has_gpus = any((each.get("attributes") or {}).get("type") != {"string": "nic"} for each in devices)
+    part = Slice(driver, spec["pool"]["name"], len(devices), tuple(sys.intern(d["name"]) for d in unowned), has_gpus)
+    return spec.get("nodeName", ""), part
+
+
+def _claim(item: JsonObject) -> Iterator[tuple[str, OtherOwner]]:
+    """Yield the nodes on which a claim holds GPUs of another driver."""
+    allocation = (item.get("status") or {}).get("allocation") or {}
+    terms = (allocation.get("nodeSelector") or {}).get("nodeSelectorTerms") or ()
+    pinned = [name for term in terms for each in term.get("matchFields") or () for name in each.get("values") or ()]
+    for row in (allocation.get("devices") or {}).get("results") or ():
+        if other_owners.is_other_gpu_driver(row["driver"]) and not row.get("adminAccess"):
+            yield from ((name, OtherOwner("claim", row["driver"], _key(item))) for name in pinned or [row["pool"]])
+
+
+def _pod(item: JsonObject) -> Iterator[tuple[str, OtherOwner]]:
+    """Yield the GPU resources that a pod got from a device plugin; a claim may stand for such a resource instead."""
+    spec, by_claim = item["spec"], (item.get("status") or {}).get("extendedResourceClaimStatus") or {}
+    claimed = {mapping["resourceName"] for mapping in by_claim.get("requestMappings") or ()}
+    for container in (*(spec.get("initContainers") or ()), *(spec.get("containers") or ())):
+        for name, some in _gpu_amounts((container.get("resources") or {}).get("limits") or {}).items():
+            if some and name not in claimed:
+                yield spec["nodeName"], OtherOwner("pod", name, _key(item))
+
+
+def _key(item: JsonObject) -> str:
+    return f"{item['metadata']['namespace']}/{item['metadata']['name']}"
