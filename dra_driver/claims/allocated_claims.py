@@ -55,6 +55,8 @@ class Result:
     ----------
     request : str
         As in the allocation: with the name of the subrequest if there is one.
+    share_id : str
+        Identifies one allocation of a divisible device, also one that consumes all of it.
     consumed : tuple of (str, str)
         Consumed capacity as quantities.
     """

@@ -106,17 +106,22 @@ def decide(
     return entry
 
 
+def is_share(held: prepared_claims.Device) -> bool:
+    """Return whether a device is a fraction of a GPU: the consumed amount decides.
+
+    The share id only identifies an allocation. With consumable capacity (on by default from Kubernetes 1.36) schedulers
+    write one for every divisible GPU, also for a claim that consumes all of it.
+    """
+    return held.milli < devices.WHOLE_GPU_MILLI
+
+
 def refuse_conflicts(entry: prepared_claims.Claim, checkpoint: prepared_claims.Checkpoint) -> None:
     """Raise `DeviceError` if another claim holds a device of this one, or shares it in another way."""
-    for mine, other, theirs in checkpoint.conflicts(entry):
-        raise DeviceError(
-            f"device {mine.pool}/{mine.name} is held by {other.reference} as {theirs.name}; it is free once that claim's"
-            " pods have ended"
-        )
+    _refuse_held(entry, checkpoint)
     for other in checkpoint.claims.values():
         if other.uid != entry.uid:
             _refuse_other_sharing(entry, other)
-    for gpu in {held.gpu_uuid for held in entry.devices if held.share_id and held.gpu_uuid and not held.admin_access}:
+    for gpu in {held.gpu_uuid for held in _shares(entry)}:
         _refuse_too_much(entry, gpu, checkpoint)
 
 
@@ -211,7 +216,7 @@ def _device(
     )
     match device:
         case devices.Gpu():
-            if result.share_id and not device.divisible:
+            if is_share(made) and not device.divisible:
                 raise DeviceError(f"device {result.pool}/{result.device} is in MIG mode and cannot be shared")
             return _gpu(made, device)
         case claims.Partition():
@@ -302,8 +307,8 @@ def _mps(
         raise device_configs.OpaqueError(
             "two different mpsConfig in one claim; all its devices have one MPS control daemon"
         )
-    shared = {held.gpu_uuid for held in devices if held.mps and held.share_id}
-    if len(shared) > 1 or (shared and not all(held.share_id for held in devices if held.mps)):
+    shared = {held.gpu_uuid for held in devices if held.mps and is_share(held)}
+    if len(shared) > 1 or (shared and not all(is_share(held) for held in devices if held.mps)):
         raise device_configs.OpaqueError("MPS on several shared GPUs in one claim is not possible; ask for whole GPUs")
     daemon = next(iter(shared), wanted.reference.uid)
     mps = next(iter(configs.values())) or device_configs.MpsConfig()
@@ -325,9 +330,26 @@ def _ordered(devices: Sequence[prepared_claims.Device], settings: Sequence[devic
     return len(requests) == 1 and all(config is None or config.device_order == "Plan" for config in settings)
 
 
+def _shares(entry: prepared_claims.Claim) -> list[prepared_claims.Device]:
+    """Return the fractions of GPUs that a claim takes; admin access takes nothing."""
+    return [held for held in entry.devices if held.gpu_uuid and is_share(held) and not held.admin_access]
+
+
+def _refuse_held(entry: prepared_claims.Claim, checkpoint: prepared_claims.Checkpoint) -> None:
+    """Two claims can hold one device only if both have a share of it."""
+    # Without its share id a device excludes every other allocation of the same hardware.
+    exclusive = replace(entry, devices=tuple(replace(held, share_id="") for held in entry.devices))
+    for mine, other, theirs in checkpoint.conflicts(exclusive):
+        if not (is_share(mine) and is_share(theirs)):
+            raise DeviceError(
+                f"device {mine.pool}/{mine.name} is held by {other.reference} as {theirs.name}; it is free once that"
+                " claim's pods have ended"
+            )
+
+
 def _refuse_too_much(entry: prepared_claims.Claim, gpu: str, checkpoint: prepared_claims.Checkpoint) -> None:
     """Shares of one GPU add up to no more than the GPU."""
-    mine = [held for held in entry.devices if held.gpu_uuid == gpu and held.share_id and not held.admin_access]
+    mine = [held for held in _shares(entry) if held.gpu_uuid == gpu]
     asked, taken = sum(held.milli for held in mine), checkpoint.taken_milli(gpu, entry.uid)
     if asked + taken > devices.WHOLE_GPU_MILLI:
         raise DeviceError(
@@ -342,10 +364,10 @@ def _slices(other: prepared_claims.Claim, gpu_uuid: str) -> bool:
 
 def _refuse_other_sharing(entry: prepared_claims.Claim, other: prepared_claims.Claim) -> None:
     """Claims that share a GPU must share it in one way: the GPU has one setting."""
-    theirs = {(held.gpu_uuid): held for held in other.devices if held.share_id and held.gpu_uuid}
-    for mine in entry.devices:
+    theirs = {held.gpu_uuid: held for held in _shares(other)}
+    for mine in _shares(entry):
         held = theirs.get(mine.gpu_uuid)
-        if held is None or not mine.share_id:
+        if held is None:
             continue
         if (mine.time_slices, mine.mps) != (held.time_slices, held.mps) or (mine.mps and entry.mps != other.mps):
             raise DeviceError(

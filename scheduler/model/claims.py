@@ -70,7 +70,8 @@ class Allocation:
     request : str
         Name of the request that it serves.
     share_id : str
-        Identity of the share of a device that may be allocated several times; "" for exclusive devices.
+        Identifies one allocation of a device that may be allocated several times; "" for exclusive devices. A whole
+        GPU has one too: only `consumed` says whether it is a share.
     consumed : tuple of (str, int)
         Consumed capacity of such a device, in whole units.
     fractions : tuple of (str, Fraction)
