@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import fnmatch
 import functools
 import os
 import re
@@ -31,6 +32,10 @@ LIBRARY_FOLDERS = (
     "usr/lib/x86_64-linux-gnu/nvidia/current",  # Debian's alternatives
     "usr/lib/aarch64-linux-gnu/nvidia/current",
     "run/opengl-driver/lib",  # NixOS
+    "usr/local/glibc/lib",  # Talos before 1.13, from the host's root
+    "usr/local/glibc/usr/lib",
+    "glibc/lib",  # the same from /usr/local
+    "glibc/usr/lib",
     "usr/lib",  # Arch
     "lib",
 )
@@ -95,6 +100,23 @@ def find(root: Path, path: str) -> Path | None:
     return file if file.is_file() else None
 
 
+def matching(root: Path, pattern: str) -> list[str]:
+    """Return the paths below a root that match a shell pattern, sorted; links are followed as in `resolve`."""
+    paths = [""]
+    for part in filter(None, pattern.split("/")):
+        paths = [f"{path}/{name}" for path in paths for name in _names(root, path, part)]
+    return paths
+
+
+def _names(root: Path, folder: str, pattern: str) -> list[str]:
+    try:
+        place = resolve(root, folder)
+        searches.look_at(str(place))
+        return [pattern] if pattern in (".", "..") else sorted(fnmatch.filter(os.listdir(place), pattern))
+    except OSError:
+        return []
+
+
 @dataclass(frozen=True)
 class DriverRoot:
     """The folder with the GPU driver's libraries and programs.
@@ -134,8 +156,11 @@ class DriverRoot:
         return self._first(self.libraries, name)
 
     def program(self, name: str) -> Path | None:
-        """Return where we see a program."""
-        return self._first(self.programs, name)
+        """Return where we see a program; a folder without a system around it may have only the libraries."""
+        own = self._first(self.programs, name)
+        if own is not None or self.program_root == self.folder:
+            return own
+        return DriverRoot(self.root, self.root).program(name)
 
     def _first(self, folders: tuple[str, ...], name: str) -> Path | None:
         there = (find(self.folder, f"{folder}/{name}") for folder in folders)
@@ -190,13 +215,12 @@ def _there(driver: Path, folders: tuple[str, ...]) -> tuple[str, ...]:
 
 def _of_loader(driver: Path) -> Iterator[str]:
     """Yield the folders that the loader below a driver root is configured to search."""
-    for name in LOADER_FILES:
-        path = driver / name
-        searches.look_at(str(path))
-        for file in sorted(path.glob("*.conf")) if path.is_dir() else [path]:
+    main, drop_ins = LOADER_FILES
+    for name in (main, *matching(driver, f"{drop_ins}/*.conf")):
+        try:
+            file = resolve(driver, name)
             searches.look_at(str(file))
-            try:
-                lines = file.read_text(errors="replace").splitlines()
-            except OSError:
-                continue
-            yield from (line.strip().strip("/") for line in lines if line.strip().startswith("/"))
+            lines = [line.partition("#")[0].strip() for line in file.read_text(errors="replace").splitlines()]
+        except OSError:
+            continue
+        yield from (line.strip("/") for line in lines if line.startswith("/"))

@@ -46,7 +46,7 @@ def libraries(driver: driver_roots.DriverRoot, release: str) -> Iterator[Library
         for part in ("", "vdpau/"):
             for name, file in _of_folder(driver.folder, f"{folder}/{part}", release):
                 soname = _soname(name, file, release)
-                paths = _container_paths(folder, part, name, soname) if soname else ()
+                paths = _container_paths(part, name, soname) if soname else ()
                 fresh = tuple(path for path in paths if path not in known)
                 if fresh:
                     known.update(fresh)
@@ -74,21 +74,19 @@ def _vendors(folder: str, changed_ns: int) -> tuple[str, ...]:
 
 
 def _soname(name: str, file: Path, release: str) -> str:
-    """Return the name that programs ask for; "" for a library of 32 bits, which some hosts keep in ``/usr/lib``."""
+    """Return the name that programs ask for; "" for a library of 32 bits or of another processor."""
     library = shared_objects.read(file)
     if library is not None:
-        return (library.soname or name) if library.bits == 64 else ""
+        return (library.soname or name) if library.is_native else ""
     return f"{name.removesuffix(release)}{ASKED_AS}" if name.endswith(release) else name
 
 
-def _container_paths(folder: str, part: str, name: str, soname: str) -> tuple[str, ...]:
-    """Return the paths in a container: the full name once, the others in the folders of all common images."""
-    triplet = next(
-        (step for step in folder.split("/") if step.endswith("-linux-gnu")), f"{platform.machine()}-linux-gnu"
-    )
-    folders = [f"/usr/lib/{triplet}", "/usr/lib64"]
-    if triplet not in folder:
-        folders.reverse()
+def _container_paths(part: str, name: str, soname: str) -> tuple[str, ...]:
+    """Return the paths in a container: the full name once, the others in the folders of all common images.
+
+    They are the same on every host: where the host keeps a library says nothing about the image.
+    """
+    folders = (f"/usr/lib/{platform.machine()}-linux-gnu", "/usr/lib64")
     asked = [soname, *([SECOND_NAMES[soname]] if soname in SECOND_NAMES else [])]
     paths = [f"{folders[0]}/{part}{name}", *(f"{where}/{part}{wanted}" for where in folders for wanted in asked)]
     return tuple(dict.fromkeys(paths))

@@ -20,6 +20,8 @@ FOLDERS = (
 VENDOR = re.compile(r"(?!.*\.i\d86\.).*nvidia")
 """Begins the names of NVIDIA's, but for those of libraries of 32 bits, which containers don't get."""
 OPTIX = "usr/share/nvidia/nvoptix.bin"
+OPTIX_FILES = (OPTIX, "usr/local/share/nvidia/nvoptix.bin")
+"""Where hosts keep it; the second on Talos from 1.13 on."""
 INSTALLED_APART = {"vulkan/": "etc/vulkan/"}
 """On Google's nodes, where these files are below the GPU driver's folder, and where containers look for them."""
 
@@ -31,7 +33,7 @@ def mounts(files: host_files.HostFiles, driver: driver_roots.DriverRoot) -> Iter
         places |= {f"{start}{folder.removeprefix(end)}": folder for folder in FOLDERS if folder.startswith(end)}
     names = {f"{folder}/{name}": f"{places[folder]}/{name}" for folder in places for name in _vendors(driver, folder)}
     known = set[str]()
-    for name, container_path in (names | {OPTIX: OPTIX}).items():
+    for name, container_path in (names | dict.fromkeys(OPTIX_FILES, OPTIX)).items():
         path = driver_roots.find(driver.folder, name)
         if path is not None and container_path not in known:
             known.add(container_path)

@@ -47,13 +47,15 @@ class Layout:
     soname_folder: str = ""
     hook: str = ""
     narrow: str = ""
-    listed: bool = False
-    """The folder is named in a file of the loader."""
+    listed: str = ""
+    """What a file of the loader calls the folder of the libraries."""
 
 
 OPERATOR = "run/nvidia/driver"
 GKE = "home/kubernetes/bin/nvidia"
 NIX = "nix/store/abc-nvidia-x11-570.158.01"
+SYSROOT = "x86_64-bottlerocket-linux-gnu/sys-root"
+GLIBC = "usr/local/glibc"
 LAYOUTS = {
     "ubuntu": Layout("usr/lib/x86_64-linux-gnu", links={"lib": "usr/lib"}, hook="usr/bin/nvidia-cdi-hook"),
     "debian": Layout("usr/lib/x86_64-linux-gnu/nvidia/current", soname_folder="usr/lib/x86_64-linux-gnu"),
@@ -67,8 +69,16 @@ LAYOUTS = {
         links={"run/opengl-driver": f"/{NIX}", "run/current-system/sw": f"/{NIX}"},
         hook=f"{NIX}/bin/nvidia-cdi-hook",
     ),
-    "listed-for-the-loader": Layout("opt/vendor/lib", listed=True),
-    "bottlerocket": Layout("usr/lib/nvidia/tesla", "usr/libexec/nvidia/tesla/bin", listed=True),
+    "listed-for-the-loader": Layout("opt/vendor/lib", listed="/opt/vendor/lib"),
+    **{
+        name: Layout(
+            f"{SYSROOT}/usr/lib/nvidia/tesla",
+            f"{SYSROOT}/usr/libexec/nvidia/tesla/bin",
+            links={"usr": f"{SYSROOT}/usr", "lib": f"{SYSROOT}/usr/lib", "lib64": f"{SYSROOT}/usr/lib"},
+            listed=f"{top}/usr/lib/nvidia/tesla/",
+        )
+        for name, top in (("bottlerocket", ""), ("bottlerocket-before-2026", f"/{SYSROOT}"))
+    },
     "gpu-operator-ubuntu": Layout(
         f"{OPERATOR}/usr/lib/x86_64-linux-gnu",
         f"{OPERATOR}/usr/bin",
@@ -78,7 +88,16 @@ LAYOUTS = {
     ),
     "gpu-operator-red-hat": Layout(f"{OPERATOR}/usr/lib64", f"{OPERATOR}/usr/bin", f"{OPERATOR}/dev"),
     "gke-ubuntu": Layout("opt/nvidia/lib64", "opt/nvidia/bin"),
-    "talos": Layout("usr/local/lib", "usr/local/bin"),
+    "talos-1.9": Layout(f"{GLIBC}/lib", "usr/local/bin"),
+    "talos-1.12": Layout(
+        f"{GLIBC}/usr/lib", "usr/local/bin", links={f"{GLIBC}/lib": "usr/lib/", f"{GLIBC}/lib64": "usr/lib/"}
+    ),
+    "talos-1.13": Layout(
+        "usr/local/lib",
+        "usr/local/bin",
+        links={"usr/local/lib64": "lib/", "usr/bin/nvidia-smi": "/usr/local/bin/nvidia-smi"},
+        listed="/usr/local/lib",
+    ),
     "gke": Layout(f"{GKE}/lib64", f"{GKE}/bin"),
     "gke-with-toolkit": Layout(f"{GKE}/lib64", f"{GKE}/bin", hook=f"{GKE}/toolkit/nvidia-cdi-hook"),
 }
@@ -86,7 +105,7 @@ LAYOUTS = {
 
 def lay_out(root: Path, layout: Layout) -> None:
     """Write a host."""
-    for folder in (layout.libraries, layout.programs, layout.devices, "dev", "proc", "usr"):
+    for folder in (layout.libraries, layout.programs, layout.devices, "dev", "proc"):
         (root / folder).mkdir(parents=True, exist_ok=True)
     for link, target in layout.links.items():
         (root / link).parent.mkdir(parents=True, exist_ok=True)
@@ -113,7 +132,7 @@ def lay_out(root: Path, layout: Layout) -> None:
         (root / layout.programs / "sh").touch()  # a driver container has a system around the GPU driver
     if layout.listed:
         (root / "etc/ld.so.conf.d").mkdir(parents=True)
-        (root / "etc/ld.so.conf.d/vendor.conf").write_text(f"# vendor\n/{layout.libraries}\n")
+        (root / "etc/ld.so.conf.d/vendor.conf").write_text(f"# vendor\n{layout.listed}\n")
 
 
 def linked(path: Path, soname: str) -> None:

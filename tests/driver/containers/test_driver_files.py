@@ -41,6 +41,51 @@ def test_a_container_has_each_library_under_the_name_that_programs_ask_for(hosts
     assert not any("32-bits" in path for path in mounts)
 
 
+@each_layout
+def test_the_paths_in_a_container_are_the_same_on_every_host(hosts: layouts.Build, name: str) -> None:
+    def paths(layout: str) -> set[str]:
+        mounts = host_files.HostFiles(hosts(layout), "/", "").common(layouts.RELEASE).mounts
+        return {mount.container_path for mount in mounts}
+
+    assert paths(name) == paths("ubuntu")
+
+
+@pytest.mark.parametrize("named", ["", "/", "/usr/local", "/usr/local/glibc"])
+@pytest.mark.parametrize("name", ["talos-1.9", "talos-1.12"])
+def test_talos_has_libraries_and_programs_under_every_driver_root(hosts: layouts.Build, name: str, named: str) -> None:
+    driver = driver_roots.locate(hosts(name), named)
+    assert driver.library(driver_roots.NVML).parent == hosts(name) / layouts.LAYOUTS[name].libraries
+    assert driver.program("nvidia-smi") == hosts(name) / "usr/local/bin/nvidia-smi"
+
+
+def test_a_driver_container_does_not_borrow_programs_of_the_host(tmp_path: Path) -> None:
+    for name in ("usr/bin/nvidia-smi", f"{layouts.OPERATOR}/usr/bin/sh"):
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).touch()
+    assert driver_roots.locate(tmp_path, f"/{layouts.OPERATOR}").program("nvidia-smi") is None
+
+
+def test_a_file_of_the_loader_may_be_an_absolute_link(tmp_path: Path) -> None:
+    """As those that Debian's alternatives manage."""
+    for folder in ("etc/ld.so.conf.d", "etc/alternatives", "opt/vendor"):
+        (tmp_path / folder).mkdir(parents=True)
+    (tmp_path / "etc/alternatives/gl_conf").write_text("/opt/vendor  # the GPU driver\n")
+    (tmp_path / "etc/ld.so.conf.d/gl.conf").symlink_to("/etc/alternatives/gl_conf")
+    (tmp_path / "opt/vendor" / driver_roots.NVML).touch()
+    assert host.find_library(roots.Root(tmp_path)) == tmp_path / "opt/vendor" / driver_roots.NVML
+
+
+def test_libraries_of_another_processor_are_not_mounted(hosts: layouts.Build, tmp_path: Path) -> None:
+    shutil.copytree(hosts("arch"), tmp_path, symlinks=True, dirs_exist_ok=True)
+    name = f"libcuda.so.{layouts.RELEASE}"
+    foreign = bytearray((tmp_path / "usr/lib" / name).read_bytes())
+    foreign[18] = 183 if platform.machine() == "x86_64" else 62
+    (tmp_path / "usr/lib/aarch64-linux-gnu").mkdir()
+    (tmp_path / "usr/lib/aarch64-linux-gnu/libnvidia-foreign.so.1").write_bytes(foreign.replace(b"cuda", b"nvxx"))
+    mounts = host_files.HostFiles(tmp_path, "/", "").common(layouts.RELEASE).mounts
+    assert {str(Path(mount.host_path).parent) for mount in mounts} == {"/usr/lib", "/usr/bin"}
+
+
 LOADS = """
 #include <dlfcn.h>
 #include <stdio.h>
@@ -130,7 +175,7 @@ def test_nvml_and_the_programs_are_found_where_containers_get_them_from(hosts: l
     programs = driver_programs.HostPrograms(host=root).now()
     for program in (programs.smi, programs.mps_control, programs.modprobe):
         assert (programs.root / str(program).lstrip("/")).parent == root / layout.programs
-    in_folder_alone = name.startswith(("gke", "talos"))
+    in_folder_alone = name.startswith("gke")
     assert programs.root == (root / layouts.OPERATOR if layout.devices != "dev" else root)
     assert programs.environment.get("LD_LIBRARY_PATH") == (f"/{layout.libraries}" if in_folder_alone else None)
 
