@@ -20,7 +20,7 @@ STAMP := $(VENV)/.installed
 LOCKS := requirements/dev.txt $(shell command -v gcc cc clang >/dev/null 2>&1 || echo requirements/compiler.txt)
 UV := $(shell uv --version >/dev/null 2>&1 && command -v uv)
 
-.PHONY: help setup demo test test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-gateway gateway-demo test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock images manifests clean
+.PHONY: help setup demo test test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-gateway gateway-demo test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock former-names images manifests clean
 .PHONY: stage-types stage-computing stage-waiting stage-installation stage-testbed
 
 help: ## list the targets
@@ -181,6 +181,9 @@ lock: $(STAMP) ## resolve the lock files anew
 	  esac; \
 	  $(or $(UV),$(BIN)/uv) pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-header --no-annotate \
 	    $$extras -o requirements/$$name.txt || exit 1; done
+
+former-names: $(STAMP) ## after moving modules or names: update the table of former names in scheduler/compat
+	$(BIN)/python -m tests.released.former_rows
 
 images: ## the images of scheduler, driver and simulator; deploy/images.sh --help has the options
 	deploy/images.sh $(IMAGES)

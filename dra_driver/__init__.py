@@ -1,3 +1,3 @@
 """The DRA driver of a GPU node: publishes its devices, prepares claims, watches health."""
 
-from scheduler import former_names  # noqa: F401 modules are found under their old paths
+import scheduler  # noqa: F401 installs the hook for former names

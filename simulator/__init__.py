@@ -1,3 +1,3 @@
 """Replays traces through the scheduler's own decision core, offline and in virtual time."""
 
-from scheduler import former_names  # noqa: F401 modules are found under their old paths
+import scheduler  # noqa: F401 installs the hook for former names

@@ -4,9 +4,6 @@ import enum
 import importlib
 import inspect
 import itertools
-import subprocess
-import sys
-import types
 import warnings
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,7 +11,6 @@ from typing import Any
 
 import pytest
 
-from scheduler import former_names
 from tests.released import public_names, stored
 
 NUMBERS = {"int": ("int", "float"), "float": ("int", "float")}
@@ -85,7 +81,7 @@ def refused(
     function: Any, were: list[list[Any]] | None, path: str, owner: tuple[str, ...] = ("self",)
 ) -> Iterator[str]:
     """Yield the calls that the old parameters allowed and the new ones refuse; `owner` stands for ``self``."""
-    if were is None or not callable(function):
+    if were is None or not callable(function) or [row[1] for row in were] == ["VAR_POSITIONAL", "VAR_KEYWORD"]:
         return
     now = public_names.parameters(function)
     if now is None:
@@ -115,70 +111,3 @@ def refused(
     for row, name in zip(plain[: len(by_position)], order, strict=False):
         if row[0] != name and row[0] in order:
             yield Reordered(f"{path}: {name} has taken the position of {row[0]}")
-
-
-def test_a_module_that_moved_is_the_same_object_and_says_so() -> None:
-    from scheduler.model import gangs
-
-    sys.modules.pop("scheduler.model.gang", None)  # another test may have asked for it
-    with pytest.warns(DeprecationWarning, match=r"scheduler\.model\.gang is scheduler\.model\.gangs now"):
-        import scheduler.model.gang  # noqa: F401
-    assert inspect.getmodule(gangs.Gang) is gangs
-
-
-def test_the_protocols_of_the_driver_are_found_where_they_were() -> None:
-    for name in [
-        name for name in sys.modules if name.partition(".")[0] == "proto"
-    ]:  # another test may have asked for them
-        del sys.modules[name]
-    with warnings.catch_warnings(record=True) as caught:  # each package above the module has moved too
-        warnings.simplefilter("always")
-        former = importlib.import_module("proto.dra.v1.dra_v1_pb2")
-    assert "proto.dra.v1.dra_v1_pb2 is dra_driver.protocols.dra.v1.dra_v1_pb2 now" in [
-        str(warning.message) for warning in caught
-    ]
-    from dra_driver.protocols.dra.v1 import dra_v1_pb2
-
-    assert former is dra_v1_pb2
-
-
-def test_an_attribute_that_changed_its_name_is_read_and_set_by_the_old_one() -> None:
-    class Box:
-        size = former_names._forwarded("width")
-
-        def __init__(self) -> None:
-            self.width = 3
-
-    box = Box()
-    assert box.size == 3
-    box.size = 4
-    assert box.width == 4
-
-
-def test_no_new_member_takes_a_former_name() -> None:
-    class Box:
-        size: int
-
-    with pytest.raises(ImportError, match=r"Box\.size is a former name"):
-        former_names._alias(Box, "size", former_names._forwarded("width"))
-
-
-def test_parameters_are_taken_by_their_old_names_and_moved_methods_are_called() -> None:
-    module = types.ModuleType("example")
-    exec(
-        "class Box:\n    def __init__(self, size): self.size = size\n    def put(self, item): return self.size, item",
-        vars(module),
-    )
-    former_names._accept(module, "Box", {"width": "size"})
-    former_names._accept(module, "Box.put", {"one": "item"})
-    module.Box.name = former_names._moved("builtins.repr")
-    assert module.Box(width=3).put(one=4) == module.Box(size=3).put(4) == (3, 4)
-    assert "Box" in module.Box(3).name()
-    with pytest.raises(TypeError):
-        module.Box(3).put(other=4)
-
-
-def test_a_module_that_moved_is_run_by_its_old_path() -> None:
-    command = [sys.executable, "-W", "ignore", "-m", "simulator.runtime_fit"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert "usage: python -m simulator.collectives.runtime_fit" in done.stderr

@@ -13,7 +13,7 @@ from scheduler.gang.forecasts import run_times
 from scheduler.kube.cluster import foreign_usage
 from scheduler.kube.device_requests import claim_drivers, device_assignment, device_catalog
 from scheduler.kube.kueue_admission import check_controller
-from scheduler.kube.views import used_quotas
+from scheduler.kube.views import plan_builder, used_quotas
 from scheduler.kube.writer import event_recorder, evictors, fenced_client
 from scheduler.model import reasons
 from scheduler.placement import bandwidths, searches
@@ -119,6 +119,13 @@ def overdue(usage: foreign_usage.ForeignUsage, uids: Container[str]) -> Iterator
     """Do what `ForeignUsage.not_ending` does, for all that some pods hold."""
     users = {holder: usage.users_of(holder) for holder in usage.reported.keys() - usage.stuck}
     return usage.not_ending([holder for holder, own in users.items() if own and all(uid in uids for uid in own)])
+
+
+def planned(*given: Any, **named: Any) -> Any:
+    """Do what `plan_builder.build` does; as a method of the view it called the placement `found`."""
+    return plan_builder.build(
+        *given, **{"placement" if name == "found" else name: value for name, value in named.items()}
+    )
 
 
 def _of_shortage(find: Callable[..., used_quotas.Shortage], part: str) -> Callable[..., str]:

@@ -1,0 +1,39 @@
+"""The table of former names. The head of former_names.txt explains its rows."""
+
+from pathlib import Path
+
+FILE = Path(__file__).with_suffix(".txt")
+PACKAGES = ("scheduler", "dra_driver", "simulator", "muster_gateway")
+ARROW = " -> "
+
+PROTOCOLS = "proto"
+"""The former name of `dra_driver.protocols`."""
+JSON_OBJECT = "scheduler.apiserver.json_objects.JsonObject"
+JSON_DICT = "scheduler.apiserver.json_objects.JsonDict"
+"""Release f5088670 offered these three constants here."""
+
+
+def parse(text: str) -> tuple[dict[str, str], dict[str, dict[str, str]]]:
+    """Return the modules that moved, and the former names in each module."""
+    modules: dict[str, str] = {}
+    names: dict[str, dict[str, str]] = {}
+    for line in text.splitlines():
+        if not line or line.startswith("#"):
+            continue
+        old, arrow, new = line.partition(ARROW)
+        if not arrow:
+            raise ValueError(f"{FILE.name}: the row {line!r} has no arrow; write OLD{ARROW}NEW")
+        module, _, name = old.partition(":")
+        if name:
+            names.setdefault(module, {})[name] = new
+        else:
+            modules[module] = new
+    return modules, names
+
+
+def is_path(target: str) -> bool:
+    """Return whether the right side of a row names another module, and not something in the row's own."""
+    return "." in target and not target.lstrip("_")[0].isupper()
+
+
+MODULES, NAMES = parse(FILE.read_text(encoding="utf-8"))

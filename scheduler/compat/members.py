@@ -1,0 +1,82 @@
+"""Gives today's classes their former members, and today's functions their former parameters."""
+
+import functools
+import importlib
+import inspect
+from collections.abc import Mapping
+from types import ModuleType
+from typing import Any
+
+from scheduler.compat import former_names
+
+
+def resolve(path: str) -> Any:
+    """Return what ``package.module.name`` names."""
+    module, _, name = path.rpartition(".")
+    return getattr(importlib.import_module(module), name)
+
+
+def add_members(module: ModuleType, rows: Mapping[str, str]) -> None:
+    """Apply the rows ``Class.old``. They add to a class, and leave today's members as they are."""
+    for old, new in rows.items():
+        if "(" in old or "." not in old:
+            continue
+        owner, _, name = old.partition(".")
+        if former_names.is_path(new):
+            holder = getattr(module, owner)
+            member: object = _Adapter(new)
+        else:
+            owner, _, attribute = new.partition(".")
+            holder = getattr(module, owner)
+            member = inspect.getattr_static(holder, attribute, _forwarded(attribute))
+        if name in vars(holder) or name in inspect.get_annotations(holder):
+            raise ImportError(f"{module.__name__}.{owner}.{name} is a former name; give the new member another name")
+        setattr(holder, name, member)
+
+
+def add_parameters(module: ModuleType, rows: Mapping[str, str]) -> None:
+    """Apply the rows ``function(old)``. Python has no way to do that but a wrapper around the function."""
+    functions: dict[str, dict[str, str]] = {}
+    for old, new in rows.items():
+        function, _, parameter = old.removesuffix(")").partition("(")
+        if parameter:
+            functions.setdefault(function, {})[parameter] = new
+    for function, renamed in functions.items():
+        _wrap(module, function, renamed)
+
+
+def _forwarded(name: str) -> property:
+    return property(lambda owner: getattr(owner, name), lambda owner, value: setattr(owner, name, value))
+
+
+class _Adapter:
+    """A member that is a function, property or constant of another module, which is imported on first use."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        target = resolve(self._path)
+        return target.__get__(instance, owner) if hasattr(type(target), "__get__") else target
+
+    def __set__(self, instance: object, value: object) -> None:
+        resolve(self._path).__set__(instance, value)
+
+
+def _wrap(module: ModuleType, path: str, renamed: dict[str, str]) -> None:
+    *owners, name = path.split(".")
+    holder: Any = functools.reduce(getattr, owners, module)
+    if inspect.isclass(getattr(holder, name)):
+        holder, name = getattr(holder, name), "__init__"
+    member = inspect.getattr_static(holder, name)
+    decorator = type(member) if isinstance(member, staticmethod | classmethod) else None
+    function = member.__func__ if decorator else member
+
+    @functools.wraps(function)
+    def call(*args: Any, **kwargs: Any) -> Any:
+        if not renamed.keys().isdisjoint(kwargs):
+            kwargs = {renamed.get(key, key): value for key, value in kwargs.items()}
+        return function(*args, **kwargs)
+
+    call.former_parameters = renamed  # type: ignore[attr-defined]
+    setattr(holder, name, decorator(call) if decorator else call)
