@@ -20,7 +20,7 @@ STAMP := $(VENV)/.installed
 LOCKS := requirements/dev.txt $(shell command -v gcc cc clang >/dev/null 2>&1 || echo requirements/compiler.txt)
 UV := $(shell uv --version >/dev/null 2>&1 && command -v uv)
 
-.PHONY: help setup demo test test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-gateway gateway-demo test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock former-names images manifests clean
+.PHONY: help setup demo test test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-gateway gateway-demo test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock protos former-names images manifests clean
 .PHONY: stage-types stage-computing stage-waiting stage-installation stage-testbed
 
 help: ## list the targets
@@ -169,11 +169,11 @@ mutation: $(STAMP) ## mutation tests of the core (hours)
 
 # Without the extra "dask": the tests go without a Dask cluster.
 lock: $(STAMP) ## resolve the lock files anew
-	for name in sim scheduler driver gateway dev compiler build; do \
+	for name in sim scheduler driver gateway dev compiler build protos; do \
 	  case $$name in \
 	    dev) extras="--extra sim --extra scheduler --extra tracing --extra kubectl --extra driver --extra gateway \
 	      --group dev pyproject.toml";; \
-	    compiler|build) extras="--group pyproject.toml:$$name";; \
+	    compiler|build|protos) extras="--group pyproject.toml:$$name";; \
 	    driver) extras="--extra driver --no-emit-package numpy pyproject.toml";; \
 	    gateway) extras="--extra gateway --extra tracing --no-emit-package numpy pyproject.toml";; \
 	    scheduler) extras="--extra scheduler --extra tracing pyproject.toml";; \
@@ -181,6 +181,11 @@ lock: $(STAMP) ## resolve the lock files anew
 	  esac; \
 	  $(or $(UV),$(BIN)/uv) pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-header --no-annotate \
 	    $$extras -o requirements/$$name.txt || exit 1; done
+
+# The compiler needs an old protobuf and Python 3.11 or 3.12, so it runs in an environment of its own.
+protos: $(STAMP) ## generate the Python code of the files in proto/
+	$(or $(UV),$(BIN)/uv) run --quiet --isolated --no-project --python '>=3.11,<3.13' --with-requirements requirements/protos.txt \
+	  python -m dra_driver.protocols.generate
 
 former-names: $(STAMP) ## after moving modules or names: update the table of former names in scheduler/compat
 	$(BIN)/python -m tests.released.former_rows

@@ -1,1 +1,1 @@
-"""Protocol definitions of the kubelet, with the Python code generated from them (see ``generate.py``)."""
+"""The kubelet's protocols. ``make protos`` generates this code from ``proto/``."""

@@ -1,15 +1,13 @@
-"""Generate the Python code beside each ``.proto`` file, or check that it is what the compiler generates.
+"""Generate the Python code of the files in ``proto/``, or check that it is what the compiler generates: ``make protos``.
 
-Run from the root of the source tree::
-
-    uv run --isolated --no-project --python 3.11 --with grpcio-tools==1.62.3 --with 'setuptools<80' \\
-      python -m dra_driver.protocols.generate [--check]
+The code of ``proto/NAME/`` goes to the program that has a package ``protocols/NAME/``.
 
 The compiler is that of protobuf 4.25. Its code runs with every later protobuf. Code of a newer compiler refuses each protobuf
 that is older than itself, and with it the client libraries that need one.
 """
 
 import argparse
+import hashlib
 import sys
 import tempfile
 from importlib import util
@@ -22,30 +20,51 @@ WELL_KNOWN = Path((_compiler and _compiler.origin) or ROOT).parent / "_proto"
 """google/protobuf/*.proto, which come with the compiler."""
 
 SUFFIXES = ("_pb2.py", "_pb2.pyi", "_pb2_grpc.py")
+SUMS = Path("proto/SHA256SUMS")
+"""Checksums of the sources and of the code as it was last generated: tests see stale code without the compiler."""
 
 
 def sources() -> list[Path]:
     """Return the ``.proto`` files, relative to the root."""
-    folders = [ROOT / folder / "protocols" for folder in FOLDERS]
-    return sorted(path.relative_to(ROOT) for folder in folders for path in folder.rglob("*.proto"))
+    return sorted(path.relative_to(ROOT) for path in (ROOT / "proto").rglob("*.proto"))
+
+
+def _in_program(source: Path) -> Path:
+    """Return the name under which a source is compiled, which decides where its code goes and how it is imported."""
+    _, name, *rest = source.parts
+    for folder in FOLDERS:
+        if (ROOT / folder / "protocols" / name).is_dir():
+            return Path(folder, "protocols", name, *rest)
+    raise SystemExit(f"{source} belongs to no program; add the package protocols/{name} to one of {', '.join(FOLDERS)}")
+
+
+def _outputs(source: Path) -> list[Path]:
+    return [_in_program(source).with_name(source.stem + suffix) for suffix in SUFFIXES]
 
 
 def generate(into: Path) -> None:
-    """Compile all sources; names of files and imports start at the root, so that messages of one package do not clash."""
-    from grpc_tools import protoc  # only the command above brings it
+    """Compile all sources."""
+    from grpc_tools import protoc  # only `make protos` brings it
 
     outputs = [f"--{kind}_out={into}" for kind in ("python", "pyi", "grpc_python")]
-    failed = protoc.main(["protoc", f"-I{ROOT}", f"-I{WELL_KNOWN}", *outputs, *map(str, sources())])
+    names = {_in_program(source): source for source in sources()}
+    folders = [f"-I{name.parent}={ROOT / source.parent}" for name, source in names.items()]
+    failed = protoc.main(["protoc", *folders, f"-I{WELL_KNOWN}", *outputs, *map(str, names)])
     if failed:
         raise SystemExit(f"protoc ended with {failed}; see its message above")
+
+
+def checksums() -> str:
+    """Return the checksums of all sources and their code, in the format of ``sha256sum``."""
+    files = [name for source in sources() for name in (source, *_outputs(source)) if (ROOT / name).exists()]
+    return "".join(f"{hashlib.sha256((ROOT / name).read_bytes()).hexdigest()}  {name.as_posix()}\n" for name in files)
 
 
 def differences(generated: Path) -> list[str]:
     """Return a line for each committed file that is missing or not as generated."""
     lines = []
     for source in sources():
-        for suffix in SUFFIXES:
-            name = source.with_name(source.stem + suffix)
+        for name in _outputs(source):
             committed, fresh = ROOT / name, generated / name
             if not fresh.exists():
                 continue
@@ -62,6 +81,7 @@ def main() -> int:
     parser.add_argument("--check", action="store_true", help="write nothing; fail on a difference")
     if not parser.parse_args().check:
         generate(ROOT)
+        (ROOT / SUMS).write_text(checksums())
         return 0
     with tempfile.TemporaryDirectory() as folder:
         generate(Path(folder))
@@ -69,7 +89,7 @@ def main() -> int:
     for line in stale:
         print(line, file=sys.stderr)
     if stale:
-        print("run it without --check", file=sys.stderr)
+        print("run: make protos", file=sys.stderr)
     return 1 if stale else 0
 
 

@@ -1,1 +1,1 @@
-"""Protocols of Envoy and SPIFFE, reduced to the fields that are used; `dra_driver/protocols/generate.py` generates the code."""
+"""The protocols of Envoy and KEDA, reduced to the fields in use. ``make protos`` generates this code from ``proto/``."""
