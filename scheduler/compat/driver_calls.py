@@ -1,5 +1,6 @@
 """Classes of release 0.1.0 whose many parameters became values: they take what they took. Constants that nothing here reads."""
 
+import re
 from typing import Any
 
 from dra_driver.health import watcher
@@ -12,6 +13,19 @@ SOCKETS = ("run/nvidia-persistenced/socket", "run/nvidia-fabricmanager/socket")
 """What containers received of the GPU driver's daemons."""
 NVIDIA, DISPLAY = 0x10DE, 0x03
 """Vendor and class of GPUs on the PCI bus, as `dra_driver.probe.host` had them."""
+
+# By which `dra_driver.doctor_checks` read the configuration of container runtimes.
+CONTAINERD_FILES = (
+    "etc/containerd/config.toml",
+    "var/lib/rancher/k3s/agent/etc/containerd/config.toml",
+    "var/lib/rancher/rke2/agent/etc/containerd/config.toml",
+    "etc/cri/containerd.toml",  # Talos
+)
+NVIDIA_BY_DEFAULT = re.compile(r"""^\s*default_runtime_name\s*=\s*["']nvidia["']""", re.MULTILINE)
+ENABLE_CDI = re.compile(r"^\s*enable_cdi\s*=\s*(true|false)", re.MULTILINE)
+CDI_FOLDERS = re.compile(r"^\s*cdi_spec_dirs\s*=\s*\[([^]]*)\]", re.MULTILINE)
+QUOTED = re.compile(r"""["']([^"']+)["']""")
+DOCKER = "docker://"
 
 
 def _named(names: str, given: tuple[Any, ...], named: dict[str, Any]) -> dict[str, Any]:

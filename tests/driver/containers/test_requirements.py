@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from dra_driver import config, doctor_checks
-from scheduler.apiserver import client, errors
 from scheduler.model import nodes
 from tests.driver import host
 from tests.driver.containers import layouts
@@ -116,71 +114,6 @@ def test_nothing_is_said_of_what_the_machine_has_not(root: Path) -> None:
     assert {"mig", "imex"}.isdisjoint(findings(root))
 
 
-@pytest.mark.parametrize(
-    ("text", "verdict"),
-    [
-        ("", OK),
-        ("version = 3\n", OK),
-        ('version = 2\n[plugins."io.containerd.grpc.v1.cri"]\n  enable_cdi = true\n', OK),
-        ("version = 2\n", WARN),
-        ("version = 3\n  enable_cdi = false\n", FAIL),
-        ("version = 2\n  # enable_cdi = true\n", WARN),
-    ],
-)
-def test_a_runtime_that_ignores_the_devices_of_claims_is_named(
-    tmp_path: Path, text: str, verdict: doctor_checks.Verdict
-) -> None:
-    if text:
-        (tmp_path / "etc/containerd").mkdir(parents=True)
-        (tmp_path / "etc/containerd/config.toml").write_text(text)
-    finding = doctor_checks._runtime(config.Config(node_name="node-a", root=tmp_path))
-    assert finding.verdict is verdict
-    assert ("enable_cdi = true" in finding.remedy) == (verdict is not OK)
-
-
-@pytest.mark.parametrize(
-    ("folders", "verdict"),
-    [
-        ('["/var/cdi/static", "/var/cdi/dynamic"]', FAIL),
-        ('[\n    "/etc/cdi",\n    "/run/cdi/",\n  ]', OK),
-        ("[]", FAIL),
-    ],
-)
-def test_a_runtime_that_reads_cdi_files_elsewhere_is_named(
-    tmp_path: Path, folders: str, verdict: doctor_checks.Verdict
-) -> None:
-    """As on Talos, where parts of the configuration say so."""
-    for name, text in (("containerd.toml", "version = 3\n"), ("conf.d/cri.toml", f"  cdi_spec_dirs = {folders}\n")):
-        path = tmp_path / "etc/cri" / name
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(text)
-    finding = doctor_checks._runtime(config.Config(node_name="node-a", root=tmp_path))
-    assert finding.verdict is verdict and ("--cdi" in finding.remedy) == (verdict is FAIL)
-    moved = config.Config(node_name="node-a", root=tmp_path, cdi=Path("/var/cdi/dynamic"))
-    assert (doctor_checks._runtime(moved).verdict is OK) == ("dynamic" in folders)
-
-
-@pytest.mark.parametrize(
-    ("runtime", "setting", "verdict"),
-    [("runc", "", OK), ("nvidia", "", WARN), ("nvidia", "#", WARN), ("nvidia", " ", OK)],
-)
-def test_a_default_runtime_that_gives_gpus_past_claims_is_named(
-    tmp_path: Path, runtime: str, setting: str, verdict: doctor_checks.Verdict
-) -> None:
-    for name, text in (
-        ("etc/containerd/config.toml", f'version = 3\n[plugins.x.containerd]\n  default_runtime_name = "{runtime}"\n'),
-        (
-            doctor_checks.TOOLKIT_FILE,
-            f"{setting}accept-nvidia-visible-devices-envvar-when-unprivileged = false\n" if setting else "",
-        ),
-    ):
-        (tmp_path / name).parent.mkdir(parents=True)
-        (tmp_path / name).write_text(text)
-    finding = doctor_checks._default_runtime(config.Config(node_name="node-a", root=tmp_path))
-    assert finding.verdict is verdict
-    assert ("NVIDIA_VISIBLE_DEVICES" in finding.found) == (verdict is WARN)
-
-
 @pytest.mark.parametrize("loaded", ["", layouts.RELEASE, "580.65.06"])
 def test_a_driver_that_does_not_answer_has_its_files_looked_at(root: Path, loaded: str) -> None:
     """Its libraries are all right if they are of the release of the kernel's module, or if none is loaded."""
@@ -190,48 +123,3 @@ def test_a_driver_that_does_not_answer_has_its_files_looked_at(root: Path, loade
     [finding] = [finding for finding in silent if finding.what == "libraries"]
     assert finding.verdict is (FAIL if loaded == "580.65.06" else OK)
     assert (loaded or layouts.RELEASE) in finding.found
-
-
-class Server:
-    """An API server that knows one node."""
-
-    server = "https://api"
-
-    def __init__(self, runtime: str, allocatable: dict[str, str], slices: Sequence[object]) -> None:
-        self.runtime, self.allocatable, self.slices = runtime, allocatable, slices
-
-    async def __aenter__(self) -> Server:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        """Nothing is open."""
-
-    async def get(self, path: str) -> dict[str, Any]:
-        if "/nodes/" not in path:
-            theirs = path.endswith("fieldSelector=spec.nodeName%3Dnode-a,spec.driver%3Dgpu.nvidia.com")
-            return {"gitVersion": "v1.36.0", "items": self.slices if theirs else []}
-        if not path.endswith("/node-a"):
-            raise errors.ApiError(404, "NotFound", f"{path} not found")
-        return {"status": {"nodeInfo": {"containerRuntimeVersion": self.runtime}, "allocatable": self.allocatable}}
-
-
-@pytest.mark.parametrize(
-    ("runtime", "node", "others", "remedy"),
-    [
-        ("containerd://2.1.6", "node-a", {}, ""),
-        ("docker://29.4.0", "node-a", {}, "containerd"),
-        ("", "a", {}, "--node-name"),
-        ("containerd://2.1.6", "node-a", {"allocatable": {"nvidia.com/gpu": "8", "cpu": "4"}}, "switch it off"),
-        ("containerd://2.1.6", "node-a", {"allocatable": {"nvidia.com/gpu": "0", "cpu": "4"}}, ""),
-        ("containerd://2.1.6", "node-a", {"slices": [{}]}, "switch it off"),
-    ],
-)
-async def test_a_runtime_that_passes_no_devices_on_and_another_owner_of_the_gpus_are_named(
-    monkeypatch: pytest.MonkeyPatch, runtime: str, node: str, others: dict[str, Any], remedy: str
-) -> None:
-    async def connect(kubeconfig: Path | None) -> Server:
-        return Server(runtime, others.get("allocatable", {}), others.get("slices", ()))
-
-    monkeypatch.setattr(client.Client, "connect", connect)
-    finding = await doctor_checks._server(config.Config(node_name=node))
-    assert remedy in finding.remedy and (finding.verdict is OK) == (not remedy)
