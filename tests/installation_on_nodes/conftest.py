@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterator
 from concurrent import futures
 from dataclasses import dataclass, field
+from importlib import metadata
 
 import pytest
 
@@ -19,7 +20,7 @@ from tests.testbed.fleet import create, presets
 from tests.testbed.parts import kwok
 
 PROGRAMS = "muster-scheduler", "muster-dra-driver"
-TAGS = "0.1.0", "next", "last"
+TAGS = metadata.version("muster-scheduler"), "next", "last"
 """All name the same images: an upgrade changes the tag."""
 FLEET = presets.read("hgx-h100=16")
 
