@@ -10,6 +10,9 @@ from scheduler.model import reasons
 
 Answer = Mapping[str, Any]
 
+HELD = {"heldByPlugin": "held by the device plugin", "heldByDriver": "held by another driver"}
+"""Counts of healthy GPUs that other programs give out; an older scheduler has no such fields."""
+
 
 def gangs(paper: tables.Paper, answer: Answer, everywhere: bool) -> None:
     """Write a list of gangs."""
@@ -89,6 +92,7 @@ def pod(paper: tables.Paper, answer: Answer) -> None:
 def topology(paper: tables.Paper, answer: Answer) -> None:
     """Write the tree of domains."""
     depth: dict[str, int] = {}
+    held = _held(answer["domains"])
     rows = []
     for domain in answer["domains"]:
         depth[domain["name"]] = depth.get(domain["parent"], -1) + 1
@@ -103,9 +107,10 @@ def topology(paper: tables.Paper, answer: Answer) -> None:
                 domain["used"],
                 domain["failed"],
                 domain["closed"],
+                *(domain[name] for name in held),
             ]
         )
-    paper.table(["DOMAIN", "LEVEL", "NODES", "GPUS", "FREE", "USED", "FAILED", "CLOSED NODES"], rows)
+    paper.table(["DOMAIN", "LEVEL", "NODES", "GPUS", "FREE", "USED", "FAILED", "CLOSED NODES", *held.values()], rows)
     if answer["cut"]:
         paper.line("Deeper domains are left out; see --depth and --under.")
     _left_out(paper, answer)
@@ -116,7 +121,8 @@ def top(paper: tables.Paper, answer: Answer) -> None:
     use = answer["devices"]
     names = ("gpus", "free", "whole", "shared", "partitioned", "failed", "closed", "others")
     heads = ["GPUS", "FREE", "WHOLE", "SHARED", "PARTITIONED", "FAILED", "ON CLOSED NODES", "HELD BY OTHERS"]
-    paper.table(heads, [[use[name] for name in names]], last_wraps=False)
+    held = _held([use])
+    paper.table([*heads, *held.values()], [[use[name] for name in (*names, *held)]], last_wraps=False)
     shares = [
         f"{share['unusable']} ({share['share']:.0%}) for pods of {share['size']}" for share in answer["fragmentation"]
     ]
@@ -323,9 +329,15 @@ def _passed_over(paper: tables.Paper, passed: Sequence[Answer]) -> None:
     paper.table(["LEVEL", "DOMAIN", "WHY"], [[domain["level"], domain["domain"], domain["why"]] for domain in passed])
 
 
+def _held(counts: Sequence[Answer]) -> dict[str, str]:
+    """Return the columns of GPUs that other programs hold, only where there are any: field and heading."""
+    return {name: words.upper() for name, words in HELD.items() if any(each.get(name) for each in counts)}
+
+
 def _node(node: Answer) -> list[object]:
     cpu = f"{(node['cpuMilli'] - node['cpuFreeMilli']) / 1000:g}/{node['cpuMilli'] / 1000:g}"
     memory = f"{(node['memoryMib'] - node['memoryFreeMib']) >> 10}/{node['memoryMib'] >> 10}Gi"
     notes = ", ".join(node["gangs"]) + (f" closed: {node['closed']}" if node["closed"] else "")
+    notes += "".join(f" ({node[name]} {words})" for name, words in HELD.items() if node.get(name))
     counts = [node[name] for name in ("gpus", "free", "whole", "shared", "partitioned", "failed")]
     return [node["node"], node["domain"], *counts, cpu, memory, notes.strip()]

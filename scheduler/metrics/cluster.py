@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 import prometheus_client
 from prometheus_client import metrics_core, registry
 
-from scheduler.kube.explainer import explain_fleet
+from scheduler.kube.explainer import unavailable_gpus
 from scheduler.kube.loop import control_loop, verifiers
 from scheduler.metrics import fleet, tenants, waste
 
@@ -61,8 +61,9 @@ class Cluster(registry.Collector):
         core = loop.machine
         if self._models is None or self._models.topology is not core.snapshot.topology:
             self._models = fleet.models(core.snapshot.topology)
-        failed = explain_fleet.failed_gpus(loop.compiled, core.snapshot)
-        yield from fleet.families(core.snapshot, self._models, core.held, failed)
+        unavailable = unavailable_gpus.of(loop.compiled, core.snapshot)
+        elsewhere = {"held_by_plugin": unavailable.held_by_plugin, "held_by_driver": unavailable.held_by_driver}
+        yield from fleet.families(core.snapshot, self._models, core.held, unavailable.failed, elsewhere)
         yield from tenants.families(core, loop.tracked.values(), loop.clock())
         yield from self._waste.families(core)
         yield from _ownership(loop.verifier)

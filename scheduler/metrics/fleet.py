@@ -1,6 +1,6 @@
 """GPUs of the fleet by model and state, and the room that is left in one domain of each level."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 import numpy as np
@@ -10,8 +10,9 @@ from prometheus_client import metrics_core
 from scheduler.gang import holdings
 from scheduler.snapshot import snapshots, topologies
 
-STATES = ("free", "partial", "used", "closed", "failed")
-"""Wholly free on an open node; shared or partitioned in part; wholly taken; free, but its node is shut; failed."""
+STATES = ("free", "partial", "used", "closed", "failed", "held_by_plugin", "held_by_driver")
+"""Wholly free on an open node; shared or partitioned in part; wholly taken; free, but its node is shut; failed; healthy, but
+a device plugin or another DRA driver gives it out too."""
 
 MAX_MODELS = 32
 """Models that have series of their own; those with the most GPUs."""
@@ -58,7 +59,11 @@ def models(fleet: topologies.Topology) -> Models:
 
 
 def families(
-    snapshot: snapshots.Snapshot, kinds: Models, held: Iterable[holdings.Holding], failed: Masks | None = None
+    snapshot: snapshots.Snapshot,
+    kinds: Models,
+    held: Iterable[holdings.Holding],
+    failed: Masks | None = None,
+    elsewhere: Mapping[str, Masks] | None = None,
 ) -> Iterator[metrics_core.Metric]:
     """Yield the gauges of the GPUs.
 
@@ -68,11 +73,13 @@ def families(
         Gangs with devices; those not confirmed yet are reservations.
     failed : ndarray of uint32, shape (N,), optional
         GPUs that are failed, as bits; those of the snapshot without.
+    elsewhere : mapping of state to ndarray of uint32, shape (N,), optional
+        GPUs that other programs hold, as bits.
     """
     states = metrics_core.GaugeMetricFamily(
         "muster_gpus", "GPUs of the fleet by model and state; the states add up to all.", labels=["model", "state"]
     )
-    counts = by_state(snapshot, kinds, failed)
+    counts = by_state(snapshot, kinds, failed, elsewhere)
     for model, row in zip(kinds.names, counts.tolist(), strict=True):
         for name, value in zip(STATES, row, strict=True):
             states.add_metric([model, name], value)
@@ -86,8 +93,13 @@ def families(
     yield from _rooms(snapshot, kinds)
 
 
-def by_state(snapshot: snapshots.Snapshot, kinds: Models, failed_of: Masks | None = None) -> Counts:
-    """Count GPUs by model and state, shape (M, 5)."""
+def by_state(
+    snapshot: snapshots.Snapshot,
+    kinds: Models,
+    failed_of: Masks | None = None,
+    elsewhere: Mapping[str, Masks] | None = None,
+) -> Counts:
+    """Count GPUs by model and state, shape (M, len(STATES))."""
     bits = np.arange(snapshot.topology.width, dtype=np.uint32)
     masks = snapshot.failed_gpus if failed_of is None else failed_of
     failed = (masks[:, None] >> bits & 1).astype(np.bool_)
@@ -98,6 +110,8 @@ def by_state(snapshot: snapshots.Snapshot, kinds: Models, failed_of: Masks | Non
         [STATES.index("failed"), STATES.index("free"), STATES.index("closed"), STATES.index("partial")],
         STATES.index("used"),
     )
+    for state, held in (elsewhere or {}).items():
+        of_state[(held[:, None] >> bits & 1 == 1) & ~failed] = STATES.index(state)
     there = kinds.of >= 0
     cell = kinds.of[there].astype(np.int64) * len(STATES) + of_state[there]
     return np.bincount(cell, minlength=len(kinds.names) * len(STATES)).reshape(-1, len(STATES))

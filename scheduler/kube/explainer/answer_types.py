@@ -208,7 +208,8 @@ class Domain(Value, frozen=True):
     """A domain of the fleet, in depth-first order; `parent` is the name of the domain around it, "" for the fleet.
 
     `free` counts the GPUs that are wholly free on nodes that take pods, `used` those that gangs or others hold any part of,
-    `failed` those that a taint keeps off. GPUs of closed nodes are neither free nor failed.
+    `failed` those that a taint keeps off, `heldByPlugin` and `heldByDriver` the healthy ones that a device plugin or another
+    DRA driver gives out too, so that Muster does not. GPUs of closed nodes are neither free nor failed.
     """
 
     name: str
@@ -220,6 +221,8 @@ class Domain(Value, frozen=True):
     free: int
     used: int
     failed: int
+    held_by_plugin: int = 0
+    held_by_driver: int = 0
 
 
 class LeftOut(Value, frozen=True):
@@ -256,10 +259,16 @@ class NodeUse(Value, frozen=True):
     memory_mib: int
     memory_free_mib: int
     gangs: list[str]
+    held_by_plugin: int = 0
+    held_by_driver: int = 0
 
 
 class Devices(Value, frozen=True):
-    """GPUs of the fleet by use. `others` counts those of them that are held by pods and claims of no gang."""
+    """GPUs of the fleet by use. `others` counts those of them that are held by pods and claims of no gang.
+
+    `heldByPlugin` and `heldByDriver` are healthy GPUs that a device plugin or another DRA driver gives out too, so that Muster
+    does not. They are in none of the other counts but `gpus`.
+    """
 
     gpus: int
     free: int
@@ -269,6 +278,8 @@ class Devices(Value, frozen=True):
     failed: int
     closed: int
     others: int
+    held_by_plugin: int = 0
+    held_by_driver: int = 0
 
 
 class Tenant(Value, frozen=True):

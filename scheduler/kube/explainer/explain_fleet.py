@@ -2,14 +2,14 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.gang import quotas
 from scheduler.kube.cluster import fleet
-from scheduler.kube.explainer import answer_types, explain_gangs
+from scheduler.kube.explainer import answer_types, explain_gangs, unavailable_gpus
 from scheduler.model import devices, gangs
 from scheduler.snapshot import snapshots
 
@@ -30,7 +30,7 @@ Masks = NDArray[np.uint32]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class GpuUse:
-    """GPUs of each node by use, (N,); the six after `gpus` add up to it."""
+    """GPUs of each node by use, (N,); those after `gpus` add up to it."""
 
     gpus: Ints
     free: Ints
@@ -39,6 +39,13 @@ class GpuUse:
     partitioned: Ints
     failed: Ints
     closed: Ints
+    held_by_plugin: Ints = field(default_factory=lambda: np.zeros(0, dtype=np.int64))
+    held_by_driver: Ints = field(default_factory=lambda: np.zeros(0, dtype=np.int64))
+
+    def __post_init__(self) -> None:
+        for name in ("held_by_plugin", "held_by_driver"):
+            if not len(getattr(self, name)):  # left out: there are none
+                object.__setattr__(self, name, np.zeros_like(self.gpus))
 
     @property
     def used(self) -> Ints:
@@ -47,25 +54,25 @@ class GpuUse:
 
 
 def failed_gpus(compiled: fleet.Compiled, snapshot: snapshots.Snapshot) -> Masks:
-    """Return the GPUs of each node that a taint keeps off or that have failed, as bits, (N,).
-
-    On the snapshot a tainted GPU is taken, like one that a pod uses.
-    """
-    masks = snapshot.failed_gpus.copy()
-    for node, gpu in compiled.failed:
-        row = snapshot.topology.row.get(node)
-        if row is not None:
-            masks[row] |= np.uint32(1 << gpu)
-    return masks
+    """Return the GPUs of each node that have failed or that a taint keeps pods off, as bits, (N,)."""
+    return unavailable_gpus.of(compiled, snapshot).failed
 
 
-def use(snapshot: snapshots.Snapshot, failed_of: Masks | None = None) -> GpuUse:
-    """Count the GPUs of each node by use; one of `failed_of` is failed, even if it is still in use."""
+def use(
+    snapshot: snapshots.Snapshot,
+    failed_of: Masks | None = None,
+    by_plugin: Masks | None = None,
+    by_driver: Masks | None = None,
+) -> GpuUse:
+    """Count the GPUs of each node by use; one that is in a mask counts as that, even if it is still in use."""
     topology, free = snapshot.topology, snapshot.gpu_free
     bits = np.arange(topology.width)[None, :]
     exists = bits < topology.gpus[:, None]
-    failed = (snapshot.failed_gpus if failed_of is None else failed_of)[:, None] >> bits & 1 == 1
-    sound = exists & ~failed
+    failed, plugin, driver = (
+        np.zeros_like(exists) if masks is None else exists & (masks[:, None] >> bits & 1 == 1)
+        for masks in (snapshot.failed_gpus if failed_of is None else failed_of, by_plugin, by_driver)
+    )
+    sound = exists & ~(failed | plugin | driver)
     cut = snapshot.slices_used > 0
     idle = sound & (free == WHOLE) & ~cut
     up = snapshot.up[:, None]
@@ -75,10 +82,17 @@ def use(snapshot: snapshots.Snapshot, failed_of: Masks | None = None) -> GpuUse:
         sound & (free == 0) & ~cut,
         sound & (free > 0) & (free < WHOLE) & ~cut,
         sound & cut,
-        exists & failed,
+        failed,
         idle & ~up,
+        plugin,
+        driver,
     )
     return GpuUse(*(part.sum(axis=1, dtype=np.int64) for part in parts))
+
+
+def use_without(snapshot: snapshots.Snapshot, unavailable: unavailable_gpus.Unavailable) -> GpuUse:
+    """Count the GPUs of each node by use, with those apart that Muster can't allocate."""
+    return use(snapshot, unavailable.failed, unavailable.held_by_plugin, unavailable.held_by_driver)
 
 
 def topology(explainer: explain_gangs.Explain, under: str, depth: int) -> answer_types.Topology:
@@ -95,7 +109,7 @@ def topology(explainer: explain_gangs.Explain, under: str, depth: int) -> answer
     top = _vertex(tree.names, under)
     lowest = int(tree.level[top]) + depth if depth else len(tree.levels)
     wanted = [v for v in range(top, int(tree.end[top])) if tree.level[v] < lowest]
-    shown = domains(snapshot, wanted[:MAX_DOMAINS], use(snapshot, failed_gpus(compiled, snapshot)))
+    shown = domains(snapshot, wanted[:MAX_DOMAINS], use_without(snapshot, unavailable_gpus.of(compiled, snapshot)))
     return answer_types.Topology(
         by=explainer.by(),
         levels=list(tree.levels),
@@ -110,7 +124,8 @@ def domains(
 ) -> list[answer_types.Domain]:
     """Return domains with what is free in them."""
     tree, counted = snapshot.topology.tree, counted or use(snapshot)
-    sums = [tree.sums(part) for part in (counted.gpus, counted.free, counted.used, counted.failed)]
+    parts = counted.gpus, counted.free, counted.used, counted.failed, counted.held_by_plugin, counted.held_by_driver
+    sums = [tree.sums(part) for part in parts]
     closed = tree.sums((~snapshot.up).astype(np.int64))
     return [
         answer_types.Domain(
@@ -123,6 +138,8 @@ def domains(
             free=int(sums[1][v]),
             used=int(sums[2][v]),
             failed=int(sums[3][v]),
+            held_by_plugin=int(sums[4][v]),
+            held_by_driver=int(sums[5][v]),
         )
         for v in vertices
     ]
@@ -131,11 +148,11 @@ def domains(
 def top(explainer: explain_gangs.Explain, most: int) -> answer_types.Top:
     """Return the fleet at a glance, with at most so many nodes."""
     snapshot = explainer.loop.machine.snapshot
-    failed = failed_gpus(explainer.loop.compiled, snapshot)
-    counted = use(snapshot, failed)
+    unavailable = unavailable_gpus.of(explainer.loop.compiled, snapshot)
+    counted = use_without(snapshot, unavailable)
     return answer_types.Top(
         by=explainer.by(),
-        devices=_devices(counted, _others(explainer, failed)),
+        devices=_devices(counted, _others(explainer, unavailable.every)),
         fragmentation=list(fragmentation(snapshot, counted)),
         largest=domains(snapshot, _largest(snapshot), counted),
         tenants=list(_tenants(explainer)),
@@ -179,15 +196,17 @@ def _devices(counted: GpuUse, others: int) -> answer_types.Devices:
         failed=int(counted.failed.sum()),
         closed=int(counted.closed.sum()),
         others=others,
+        held_by_plugin=int(counted.held_by_plugin.sum()),
+        held_by_driver=int(counted.held_by_driver.sum()),
     )
 
 
-def _others(explainer: explain_gangs.Explain, failed: Masks) -> int:
+def _others(explainer: explain_gangs.Explain, unavailable: Masks) -> int:
     """Count the GPUs of which a pod without a gang holds a part."""
     held: dict[int, int] = {}
     for grant in explainer.loop.machine.foreign.grants():
         held[grant.node] = held.get(grant.node, 0) | grant.mask
-    return sum((mask & ~int(failed[row])).bit_count() for row, mask in held.items())
+    return sum((mask & ~int(unavailable[row])).bit_count() for row, mask in held.items())
 
 
 def _largest(snapshot: snapshots.Snapshot) -> Iterator[int]:
@@ -247,4 +266,6 @@ def node_use(explainer: explain_gangs.Explain, counted: GpuUse, row: int) -> ans
         memory_mib=int(topology.memory_mib[row]),
         memory_free_mib=int(snapshot.memory_free[row]),
         gangs=[gang.gang.name for gang in core.held.on_node(row)],
+        held_by_plugin=int(counted.held_by_plugin[row]),
+        held_by_driver=int(counted.held_by_driver[row]),
     )

@@ -237,6 +237,34 @@ async def test_a_tainted_gpu_has_failed_also_while_a_pod_uses_it(home: live.Clus
     assert (states["failed"], states["used"], states["free"]) == (2, 7, 23)
 
 
+async def test_gpus_of_a_device_plugin_are_held_and_have_not_failed(home: live.Cluster, asker: questions.Asker) -> None:
+    node = next(domain["name"] for domain in (await asker.ask("/explain/topology"))["domains"] if domain["free"] == 8)
+    offer = {"nvidia.com/gpu": "8"}
+    await home.api.patch(f"/api/v1/nodes/{node}/status", {"status": {"capacity": offer, "allocatable": offer}})
+    selector = {"driver": "gpu.muster.dev", "pool": node, "device": "gpu-0"}
+    rule = {"metadata": {"name": "xid"}, "spec": {"deviceSelector": selector, "taint": XID}}
+    await home.api.create(paths.of(paths.RESOURCE, "devicetaintrules"), rule)
+
+    async def is_counted() -> bool:
+        root = (await asker.ask("/explain/topology"))["domains"][0]
+        return (root["failed"], root["heldByPlugin"], root["used"], root["free"]) == (1, 7, 0, 24)
+
+    await home.until(is_counted)
+    devices = (await asker.ask("/explain/top"))["devices"]
+    assert {name: count for name, count in devices.items() if count} == {
+        "gpus": 32,
+        "free": 24,
+        "failed": 1,
+        "heldByPlugin": 7,
+    }
+    gpus = (await asker.ask(f"/explain/nodes/{node}"))["devices"]
+    assert [(gpu["failed"], gpu["held"]) for gpu in gpus] == [(True, ""), *[(False, "held by the device plugin")] * 7]
+    drawn = await asker.ask("/explain/map")
+    assert drawn["nodes"][drawn["names"].index(node)][2:] == [1, [0, *[-4] * 7]]
+    metrics = (await asker.raw("/metrics"))[2].decode()
+    assert 'state="failed"} 1.0' in metrics and 'state="held_by_plugin"} 7.0' in metrics
+
+
 def test_a_follower_is_told_of_its_own_stage() -> None:
     """The plan of the leaders does not say why it waits."""
     leaders = identities.jobset("default", "train")

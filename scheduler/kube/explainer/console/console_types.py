@@ -36,7 +36,7 @@ class MapNode(msgspec.Struct, frozen=True, array_like=True):
     """A node as a row: its number, whether it takes pods, failed GPUs as bits, and for each GPU who has it.
 
     `owners` has numbers of gangs; 0 for a free GPU, -1 for one that several gangs share, -2 for one of a pod without a gang,
-    -3 for one of a gang that the caller may not see.
+    -3 for one of a gang that the caller may not see, -4 for one held by a device plugin, -5 for one held by another driver.
     """
 
     node: int
@@ -130,7 +130,8 @@ class Overview(Value, frozen=True):
 class NodeDevice(Value, frozen=True):
     """A GPU of a node: who has it, how much of it is free, and the taints that keep pods off it.
 
-    `memory_used_mib` is null where it is not known.
+    `memory_used_mib` is null where it is not known. `held` says in words who has a GPU that Muster does not allocate although
+    it has not failed, and is "" for other GPUs.
     """
 
     name: str
@@ -142,6 +143,7 @@ class NodeDevice(Value, frozen=True):
     taints: list[str]
     gangs: list[str]
     memory_used_mib: int | None = None
+    held: str = ""
 
 
 class NodeLink(Value, frozen=True):

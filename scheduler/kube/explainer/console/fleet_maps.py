@@ -8,13 +8,14 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.kube.explainer import explain_fleet, explain_gangs
+from scheduler.kube.explainer import explain_gangs, unavailable_gpus
 from scheduler.kube.explainer.console import console_types
 from scheduler.kube.loop import control_loop
 from scheduler.placement import placements
 from scheduler.snapshot import topologies
 
 FREE, SHARED, OTHERS, HIDDEN = 0, -1, -2, -3
+HELD_BY_PLUGIN, HELD_BY_DRIVER = -4, -5
 
 REST_S, REST_STANDBY_S = 0.5, 10.0
 """However many look on, the fleet is not gone through more often; a replica that stands by has to recognise every gang."""
@@ -107,16 +108,21 @@ class FleetMap:
     def _devices(self, loop: control_loop.ControlLoop, held: Sequence[placements.Placement]) -> Ints:
         """Return of each node with GPUs whether it is open, its failed GPUs, and the owner of each GPU, (N, 2 + G)."""
         self._number(held)
-        snapshot, failed = loop.machine.snapshot, explain_fleet.failed_gpus(loop.compiled, loop.machine.snapshot)
+        snapshot, unavailable = loop.machine.snapshot, unavailable_gpus.of(loop.compiled, loop.machine.snapshot)
         size = len(snapshot.topology.nodes), snapshot.topology.width
-        # A taint is a holder too: what it holds has failed, and nobody has it.
-        strange = loop.machine.foreign.grants()
-        others = owners([(grant.node, grant.mask & ~int(failed[grant.node]), OTHERS) for grant in strange], *size)
+        # A taint is a holder too: what it holds is unavailable, and no pod has it.
+        strange, tainted = loop.machine.foreign.grants(), unavailable.every
+        others = owners([(grant.node, grant.mask & ~int(tainted[grant.node]), OTHERS) for grant in strange], *size)
         numbered = ((self._gangs[placement.gang.name][0], placement.grants) for placement in held)
         own = owners([(grant.node, grant.mask, number) for number, grants in numbered for grant in grants], *size)
         # To a replica that stands by, all holders are strangers.
         both = np.where((others != FREE) & loop.leads, SHARED, own)
-        rows = np.column_stack((snapshot.up, failed, np.where(own == FREE, others, both))).astype(np.int64)
+        for masks, holder in (
+            (unavailable.held_by_plugin, HELD_BY_PLUGIN),
+            (unavailable.held_by_driver, HELD_BY_DRIVER),
+        ):
+            others[masks[:, None] >> np.arange(size[1]) & 1 == 1] = holder
+        rows = np.column_stack((snapshot.up, unavailable.failed, np.where(own == FREE, others, both))).astype(np.int64)
         return rows[snapshot.topology.gpus > 0]
 
     def _number(self, held: Sequence[placements.Placement]) -> None:

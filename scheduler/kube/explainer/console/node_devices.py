@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from scheduler.kube.explainer import explain_fleet, explain_gangs
+from scheduler.kube.explainer import explain_fleet, explain_gangs, unavailable_gpus
 from scheduler.kube.explainer.console import console_types
 
 
@@ -20,13 +20,17 @@ def node(explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int
     if row is None:
         why = compiled.rejected.get(name, "it has no such node, or the node has no devices of Muster")
         raise explain_gangs.NoSuchObject(f"node {name} is not in the fleet: {why}")
-    failed = explain_fleet.failed_gpus(compiled, snapshot)
+    unavailable = unavailable_gpus.of(compiled, snapshot)
     hardware = topology.nodes[row]
     taints: dict[str, list[str]] = {}
+    held: dict[str, str] = {}
     for place, device, taint in compiled.tainted:
         if place == name:
             taints.setdefault(device, []).append(str(taint))
-    use = explain_fleet.node_use(explainer, explain_fleet.use(snapshot, failed), row)
+            if taint in unavailable_gpus.HOLDERS:
+                held.setdefault(device, unavailable_gpus.HOLDERS[taint])
+    failed = {gpu.name for gpu in hardware.gpus if int(unavailable.failed[row]) >> gpu.index & 1}
+    use = explain_fleet.node_use(explainer, explain_fleet.use_without(snapshot, unavailable), row)
     return console_types.Node(
         by=explainer.by(),
         name=name,
@@ -42,10 +46,11 @@ def node(explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int
                 memory_mib=gpu.model.memory_mib,
                 numa=gpu.numa,
                 free_milli=int(snapshot.gpu_free[row, gpu.index]),
-                failed=bool(int(failed[row]) >> gpu.index & 1),
+                failed=gpu.name in failed,
                 taints=taints.get(gpu.name, []),
                 gangs=[holding.gang.name for holding in machine.held.on_gpu(row, gpu.index)],
                 memory_used_mib=used_mib.get(gpu.uuid),
+                held="" if gpu.name in failed else held.get(gpu.name, ""),
             )
             for gpu in hardware.gpus
         ],

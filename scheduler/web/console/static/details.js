@@ -53,8 +53,8 @@ export function node(answer) {
     ...section("Devices", answer.devices, ["Device", "Model", "Health", "Given out", "Memory in use", "Gangs"], (device) => [
       device.name,
       `${device.model}, ${Math.round(device.memoryMib / 1024)} GiB`,
-      device.taints.join(", ") || (device.failed ? "failed" : "healthy"),
-      device.failed && !device.gangs.length ? "" : `${Math.round((1000 - device.freeMilli) / 10)} %`,
+      device.held ? `healthy, ${device.held}` : device.taints.join(", ") || (device.failed ? "failed" : "healthy"),
+      (device.failed || device.held) && !device.gangs.length ? "" : `${Math.round((1000 - device.freeMilli) / 10)} %`,
       device.memoryUsedMib === null ? "not known" : `${Math.round(device.memoryUsedMib / 1024)} GiB`,
       links(device.gangs),
     ]),

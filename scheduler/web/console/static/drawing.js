@@ -1,6 +1,6 @@
 // Draws the fleet: a cell for each device, a block for each node, a box for each domain. Only what can be seen is drawn.
 
-import { FREE, HIDDEN, OTHERS, SHARED } from "./fleet.js";
+import { FREE, HELD_BY_DRIVER, HELD_BY_PLUGIN, HIDDEN, OTHERS, SHARED } from "./fleet.js";
 
 const LARGEST = 32;
 const SMALLEST = 3;
@@ -221,6 +221,7 @@ export class Drawing {
     if (owner === FREE) return node.open ? inks.free : inks.closed;
     if (owner === SHARED) return inks.shared;
     if (owner === OTHERS || owner === HIDDEN) return inks.others;
+    if (owner === HELD_BY_PLUGIN || owner === HELD_BY_DRIVER) return inks.held;
     const gang = this.fleet.gangs.get(owner);
     if (this.marked && gang?.gang !== this.marked) return inks.faded;
     return this.#hue(this.colouring === "tenant" ? `tenant ${gang?.tenant}` : owner, inks.isDark);

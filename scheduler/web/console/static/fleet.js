@@ -4,6 +4,8 @@ export const FREE = 0;
 export const SHARED = -1;
 export const OTHERS = -2;
 export const HIDDEN = -3;
+export const HELD_BY_PLUGIN = -4;
+export const HELD_BY_DRIVER = -5;
 
 export class Fleet {
   constructor() {
@@ -42,6 +44,8 @@ export class Fleet {
     if (owner === SHARED) return "shared by several";
     if (owner === OTHERS) return "a pod without a gang has it";
     if (owner === HIDDEN) return "another tenant has it";
+    if (owner === HELD_BY_PLUGIN) return "held by the device plugin";
+    if (owner === HELD_BY_DRIVER) return "held by another driver";
     return this.gangs.get(owner)?.gang ?? "a gang has it";
   }
 

@@ -81,6 +81,8 @@ function fleet(news) {
       "free": `${news.devices.free}`,
       "in use": `${news.devices.whole} whole, ${news.devices.shared} shared, ${news.devices.partitioned} partitioned`,
       "of these without a gang": `${news.devices.others}`,
+      "held by the device plugin": `${news.devices.heldByPlugin || ""}`,
+      "held by another driver": `${news.devices.heldByDriver || ""}`,
       "failed": `${news.devices.failed}`,
       "free on closed nodes": `${news.devices.closed}`,
     }),

@@ -285,8 +285,9 @@ async function refresh() {
     else if (isChanged) drawing.draw();
   }
   news = await ask("overview");
-  const { gpus, free, failed } = news.devices;
-  part("use").textContent = `${count(fleet.nodes.length, "node")} with GPUs, ${count(gpus, "GPU")}: ${free.toLocaleString("en")} free, ${failed} failed`;
+  const { gpus, free, failed, heldByPlugin, heldByDriver } = news.devices;
+  const held = (heldByPlugin ? `, ${heldByPlugin} held by the device plugin` : "") + (heldByDriver ? `, ${heldByDriver} held by another driver` : "");
+  part("use").textContent = `${count(fleet.nodes.length, "node")} with GPUs, ${count(gpus, "GPU")}: ${free.toLocaleString("en")} free, ${failed} failed${held}`;
   say("status", news.by.leads ? `live from ${news.by.identity}` : `${news.by.identity}: ${news.by.note}`);
   writeList();
   await refreshMemory();
