@@ -265,6 +265,10 @@ class Nic:
         Collectives can use it.
     kept_name : str
         Device name where it is not the one of `index`.
+    link_layer : str
+        As the kernel names it: ``InfiniBand``, ``Ethernet``, or ``Unknown`` (AWS EFA); "" if the port was not read.
+    link_down : bool
+        No port of it carries data.
     """
 
     index: int
@@ -276,6 +280,8 @@ class Nic:
     numa: int = -1
     rdma: bool = True
     kept_name: str = ""
+    link_layer: str = ""
+    link_down: bool = False
 
     @property
     def device_name(self) -> str:

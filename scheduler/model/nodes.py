@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-from scheduler.model import devices, distances, node_admission
+from scheduler.model import devices, distances, node_admission, rails
 
 MAX_GPUS = 16
 """GPUs of a node: node shapes tabulate 2**G sets."""
@@ -122,11 +122,23 @@ class NodeTopology:
         """Return the distance class of a GPU and a NIC."""
         return distances.between(self.gpus[gpu], self.nics[nic])
 
-    def nearest_nic(self, gpu: int) -> int | None:
-        """Return the NIC nearest to a GPU, or None without NICs.
+    @property
+    def has_rails(self) -> bool:
+        """Whether the ports of the NICs were read, so that `rails` pairs them with the GPUs.
 
-        Of equally near ones it is the NIC that the GPU's turn among its equals gives, so that GPUs share evenly.
+        Machine models, and the slices and decision logs of earlier releases, say nothing of ports. There distance alone
+        decides: the scheduler has to agree with the ``rail`` that such a driver publishes, and logs have to replay.
         """
+        return any(nic.link_layer or nic.link_down for nic in self.nics)
+
+    def nearest_nic(self, gpu: int) -> int | None:
+        """Return the NIC that is the ``rail`` of a GPU, or None if no NIC has a link.
+
+        Without `has_rails` it is the nearest NIC; of equally near ones the one that the GPU's turn among its equals
+        gives, so that GPUs share evenly.
+        """
+        if self.has_rails:
+            return next((nic.index for nic in rails.paired(self.gpus[gpu], self.gpus, self.nics)), None)
         if not self.nics:
             return None
         apart = [self.gpu_nic_distance(gpu, nic) for nic in range(len(self.nics))]

@@ -220,7 +220,8 @@ def _large(fleet: topologies.Topology, shape: int, mask: int) -> tuple[int, int]
 
 def outward(shape: shapes.NodeShape, mask: int) -> int:
     """Return the bandwidth at which the GPUs of a mask reach other nodes."""
-    return shape.nic_bandwidth(mask) if shape.machine.nics or not mask else HOST_NETWORK_MB_S
+    linked = any(not nic.link_down for nic in shape.machine.nics)
+    return shape.nic_bandwidth(mask) if linked or not mask else HOST_NETWORK_MB_S
 
 
 def unions(

@@ -41,7 +41,7 @@ def grants(
 
     Notes
     -----
-    Best-subset, whole GPUs: `cut`. NICs: the nearest to the pod's GPUs among those still free. Shares: the GPU with
+    Best-subset, whole GPUs: `cut`. NICs: `NodeShape.nics` of those still free. Shares: the GPU with
     the least room that still holds the share, then the lowest. Partitions: `partitions.choose`. Every pod sees what
     the ones before it took. Pods with parts: `_matched`.
     """
@@ -287,8 +287,11 @@ def _groups_apart(work: snapshots.Snapshot, pod: demands.Demand, node: int) -> t
     [pods] = device_capacity.pods_apart(gpus, nics, pod.gpus, pod.nics)
     every = np.arange(gpus.shape[1])
     order = np.argsort(-(gpus + nics)[0], kind="stable").tolist()
+    assert pod.groups is not None
+    free, members = _free_nics(work, pod, node), pod.groups.nics[int(work.topology.shape[node])].tolist()
+    by_grade = sorted(order, key=lambda group: _shape(work, node).nic_grade(free & members[group]))
     for of_gpus in combinations([group for group in order if gpus[0, group]], pod.gpus) if pods else ():
-        for of_nics in combinations([group for group in order if nics[0, group] and group not in of_gpus], pod.nics):
+        for of_nics in combinations([group for group in by_grade if nics[0, group] and group not in of_gpus], pod.nics):
             left = gpus - np.isin(every, of_gpus), nics - np.isin(every, of_nics)
             if device_capacity.pods_apart(*left, pod.gpus, pod.nics)[0] == pods - 1:
                 return of_gpus, of_nics
@@ -300,7 +303,8 @@ def _sets(
 ) -> Iterator[snapshots.Grant]:
     """Take the devices of one pod set by set, and yield what was taken.
 
-    A set comes from the group with the least room that still has one. Devices that differ come from those with most room.
+    A set comes from the group with the best NICs, then with the least room that still has one. Devices that differ come
+    from those with most room.
     The GPUs are the first of a choice for so many `pods`: those of a pod with parts could else leave the next one none.
     """
     assert pod.groups is not None
@@ -315,7 +319,9 @@ def _sets(
         able = [choice for choice in able if choice[1] not in used]
         if not able:
             raise snapshots.InvariantError(f"node {node} has no {device_capacity.spelled(pod)} left")
-        group = min(able)[1]
+        free_nics = _free_nics(work, pod, node) if wanted.nics and pod.nics else 0
+        usable = [free_nics & members for members in pod.groups.nics[int(work.topology.shape[node])].tolist()]
+        *_, group = min((shape.nic_grade(usable[group]), sets, group) for sets, group in able)
         mask, nics = 0, 0
         part = snapshots.Grant(node, pods=0)
         if wanted.gpus and pod.gpus:
@@ -324,8 +330,7 @@ def _sets(
             part = replace(grants(work, one_set, node, min(pods, room[group]), rule)[0], pods=0)
             mask = part.mask
         if wanted.nics and pod.nics:
-            usable = _free_nics(work, pod, node) & int(pod.groups.nics[int(work.topology.shape[node]), group])
-            nics = shape.nics(mask, pod.nics // turns, usable)
+            nics = shape.nics(mask, pod.nics // turns, usable[group])
         if wanted.distinct:
             used.add(group)
         part = replace(part, nic_mask=nics)

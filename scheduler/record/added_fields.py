@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from scheduler.gang import effects, events, queue_config
-from scheduler.model import gangs, node_admission, nodes, reasons, requests
+from scheduler.model import devices, gangs, node_admission, nodes, reasons, requests
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots
 
@@ -28,6 +28,7 @@ ADDED: dict[type, tuple[str, ...]] = {
     node_admission.Requirement: ("passing", "kept_by", "volume"),
     node_admission.Toleration: ("timed",),
     nodes.NodeTopology: ("resources",),
+    devices.Nic: ("link_layer", "link_down"),
     gangs.Gang: (
         "apart",
         "preempts",

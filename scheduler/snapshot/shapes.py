@@ -66,11 +66,17 @@ class NodeShape:
         return FULL_ALIGNMENT * int(self.tables.points[mask]) // (wiring.FULL_CLOSENESS * links)
 
     def nics(self, mask: int, count: int, free: int) -> int:
-        """Return the mask of the `count` NICs nearest to the GPUs of `mask` among those of the mask `free`.
+        """Return the mask of the `count` NICs that suit the GPUs of `mask` best among those of the mask `free`.
 
-        0 if fewer are free, or ``count`` is 0. Each GPU gets its nearest before any gets a second one.
+        0 if fewer are free, or ``count`` is 0. Rails go before other NICs, and each GPU gets its nearest before any
+        gets a second one.
         """
         return self.tables.nics(mask, count, free)
+
+    def nic_grade(self, free: int) -> int:
+        """Return the best grade among the NICs of the mask `free`; 0 is that of rails, and of an empty mask."""
+        grades = self.tables.wires.nic_grade
+        return min((grade for nic, grade in enumerate(grades) if free >> nic & 1), default=0)
 
     def nic_bandwidth(self, mask: int) -> int:
         """Return the MB/s at which the GPUs of `mask` reach other nodes, through the NICs nearest to each of them.

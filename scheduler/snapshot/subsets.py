@@ -175,17 +175,22 @@ def _pair_sums(matrix: wiring.Matrix) -> Ints:
 
 
 def _nearest_nics(wires: wiring.Wiring, mask: int, count: int, free: int) -> int:
-    """Deal the NICs out: each goes to the pair of GPU and NIC that is nearest, GPUs with fewer NICs first.
+    """Deal the NICs out, the best grade first: each goes to the nearest GPU of those with the fewest NICs.
 
-    Without GPUs the fastest free NICs are taken. Ties go to the lowest GPU, then the lowest NIC.
+    Of equally near NICs a GPU takes its own rails first. Without GPUs the fastest free NICs are taken. Ties go to the
+    lowest GPU, then the lowest NIC.
     """
     gpus = [g for g in range(len(wires.slot_mbps)) if mask >> g & 1]
     held = dict.fromkeys(gpus, 0)
     left = [n for n in range(len(wires.nic_mbps)) if free >> n & 1]
     taken = 0
     for _ in range(count):
-        pairs = [(held[g], wires.nic_distance[g][n], -wires.nic_mbps[n], g, n) for g in gpus for n in left]
-        pairs = pairs or [(0, 0, -wires.nic_mbps[n], -1, n) for n in left]
+        grade = min(map(wires.grade, left))
+        best = [n for n in left if wires.grade(n) == grade]
+        pairs = [
+            (held[g], wires.nic_distance[g][n], wires.turn(g, n), -wires.nic_mbps[n], g, n) for g in gpus for n in best
+        ]
+        pairs = pairs or [(0, 0, 0, -wires.nic_mbps[n], -1, n) for n in best]
         *_, gpu, nic = min(pairs)
         left.remove(nic)
         taken |= 1 << nic

@@ -1,13 +1,13 @@
 """What distinguishes one kind of machine from another: the wiring of a node without its names.
 
-Two nodes of equal wiring share one set of tables. Names, uuids, labels, bus ids and the capacities of CPU and memory
-are no part of it; the identities of PCIe switches and roots count only as far as they are shared between devices.
+Two nodes of equal wiring share one set of tables. Names, uuids, labels and the capacities of CPU and memory are no
+part of it. Of bus ids only the order counts, and of PCIe switches and roots only which devices share them.
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from scheduler.model import devices, distances, nodes
+from scheduler.model import devices, distances, nodes, rails
 
 PCIE_MBPS = {"Kepler": 12_000, "Maxwell": 12_000, "Pascal": 12_000, "Volta": 12_000, "Turing": 12_000}
 PCIE_MBPS |= {"Ampere": 24_000, "Ada Lovelace": 24_000, "Hopper": 48_000, "Blackwell": 48_000, "Rubin": 96_000}
@@ -61,11 +61,15 @@ class Wiring:
     nic_distance : Matrix
         `Distance` of GPU and NIC, shape (G, K).
     nic_closeness : tuple of int, length G
-        Alignment points of a GPU and its nearest NIC; () for machines without NICs.
+        Alignment points of a GPU and its nearest NIC, or rail; () for machines without NICs.
     nic_mbps : tuple of int, length K
-        Line rate; 0 for NICs without RDMA where others have it.
+        Line rate; 0 for NICs that collectives don't use.
     slot_mbps : tuple of int, length G
         PCIe bandwidth of each GPU, the most that a NIC can feed it.
+    nic_grade : tuple of int, length K
+        0 for the rails, higher for each worse grade of NIC; () for machines without `has_rails`.
+    paired_nics : Matrix
+        The rails of each GPU in the order in which it takes them; () likewise.
     """
 
     edge_mbps: Matrix
@@ -75,6 +79,17 @@ class Wiring:
     nic_closeness: tuple[int, ...]
     nic_mbps: tuple[int, ...]
     slot_mbps: tuple[int, ...]
+    nic_grade: tuple[int, ...] = ()
+    paired_nics: Matrix = ()
+
+    def grade(self, nic: int) -> int:
+        """Return the grade of a NIC, 0 for the best."""
+        return self.nic_grade[nic] if self.nic_grade else 0
+
+    def turn(self, gpu: int, nic: int) -> int:
+        """Return the position of a NIC among the rails of a GPU; for any other NIC, one after all of those."""
+        own = self.paired_nics[gpu] if self.paired_nics else ()
+        return own.index(nic) if nic in own else len(self.nic_mbps)
 
 
 def wiring(machine: nodes.NodeTopology) -> Wiring:
@@ -90,7 +105,7 @@ def wiring(machine: nodes.NodeTopology) -> Wiring:
         )
         for a in range(len(gpus))
     )
-    return Wiring(
+    wires = Wiring(
         edge_mbps=edges,
         nvlink_mbps=nvlink,
         closeness=tuple(tuple(_points(machine, a, b) for b in gpus) for a in gpus),
@@ -98,6 +113,20 @@ def wiring(machine: nodes.NodeTopology) -> Wiring:
         nic_closeness=tuple(max(_points(machine, gpu, nic) for nic in nics) for gpu in gpus) if nics else (),
         nic_mbps=_nic_mbps(nics),
         slot_mbps=slots,
+    )
+    return _with_rails(wires, machine) if machine.has_rails else wires
+
+
+def _with_rails(wires: Wiring, machine: nodes.NodeTopology) -> Wiring:
+    """Return a wiring in which only the rails count for alignment and bandwidth."""
+    gpus, nics = machine.gpus, machine.nics
+    best, grades = rails.rails(nics), sorted(set(map(rails.grade, nics)))
+    return replace(
+        wires,
+        nic_closeness=tuple(max((_points(machine, gpu, nic) for nic in best), default=0) for gpu in gpus),
+        nic_mbps=tuple(nic.gbps * 125 if nic in best else 0 for nic in nics),
+        nic_grade=tuple(grades.index(rails.grade(nic)) for nic in nics),
+        paired_nics=tuple(tuple(nic.index for nic in rails.paired(gpu, gpus, nics)) for gpu in gpus),
     )
 
 
@@ -119,9 +148,14 @@ def identity(machine: nodes.NodeTopology) -> tuple[object, ...]:
     """Return a hashable value that is equal exactly for machines of one shape."""
     places = _numbers(d for group in (machine.gpus, machine.nics) for d in group)
     gpus = tuple((g.model, g.numa, g.mig_enabled, g.shareable) for g in machine.gpus)
-    nics = tuple((nic.gbps, nic.numa, nic.rdma) for nic in machine.nics)
+    nics = tuple((nic.gbps, nic.numa, nic.rdma, nic.link_layer, nic.link_down) for nic in machine.nics)
+    paired = (_by_address(machine.gpus), _by_address(machine.nics)) if machine.has_rails else ()
     links = tuple(sorted((min(x.a, x.b), max(x.a, x.b), x.links, x.gbps) for x in machine.nvlinks))
-    return gpus, nics, places, links, machine.nvswitches, machine.numa_distances, machine.sockets
+    return gpus, nics, paired, places, links, machine.nvswitches, machine.numa_distances, machine.sockets
+
+
+def _by_address(group: Iterable[devices.Gpu | devices.Nic]) -> tuple[int, ...]:
+    return tuple(device.index for device in sorted(group, key=rails.address_order))
 
 
 def _numbers(devices: Iterable[distances.Position]) -> tuple[object, ...]:

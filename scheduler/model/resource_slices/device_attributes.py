@@ -3,7 +3,7 @@
 Attributes without a domain belong to the driver. ``type``, ``uuid``, ``parentUUID`` and ``profile`` are the four that
 GPU exporters read. What NVIDIA's driver publishes too has its name and type, so that selectors written for it need no
 more than another domain. Beside the facts that ``decode`` needs there are those that users match on: ``nvlinkIsland`` and
-``nvlinkPair`` (GPUs joined by NVLink), ``nvlinkDomain`` (a rack), ``rail`` (GPU and its nearest NIC).
+``nvlinkPair`` (GPUs joined by NVLink), ``nvlinkDomain`` (a rack), ``rail`` (GPU and its NIC).
 
 References
 ----------
@@ -18,6 +18,12 @@ from scheduler.model import claims, devices, nodes, quantities
 from scheduler.model.resource_slices import device_order, fields, nvlink_peers
 
 PCI_BUS_ID = re.compile(r"[0-9a-f]{4}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-9a-f]")
+LONG_BUS_ID = re.compile(r"[1-9a-f][0-9a-f]{4,7}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-9a-f]")
+"""Below Intel's VMD and in some virtual machines. ``pciBusID`` has four digits, so it is published as `LONG_ADDRESS`."""
+LONG_ADDRESS = "pciAddress"
+
+LINK_DOWN = {"key": "gpu.muster.dev/link-down", "effect": "NoSchedule"}
+"""Taint of a NIC without a link. Pods that have the NIC run on: the link may come back."""
 
 MAX_TEXT = 64
 """Bytes of a string attribute (DeviceAttributeMaxValueLength)."""
@@ -61,6 +67,17 @@ def facts(machine: nodes.NodeTopology, *, lists: bool, shares: bool) -> Facts:
     island = {gpu: members[0] for members in machine.islands() for gpu in members}
     pair = {gpu: members[0] for members in device_order.pairs(machine) for gpu in members}
     return Facts(machine, island, pair, lists, shares)
+
+
+def fitted(text: str) -> str:
+    r"""Return a text as an attribute can hold it: valid UTF-8 of at most `MAX_TEXT` bytes.
+
+    Examples
+    --------
+    >>> fitted("ib\udcff0"), len(fitted("é" * 40))
+    ('ib?0', 32)
+    """
+    return text.encode(errors="replace")[:MAX_TEXT].decode(errors="ignore")
 
 
 def gpu_entry(known: Facts, gpu: devices.Gpu) -> Entry:
@@ -111,6 +128,8 @@ def nic_entry(known: Facts, nic: devices.Nic) -> Entry:
         "interface": _text(nic.name),
         "gbps": _number(nic.gbps),
         "rdma": {"bool": nic.rdma},
+        "linkLayer": _text(nic.link_layer),
+        "linkUp": {"bool": not nic.link_down},
         "rail": _number(nic.index),
     }
     return _entry(nic.device_name, attributes)
@@ -168,10 +187,11 @@ def _gpu_attributes(known: Facts, gpu: devices.Gpu) -> Entry:
 def _position(known: Facts, place: devices.Gpu | devices.Nic | devices.Accelerator) -> Entry:
     """Return where a device is plugged in."""
     bus = place.pci_bus_id
-    if bus and not PCI_BUS_ID.fullmatch(bus):
+    long = LONG_BUS_ID.fullmatch(bus)
+    if bus and not (long or PCI_BUS_ID.fullmatch(bus)):
         raise fields.SliceError(f"node {known.machine.name}: pci_bus_id {bus!r} is not of the form dddd:bb:dd.f")
     return {
-        f"{fields.STANDARD}/pciBusID": _text(bus),
+        LONG_ADDRESS if long else f"{fields.STANDARD}/pciBusID": _text(bus),
         f"{fields.STANDARD}/pcieRoot": _text(place.pcie_root),
         f"{fields.STANDARD}/numaNode": _numa(known, place.numa),
         "pcieSwitch": _text(place.pcie_switch),

@@ -108,7 +108,7 @@ def mig_table(partitions: Sequence[fields.PublishedDevice]) -> tuple[devices.Mig
 def position(d: fields.PublishedDevice) -> dict[str, Any]:
     """Return where a device is plugged in, as keyword arguments of its value."""
     return {
-        "pci_bus_id": d.text(STANDARD_BUS),
+        "pci_bus_id": d.text(STANDARD_BUS) or d.text(device_attributes.LONG_ADDRESS),
         "pcie_switch": d.text("pcieSwitch"),
         "pcie_root": d.text(STANDARD_ROOT),
         "numa": d.number(STANDARD_NUMA),
@@ -194,9 +194,16 @@ def _gpu(
 
 
 def _nic(d: fields.PublishedDevice, index: int) -> devices.Nic:
-    rate = d.number("gbps", 0)
-    name = "" if d.name == f"nic-{index}" else d.name
-    return devices.Nic(index, d.text("interface", d.name), rate, **position(d), rdma=d.flag("rdma"), kept_name=name)
+    return devices.Nic(
+        index,
+        d.text("interface", d.name),
+        d.number("gbps", 0),
+        **position(d),
+        rdma=d.flag("rdma"),
+        kept_name="" if d.name == f"nic-{index}" else d.name,
+        link_layer=d.text("linkLayer"),
+        link_down=not d.flag("linkUp", True),
+    )
 
 
 def _accelerator(d: fields.PublishedDevice, index: int) -> devices.Accelerator:

@@ -95,7 +95,8 @@ def encode(
     form : Layout, optional
         By default that of the newest server.
     taints : mapping of device name to taints, optional
-        Each as in the API: key, value, effect, timeAdded. Those of a GPU hold for its partitions too.
+        Each as in the API: key, value, effect, timeAdded. Those of a GPU hold for its partitions too. A NIC without a
+        link gets its taint here.
 
     Returns
     -------
@@ -110,20 +111,27 @@ def encode(
         Something about the node exceeds what the API takes.
     """
     form = form or Layout()
+    taints = dict(taints or {})
+    for name in (nic.device_name for nic in machine.nics if nic.link_down):
+        taints[name] = [*taints.get(name, ()), device_attributes.LINK_DOWN]
     known = device_attributes.facts(machine, lists=form.lists, shares=form.consumable)
     cut = [gpu for gpu in _ordered(machine) if form.partitionable and gpu.mig_enabled and gpu.model.mig]
     whole = [gpu for gpu in _ordered(machine) if gpu not in cut]
     entries = [device_attributes.gpu_entry(known, gpu) for gpu in whole]
     entries += [device_attributes.nic_entry(known, nic) for nic in machine.nics]
     entries += [device_attributes.accelerator_entry(known, other) for other in machine.accelerators]
-    plain: list[Part] = _chunks(_tainted(entries, taints or {}, form), form)
+    plain: list[Part] = _chunks(_tainted(entries, taints, form), form)
     first, last = _split(known, cut) if form.split_counters else ([], _combined(known, cut))
     for part in (*first, *last):
         if "devices" in part:
-            part["devices"] = _tainted(part["devices"], taints or {}, form)
+            part["devices"] = _tainted(part["devices"], taints, form)
     parts = [*first, *plain, *last]
+    names: set[str] = set()
     for entry in (entry for part in parts for entry in part.get("devices", ())):
         _check(machine.name, entry)
+        if entry["name"] in names:
+            raise fields.SliceError(f"node {machine.name}: device {entry['name']}: name: two devices have it")
+        names.add(entry["name"])
     return [_slice(machine, driver, generation, parts or [{}], i) for i in range(max(1, len(parts)))]
 
 
