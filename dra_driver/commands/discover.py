@@ -57,8 +57,7 @@ def command(form: str | None, root: Path, library: Path | None, accelerators: Pa
             probe.close()
     except (mig_instances.HardwareError, OSError, ValueError) as error:
         raise click.ClickException(str(error)) from error
-    for problem in node.problems:
-        click.echo(problem, err=True)
+    report(node)
     if form == "json":
         click.echo(json.dumps(dataclasses.asdict(node), indent=1))
     elif form == "dot":
@@ -70,6 +69,15 @@ def command(form: str | None, root: Path, library: Path | None, accelerators: Pa
     else:
         _print(_table(node.topology, root))
         click.echo(LEGEND)
+
+
+def report(node: probes.Discovered) -> None:
+    """Print to the standard error what is wrong, and which devices are not for pods."""
+    for problem in node.problems:
+        click.echo(f"{problem}; {node.remedies[problem]}" if problem in node.remedies else problem, err=True)
+    for each in node.left_out:
+        if not each.remedy:
+            click.echo(each.message, err=True)
 
 
 def _print(what: rich.table.Table | rich.tree.Tree) -> None:
@@ -119,7 +127,7 @@ def _what(place: Place) -> str:
         case devices.Gpu():
             return place.model.name
         case devices.Nic():
-            return place.name
+            return f"{place.name} (link down)" if place.link_down else place.name
         case devices.Accelerator():
             return f"{place.kind} {place.model}"
 

@@ -106,7 +106,7 @@ def _arc(a: _Box, b: _Box, links: int, gpus: int) -> Iterator[str]:
 def _device(box: _Box) -> Iterator[str]:
     place = box.place
     kind = "gpu" if isinstance(place, devices.Gpu) else "nic" if isinstance(place, devices.Nic) else "accelerator"
-    what = f"{place.gbps} Gb/s" if isinstance(place, devices.Nic) else _model(place)
+    what = _link(place) if isinstance(place, devices.Nic) else _model(place)
     name = place.name if isinstance(place, devices.Gpu | devices.Nic) else place.device_name
     yield (
         f'<rect x="{box.x}" y="{box.y}" width="{WIDTH}" height="{HEIGHT}" rx="4" fill="{FILLS[kind]}" stroke="{FRAME}">'
@@ -114,6 +114,10 @@ def _device(box: _Box) -> Iterator[str]:
     )
     yield _text(box.x + 6, box.y + 18, name[:14])
     yield _text(box.x + 6, box.y + 35, what[:15], 10)
+
+
+def _link(nic: devices.Nic) -> str:
+    return "link down" if nic.link_down else f"{nic.gbps} Gb/s"
 
 
 def _model(place: devices.Gpu | devices.Accelerator) -> str:

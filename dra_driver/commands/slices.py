@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from dra_driver.commands import discover
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import host, probes, roots
 from dra_driver.publish import server
@@ -36,8 +37,7 @@ def command(dry_run: bool, as_json: bool, driver: str, minor: int, **node: Any) 
     if not dry_run:
         raise click.UsageError("slices are published by `run`; give --dry-run")
     discovered = _discovered(**node)
-    for problem in discovered.problems:
-        click.echo(problem, err=True)
+    discover.report(discovered)
     form = node_slices.layout(minor, partitionable=True, consumable=minor >= server.SHARES_FROM)
     items = node_slices.encode(discovered.topology, 1, form, driver)
     click.echo(json.dumps(items, indent=1) if as_json else "\n".join(lines(items)))

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from dra_driver import driver_roots, searches
 from dra_driver.claims import container_edits
-from dra_driver.containers import driver_libraries
+from dra_driver.containers import driver_libraries, function_nodes
 
 CONTROL_NODES = ("nvidiactl", "nvidia-uvm", "nvidia-uvm-tools", "nvidia-modeset")
 NEEDED_NODES = ("nvidiactl", "nvidia-uvm")
@@ -31,21 +31,7 @@ PROGRAMS = (
     "nvidia-imex",
     "nvidia-imex-ctl",
 )
-CLASSES = {
-    "infiniband_verbs": "infiniband",
-    "accel": "accel",
-    "vfio-dev": "vfio/devices",
-    "drm": "dri",
-    "neuron_device": "",
-    "tenstorrent": "tenstorrent",
-    "xdma": "",
-}
-"""Kinds of character devices of PCI functions that containers get: folder in sysfs, folder in ``/dev``.
-
-The kernel's own ``DEVNAME`` goes before the folder. Of `drm` only render nodes are given: the others set screen modes.
-"""
-COMPANIONS = {"infiniband/": "infiniband/rdma_cm", "dri/": "kfd"}
-"""A node that belongs to no function, and what of a function needs it."""
+CLASSES, COMPANIONS = function_nodes.CLASSES, function_nodes.COMPANIONS
 HOOK_PROGRAM = "usr/bin/nvidia-cdi-hook"
 HOOK_PROGRAMS = {
     HOOK_PROGRAM: (),
@@ -62,7 +48,6 @@ NODES_HOOK = "disable-device-node-modification"
 """Keeps NVML from making nodes of GPUs in a container that may not use them. In toolkits since 1.18."""
 IMEX_CHANNEL = "/dev/nvidia-caps-imex-channels/channel0"
 
-_DEVNAME = re.compile(r"^DEVNAME=(\S+)$", re.MULTILINE)
 _INFORMATION = re.compile(r"^Device Minor:\s*(\d+)\s*$", re.MULTILINE)
 _ACCESS = re.compile(r"^DeviceFileMinor:\s*(\d+)\s*$", re.MULTILINE)
 _MAJOR = re.compile(r"^\s*(\d+)\s+(\S+)\s*$", re.MULTILINE)
@@ -158,12 +143,7 @@ class HostFiles:
 
     def function_nodes(self, pci_bus_id: str) -> tuple[container_edits.DeviceNode, ...]:
         """Return the nodes of a NIC or another accelerator: those that the kernel made for its PCI function."""
-        function = self.root / "sys/bus/pci/devices" / pci_bus_id
-        made = [_device_name(path, folder) for kind, folder in CLASSES.items() for path in _children(function / kind)]
-        names = [name for name in made if _safe(name) and (self.root / "dev" / name).exists()]
-        needed = [name for start, name in COMPANIONS.items() if any(name.startswith(start) for name in names)]
-        names += [name for name in needed if (self.root / "dev" / name).exists()]
-        return tuple(self.node(f"/dev/{name}") for name in names)
+        return tuple(self.node(f"/dev/{name}") for name in function_nodes.present(self.root, pci_bus_id))
 
     def accelerator_nodes(self, pci_bus_id: str) -> tuple[container_edits.DeviceNode, ...]:
         """Return the nodes of an accelerator.
@@ -171,15 +151,24 @@ class HostFiles:
         Raises
         ------
         HostFileError
-            It has none: its kernel driver is not loaded, or makes devices of a class that we do not know.
+            It lacks them.
         """
-        nodes = self.function_nodes(pci_bus_id)
-        if not nodes:
-            raise HostFileError(
-                f"accelerator {pci_bus_id} has no device node of the classes {', '.join(CLASSES)} below {self.root}dev;"
-                " load its kernel driver, or bind it to vfio-pci"
+        lack = self.accelerator_lack(pci_bus_id)
+        if lack is not None:
+            raise HostFileError(f"accelerator {pci_bus_id} {lack[0]}; {lack[1]}")
+        return self.function_nodes(pci_bus_id)
+
+    def accelerator_lack(self, pci_bus_id: str) -> tuple[str, str] | None:
+        """Return why no container can use an accelerator, and the remedy; None if it has its nodes."""
+        absent = function_nodes.absent(self.root, pci_bus_id)
+        if absent:
+            return f"has no device node {self.root / 'dev' / absent[0]}", "reload its kernel driver"
+        if not function_nodes.present(self.root, pci_bus_id):
+            return (
+                f"has no device node below {self.root / 'dev'}",
+                "load its kernel driver, or bind it to vfio-pci in an IOMMU group of its own",
             )
-        return nodes
+        return None
 
     def _caps_major(self) -> int:
         major = self.major("nvidia-caps")
@@ -310,26 +299,6 @@ def _group(path: Path) -> int:
     except OSError:
         return 0
     return status.st_gid if stat.S_ISCHR(status.st_mode) else 0
-
-
-def _children(folder: Path) -> list[Path]:
-    """Return the devices of a class below a function."""
-    paths = sorted(folder.glob("*"))
-    return [path for path in paths if path.name.startswith("renderD")] if folder.name == "drm" else paths
-
-
-def _device_name(path: Path, folder: str) -> str:
-    """Return the name of a device below ``/dev``: what the kernel says, else folder and name."""
-    try:
-        match = _DEVNAME.search((path / "uevent").read_text())
-    except OSError:
-        match = None
-    return match[1] if match else f"{folder}/{path.name.replace('!', '/')}".lstrip("/")
-
-
-def _safe(name: str) -> bool:
-    """Return whether a name stays below ``/dev``."""
-    return not name.startswith("/") and ".." not in name.split("/")
 
 
 def _capability(path: Path, major: int) -> container_edits.DeviceNode:

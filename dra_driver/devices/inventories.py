@@ -53,8 +53,8 @@ class Inventory:
         self._threads: futures.Executor | None = None
         self._asking: asyncio.Future[probes.Discovered] | None = None
         self._listeners: list[Callable[[nodes.NodeTopology], None]] = []
-        self._raw = discovered
-        self.discovered, self.published = (discovered, discovered.topology) if problem else self._named(discovered)
+        self._raw = self._with_held(discovered)
+        self.discovered, self.published = (discovered, discovered.topology) if problem else self._named(self._raw)
 
     @classmethod
     async def take(cls, probe: probes.Probe, file: known_devices.File | None = None) -> Self:
@@ -65,9 +65,39 @@ class Inventory:
     @classmethod
     async def _first(cls, probe: probes.Probe, raw: probes.Discovered, file: known_devices.File) -> Self:
         made = await asyncio.to_thread(cls, probe, raw, file)
-        for problem in (*made.discovered.problems, *made.missing()):
+        made._report(None)
+        for problem in made.missing():
             log.warning("not all of the hardware is as it should be", problem=problem)
         return made
+
+    def _report(self, before: probes.Discovered | None) -> None:
+        """Log what is wrong or left out, unless an earlier discovery had it too."""
+        now = self.discovered
+        for problem in now.problems:
+            if before is None or problem not in before.problems:
+                remedy = {"remedy": now.remedies[problem]} if problem in now.remedies else {}
+                log.warning("not all of the hardware is as it should be", problem=problem, **remedy)
+        for each in now.left_out:
+            if not each.remedy and (before is None or each.message not in {old.message for old in before.left_out}):
+                log.info("a device is not for pods", device=each.message, reason=each.reason.value)
+        was_down = {nic.pci_bus_id for nic in before.topology.nics if nic.link_down} if before else set()
+        for nic in now.topology.nics:
+            if nic.link_down and nic.pci_bus_id not in was_down:
+                log.warning("a NIC has no link, and is not offered", device=nic.device_name, interface=nic.name)
+
+    def _with_held(self, raw: probes.Discovered) -> probes.Discovered:
+        """Return a discovery with those left-out NICs that prepared claims have, as from an earlier release."""
+        spare = [each.nic for each in raw.left_out if each.nic is not None]
+        held = self._file.held() if spare else {}
+        nics = [*raw.topology.nics, *(nic for nic in spare if nic.pci_bus_id in held)][: nodes.MAX_NICS]
+        if len(nics) == len(raw.topology.nics):
+            return raw
+        addresses = {nic.pci_bus_id for nic in nics}
+        return replace(
+            raw,
+            topology=replace(raw.topology, nics=tuple(replace(nic, index=i) for i, nic in enumerate(nics))),
+            left_out=tuple(each for each in raw.left_out if each.pci_bus_id not in addresses),
+        )
 
     def missing(self) -> list[str]:
         """Return a sentence for each GPU that is published and does not answer."""
@@ -124,7 +154,7 @@ class Inventory:
     async def refresh(self) -> None:
         """Discover again; what a failing probe found last stays."""
         try:
-            raw = await self._discovered()
+            raw = await asyncio.to_thread(self._with_held, await self._discovered())
             if raw == self._raw and not self.problem:
                 return
             discovered, published = await asyncio.to_thread(self._named, raw)
@@ -134,8 +164,9 @@ class Inventory:
             return
         self.problem = ""
         self._raw = raw
-        self.discovered = discovered
+        before, self.discovered = self.discovered, discovered
         self.published = published
+        self._report(before)
         log.info("the devices of the node changed", problems=discovered.problems, missing=self.missing())
         for listener in self._listeners:
             listener(self.published)

@@ -81,6 +81,10 @@ class File:
         self._last = after
         return after
 
+    def held(self) -> Names:
+        """Return the names that prepared claims have."""
+        return self._held()
+
     def _read(self, path: Path) -> KnownNode:
         try:
             data = path.read_bytes()

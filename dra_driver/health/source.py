@@ -1,7 +1,7 @@
 """The health of all published devices as the health stream sends it; a partition has the faults of its GPU but those
 of other MIG instances.
 
-Only GPUs are watched: NICs and other accelerators are listed as unknown, with that as their message.
+A NIC is as healthy as its link was at the last discovery. Other accelerators are listed as unknown.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from dra_driver.health import model
 from dra_driver.kubelet import health_stream
-from scheduler.model import claims, nodes
+from scheduler.model import claims, devices, nodes
 
 Health = health_stream.Health
 
@@ -62,9 +62,17 @@ class Source:
                 places.append((part.name, health and health.of(part.start, part.profile.memory_slices)))
             for name, place_health in places:
                 yield health_stream.DeviceHealth(self.pool, name, *_said(place_health, age_s, seen_s))
-        others = [nic.device_name for nic in machine.nics] + [other.device_name for other in machine.accelerators]
-        for name in others:
-            yield health_stream.DeviceHealth(self.pool, name, Health.UNKNOWN, now_s, UNWATCHED)
+        for nic in machine.nics:
+            state, message = _link(nic)
+            yield health_stream.DeviceHealth(self.pool, nic.device_name, state, now_s, message)
+        for other in machine.accelerators:
+            yield health_stream.DeviceHealth(self.pool, other.device_name, Health.UNKNOWN, now_s, UNWATCHED)
+
+
+def _link(nic: devices.Nic) -> tuple[Health, str]:
+    if nic.link_down:
+        return Health.UNHEALTHY, f"the link of {nic.name} is down"
+    return (Health.HEALTHY, "") if nic.link_layer else (Health.UNKNOWN, UNWATCHED)
 
 
 def _said(health: model.Health | None, age_s: float | None, seen_s: int) -> tuple[Health, int, str]:

@@ -149,7 +149,7 @@ class Answers:
 
 def text(value: str | bytes) -> str:
     """Return a text of the library."""
-    return value.decode() if isinstance(value, bytes) else value
+    return value.decode(errors="replace") if isinstance(value, bytes) else value
 
 
 def key(handle: Any) -> int:

@@ -6,7 +6,7 @@ import re
 from dataclasses import replace
 
 from dra_driver.device_sharing import mig_instances
-from dra_driver.probe import probes, roots, sysfs
+from dra_driver.probe import offers, probes, roots, sysfs
 from scheduler.model import devices, nodes
 from scheduler.model.machine_models import catalog
 
@@ -21,18 +21,15 @@ def assemble(
     nvswitches: int = 0,
     accelerators: tuple[devices.Accelerator, ...] = (),
 ) -> probes.Discovered:
-    """Return the node with these devices and everything that sysfs knows.
+    """Return the node with these devices and everything that sysfs knows, but for what `offers` leaves out.
 
     Raises
     ------
     HardwareError
         The parts make no node, as where there are more GPUs than are supported.
     """
-    nics = sysfs.nics(root)
-    problems = []
-    if len(nics) > nodes.MAX_NICS:
-        left = ", ".join(nic.name for nic in nics[nodes.MAX_NICS :])
-        problems.append(f"{len(nics)} NICs, at most {nodes.MAX_NICS} are published; left out: {left}")
+    nics, other_nics = offers.nics(root, {card.pci_bus_id for card in accelerators})
+    accelerators, other_cards = offers.accelerators(root, accelerators)
     fabrics = sorted({gpu.fabric_id for gpu in gpus if gpu.fabric_id})
     try:
         distances = sysfs.numa_distances(root)
@@ -41,7 +38,7 @@ def assemble(
             cpu_milli=sysfs.cpus(root) * 1000,
             memory_mib=sysfs.memory_mib(root),
             gpus=gpus,
-            nics=nics[: nodes.MAX_NICS],
+            nics=nics,
             accelerators=accelerators,
             nvlinks=nvlinks,
             nvswitches=nvswitches,
@@ -53,7 +50,8 @@ def assemble(
     except ValueError as error:
         raise mig_instances.HardwareError(str(error)) from error
     facts = {nic.name: sysfs.nic_facts(root, nic) for nic in topology.nics}
-    return probes.Discovered(topology, nics=facts, nvmes=tuple(sysfs.nvmes(root)), problems=tuple(problems))
+    found = probes.Discovered(topology, nics=facts, nvmes=tuple(sysfs.nvmes(root)))
+    return offers.reported(found, (*other_cards, *other_nics))
 
 
 def kind(topology: nodes.NodeTopology) -> str:

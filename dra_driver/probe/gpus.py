@@ -76,6 +76,7 @@ class Survey:
     _without_memory: set[str] = field(default_factory=set)
     numbers: dict[str, int] = field(default_factory=dict)
     _gaps: dict[tuple[str, str], list[str]] = field(default_factory=dict)
+    left_out: list[probes.LeftOut] = field(default_factory=list)
 
     def look(self, root: roots.Root, number: int) -> None:
         """Add the GPU with a number of the library, or a problem."""
@@ -94,6 +95,10 @@ class Survey:
         if identity is None:
             return
         handle, uuid, bus_id = identity
+        unfit = self._unfit(uuid)
+        if unfit is not None:
+            self.left_out.append(probes.LeftOut("gpu", str(number), bus_id, *unfit))
+            return
         answers = calls.Answers(handle)
         product = _product(root, answers, bus_id)
         gpu = self._gpu(root, answers, (uuid, bus_id, product), f"gpu-{number}")
@@ -113,6 +118,18 @@ class Survey:
         for gap in answers.unavailable.items():
             if gap in GAPS:
                 self._gaps.setdefault(GAPS[gap], []).append(gpu.name)
+
+    def _unfit(self, uuid: str) -> tuple[probes.Reason, str, str] | None:
+        """Return reason, cause and remedy if a GPU can't be published beside those found so far."""
+        reset = "reset the GPU, or drain the node and reboot it"
+        if uuid in self.facts:
+            return probes.Reason.BAD_IDENTITY, f"another GPU has its UUID {uuid}", reset
+        if device_attributes.fitted(uuid) != uuid:
+            return probes.Reason.BAD_IDENTITY, f"its UUID is longer than {device_attributes.MAX_TEXT} bytes", reset
+        if len(self.gpus) == nodes.MAX_GPUS:
+            cause = f"at most {nodes.MAX_GPUS} GPUs of a node are supported"
+            return probes.Reason.TOO_MANY, cause, "divide the machine into virtual machines to use it"
+        return None
 
     def gaps(self) -> dict[str, str]:
         """Return a sentence with its remedy for each fact that the GPU driver or the user does not have."""
@@ -249,7 +266,7 @@ def _addressing(old: devices.Gpu | None) -> str:
 
 def _model(answers: calls.Answers, product: str, old: devices.GpuModel | None) -> devices.GpuModel:
     """Return the product; what the GPU has goes before what we know of it."""
-    known = gpu_models.of_product(product.encode()[: device_attributes.MAX_TEXT].decode(errors="ignore"))
+    known = gpu_models.of_product(device_attributes.fitted(product))
     memory = answers.ask("nvmlDeviceGetMemoryInfo")
     major, minor = answers.ask("nvmlDeviceGetCudaComputeCapability") or (0, 0)
     profiles = answers.call(PLACEMENTS, lambda: mig.profiles(answers.handle))

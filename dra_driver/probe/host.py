@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
 
 from dra_driver import driver_roots
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import nvml, pci, probes, roots, sysfs
+from scheduler.model import devices
 
 LIBRARY = driver_roots.NVML
 gpus = sysfs.gpus
@@ -23,11 +23,8 @@ class HostProbe(nvml.NvmlProbe):
         super().__init__(root, node_name, library)
         self._known = known
 
-    def discover(self) -> probes.Discovered:
-        """Return the GPUs that answer, and the accelerators."""
-        node = super().discover()
-        others = pci.accelerators(self._root, self._known)
-        return replace(node, topology=replace(node.topology, accelerators=others)) if others else node
+    def _accelerators(self) -> tuple[devices.Accelerator, ...]:
+        return pci.accelerators(self._root, self._known)
 
 
 def probe(

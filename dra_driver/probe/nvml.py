@@ -15,7 +15,19 @@ import structlog
 
 from dra_driver import driver_roots
 from dra_driver.device_sharing import mig_instances
-from dra_driver.probe import calls, discovery, event_processes, gpus, mig, probes, readings, roots, sessions, sysfs
+from dra_driver.probe import (
+    calls,
+    discovery,
+    event_processes,
+    gpus,
+    mig,
+    offers,
+    probes,
+    readings,
+    roots,
+    sessions,
+    sysfs,
+)
 from dra_driver.probe.nvlinks import neighbours
 from scheduler.model import devices
 
@@ -139,7 +151,8 @@ class NvmlProbe:
         self._neighbours.discovered(survey, switches=sysfs.has_nvswitches(self._root))
         self._neighbours.expect(sysfs.plugged_in(self._root))
         self._events.here({gpu.uuid for gpu in survey.gpus} - self._apart)
-        node = discovery.assemble(self._root, self._name, tuple(survey.gpus), nvlinks, switches)
+        node = discovery.assemble(self._root, self._name, tuple(survey.gpus), nvlinks, switches, self._accelerators())
+        node = offers.reported(node, survey.left_out)
         return replace(
             node,
             topology=replace(node.topology, driver_version=discovery.semver(release), cuda_version=cuda),
@@ -147,8 +160,12 @@ class NvmlProbe:
             gpus=survey.facts,
             unlinked=tuple(sorted(survey.unlinked)),
             problems=(*survey.problems, *node.problems, *survey.gaps()),
-            remedies=survey.gaps(),
+            remedies={**node.remedies, **survey.gaps()},
         )
+
+    def _accelerators(self) -> tuple[devices.Accelerator, ...]:
+        """Return the other accelerators of the node; NVML knows none."""
+        return ()
 
     def _versions(self) -> tuple[str, str]:
         """Return the release of the GPU driver, which the kernel has too, and the version of CUDA; "" where unknown."""

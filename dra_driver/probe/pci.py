@@ -51,7 +51,7 @@ def mapping(path: Path = MAPPING) -> Mapped:
     except pydantic.ValidationError as error:
         problems = [f"{'.'.join(map(str, row['loc'])) or 'document'}: {row['msg']}" for row in error.errors()[:5]]
         raise ValueError(
-            f'{path}: {"; ".join(problems)}; write "10ee:500c": {{kind: fpga, model: Alveo-U280}}'
+            f'{path}: {"; ".join(problems)}; write "10ee:500d": {{kind: fpga, model: Alveo-U280}}'
         ) from error
 
 
@@ -61,7 +61,7 @@ def accelerators(root: roots.Root, known: Mapped) -> tuple[devices.Accelerator, 
     for bus_id in roots.names(root.at("sys/bus/pci/devices")):
         own = sysfs.function(root, bus_id)
         key = f"{max(0, roots.number(own / 'vendor')):04x}:{max(0, roots.number(own / 'device')):04x}"
-        if key in known and not (own / "physfn").exists():
+        if key in known and sysfs.physical(root, own):
             at, product = sysfs.place(root, bus_id), known[key]
             cards.append(
                 devices.Accelerator(len(cards), product.kind, product.model, bus_id, at.switch, at.root, at.numa)

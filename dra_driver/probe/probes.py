@@ -5,12 +5,13 @@ All calls block and belong in threads. A probe raises `mig_hardware.HardwareErro
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Protocol, runtime_checkable
+from typing import Literal, Protocol, runtime_checkable
 
 from dra_driver.device_sharing import mig_hardware
-from scheduler.model import nodes
+from scheduler.model import devices, nodes
 
 
 class UncountedError(mig_hardware.HardwareError):
@@ -63,6 +64,47 @@ class Nvme:
     numa: int
 
 
+class Reason(enum.StrEnum):
+    """Why a device is not published."""
+
+    MANAGEMENT = "management"
+    HOST_NETWORK = "host-network"
+    TOO_MANY = "too-many"
+    NO_DEVICE_NODES = "no-device-nodes"
+    BAD_IDENTITY = "bad-identity"
+
+
+@dataclass(frozen=True, slots=True)
+class LeftOut:
+    """A device that was found and is not published.
+
+    Attributes
+    ----------
+    name : str
+        For people: the interface, the model, or the GPU's number.
+    cause : str
+        `reason` in words.
+    remedy : str
+        "" where nothing is wrong: the device is not meant for pods.
+    nic : Nic or None
+        A NIC as it would be published; a claim that was prepared earlier may have it.
+    """
+
+    kind: Literal["gpu", "nic", "accelerator"]
+    name: str
+    pci_bus_id: str
+    reason: Reason
+    cause: str
+    remedy: str = ""
+    nic: devices.Nic | None = None
+
+    @property
+    def message(self) -> str:
+        """Which device it is and why it is left out, without the remedy."""
+        kind = self.kind if self.kind == "accelerator" else self.kind.upper()
+        return f"{kind} {self.name} at {self.pci_bus_id or 'an unknown address'} is not published: {self.cause}"
+
+
 @dataclass(frozen=True, slots=True)
 class Discovered:
     """What a node has at one time.
@@ -79,6 +121,8 @@ class Discovered:
         What could not be read, one sentence each; the devices concerned are left out or incomplete.
     remedies : mapping
         By problem, where it is not the device that has to be mended.
+    left_out : tuple of LeftOut
+        Those with a remedy are faults, which `problems` and `remedies` report too.
     """
 
     topology: nodes.NodeTopology
@@ -89,6 +133,7 @@ class Discovered:
     unlinked: tuple[str, ...] = ()
     problems: tuple[str, ...] = ()
     remedies: Mapping[str, str] = field(default_factory=dict)
+    left_out: tuple[LeftOut, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -21,6 +22,12 @@ FOR_MACHINES = "vfio-pci"
 """Ends the name of each kernel driver of functions that virtual machines get: Grace has one of its own."""
 SWITCH_MANAGEMENT = "SW_MNG"
 """Stands in the product data of the NICs through which a host sets up the NVSwitches of a Blackwell board."""
+MAX_NUMA_NODES = 1024
+NO_LINK = ("down", "lowerlayerdown", "notpresent", "dormant")
+"""Values of an interface's ``operstate``. Drivers that don't report the state say ``unknown``."""
+ARPHRD_INFINIBAND = 32
+UNKNOWN_SPEEDS = (0xFFFF, 0xFFFFFFFF)
+"""What drivers that print -1 without a sign report as ``speed``."""
 HOST_BRIDGE = re.compile(r"pci[0-9a-f]{4,8}:[0-9a-f]{2}")
 
 
@@ -68,14 +75,16 @@ def place(root: roots.Root, bus_id: str) -> Place:
     downstream. The upstream port stands for its switch.
     """
     link = function(root, bus_id)
-    if not link.exists():
+    if not os.path.exists(link):
         return Place()
+    numa = roots.number(link / "numa_node")
+    numa = numa if 0 <= numa < MAX_NUMA_NODES else -1
     parts = root.real(link).parts
     at = next((i for i, part in enumerate(parts) if HOST_BRIDGE.fullmatch(part)), None)
     if at is None:
-        return Place(numa=roots.number(link / "numa_node"))
+        return Place(numa=numa)
     chain = [part for part in parts[at + 1 : -1] if ADDRESS.fullmatch(part)]
-    return Place(_path(chain[1::2]), parts[at], roots.number(link / "numa_node"))
+    return Place(_path(chain[1::2]), parts[at], numa)
 
 
 def _path(ports: list[str]) -> str:
@@ -100,7 +109,10 @@ def numa_distances(root: roots.Root) -> tuple[tuple[int, ...], ...]:
     nodes = [name for name in nodes if roots.text(folder / name / "cpulist")]
     if nodes != [f"node{i}" for i in range(len(nodes))]:
         return ()
-    rows = [tuple(map(int, roots.text(folder / name / "distance").split()))[: len(nodes)] for name in nodes]
+    try:
+        rows = [tuple(map(int, roots.text(folder / name / "distance").split()))[: len(nodes)] for name in nodes]
+    except ValueError:
+        return ()
     return tuple(rows) if all(len(row) == len(nodes) for row in rows) else ()
 
 
@@ -108,7 +120,7 @@ def sockets(root: roots.Root, nodes: int) -> tuple[int, ...]:
     """Return the socket of each NUMA node; () when unknown."""
     packages = []
     for node in range(nodes):
-        cpus = roots.members(roots.text(root.at(f"sys/devices/system/node/node{node}/cpulist")))
+        cpus = _cpu_list(root.at(f"sys/devices/system/node/node{node}/cpulist"))
         package = root.at(f"sys/devices/system/cpu/cpu{cpus[0]}/topology/physical_package_id") if cpus else None
         packages.append(roots.number(package) if package else -1)
     return () if -1 in packages else tuple(packages)
@@ -116,7 +128,14 @@ def sockets(root: roots.Root, nodes: int) -> tuple[int, ...]:
 
 def cpus(root: roots.Root) -> int:
     """Return the number of hardware threads that are online."""
-    return len(roots.members(roots.text(root.at("sys/devices/system/cpu/online"))))
+    return len(_cpu_list(root.at("sys/devices/system/cpu/online")))
+
+
+def _cpu_list(path: Path) -> tuple[int, ...]:
+    try:
+        return roots.members(roots.text(path))
+    except ValueError:
+        return ()
 
 
 def memory_mib(root: roots.Root) -> int:
@@ -133,6 +152,11 @@ def has_nvswitches(root: roots.Root) -> bool:
         and roots.text(folder / name / "class").startswith(BRIDGE)
         for name in roots.names(folder)
     ) or any(SWITCH_MANAGEMENT in roots.text(nics / name / "device/vpd") for name in roots.names(nics))
+
+
+def manages_switches(root: roots.Root, bus_id: str) -> bool:
+    """Return whether a network function is one through which the host sets up its NVSwitches."""
+    return SWITCH_MANAGEMENT in roots.text(function(root, bus_id) / "vpd")
 
 
 def gpus(root: roots.Root) -> list[str]:
@@ -158,40 +182,57 @@ def plugged_in(root: roots.Root) -> list[str]:
 
 
 def nics(root: roots.Root) -> tuple[devices.Nic, ...]:
-    """Return the NICs: those with RDMA first, then those that have only network interfaces."""
-    listed: list[devices.Nic] = []
-    taken: set[str] = set()
-    for kind in ("infiniband", "net"):
+    """Return every physical network function: those with RDMA first, then those that have only network interfaces."""
+    listed: dict[str, devices.Nic] = {}
+    for kind, ports in (("infiniband", _rdma_ports), ("net", _interface)):
         for name in roots.names(root.at("sys/class", kind)):
-            bus_id = _physical(root, root.at("sys/class", kind, name, "device"))
-            if not bus_id or bus_id in taken:
+            folder = root.at("sys/class", kind, name)
+            bus_id = physical(root, folder / "device")
+            if not bus_id or bus_id in listed:
                 continue
-            taken.add(bus_id)
-            at, rdma = place(root, bus_id), kind == "infiniband"
-            listed.append(
-                devices.Nic(len(listed), name, _gbps(root, kind, name), bus_id, at.switch, at.root, at.numa, rdma)
+            at, (gbps, layer, down) = place(root, bus_id), ports(folder)
+            listed[bus_id] = devices.Nic(
+                len(listed),
+                device_attributes.fitted(name),
+                gbps,
+                bus_id,
+                at.switch,
+                at.root,
+                at.numa,
+                rdma=kind == "infiniband",
+                link_layer=device_attributes.fitted(layer),
+                link_down=down,
             )
-    return tuple(listed)
+    return tuple(listed.values())
 
 
-def _physical(root: roots.Root, link: Path) -> str:
+def _rdma_ports(folder: Path) -> tuple[int, str, bool]:
+    """Return Gb/s, link layer and whether the link is down, of the best port. An unreadable state counts as up."""
+    ports = []
+    for name in roots.names(folder / "ports"):
+        port = folder / "ports" / name
+        rate = re.match(r"(\d{1,6})(?:\.\d+)? Gb/sec", roots.text(port / "rate"))
+        # INIT and ARMED have a cable and carry no data: no subnet manager has set the port up.
+        down = bool(re.search(r"\b(NOP|DOWN|INIT|ARMED)\b", roots.text(port / "state")))
+        ports.append((int(rate[1]) if rate else 0, roots.text(port / "link_layer"), down))
+    return min(ports, key=lambda port: (port[2], -port[0]), default=(0, "", False))
+
+
+def _interface(folder: Path) -> tuple[int, str, bool]:
+    """Return the same of a network interface."""
+    speed = roots.number(folder / "speed")
+    known = 0 < speed < max(UNKNOWN_SPEEDS) and speed not in UNKNOWN_SPEEDS
+    layer = "InfiniBand" if roots.number(folder / "type") == ARPHRD_INFINIBAND else "Ethernet"
+    down = roots.text(folder / "operstate") in NO_LINK or roots.text(folder / "carrier") == "0"
+    return speed // 1000 if known else 0, layer, down
+
+
+def physical(root: roots.Root, link: Path) -> str:
     """Return the PCI address behind a link; "" for virtual functions and for what is no PCI function."""
-    bus_id = root.real(link).name if link.exists() else ""
-    if not ADDRESS.fullmatch(bus_id) or (function(root, bus_id) / "physfn").exists():
+    bus_id = root.real(link).name if os.path.exists(link) else ""
+    if address(bus_id) != bus_id or os.path.exists(function(root, bus_id) / "physfn"):
         return ""
     return bus_id
-
-
-def _gbps(root: roots.Root, kind: str, name: str) -> int:
-    """Return the line rate; 0 when unknown, as while a link is down."""
-    if kind == "net":
-        return max(0, roots.number(root.at("sys/class/net", name, "speed"))) // 1000
-    rates = [
-        roots.text(root.at("sys/class/infiniband", name, "ports", port, "rate"))
-        for port in roots.names(root.at("sys/class/infiniband", name, "ports"))
-    ]
-    matches = [re.match(r"(\d+)(?:\.\d+)? Gb/sec", rate) for rate in rates]
-    return max((int(match[1]) for match in matches if match), default=0)
 
 
 def nic_facts(root: roots.Root, nic: devices.Nic) -> probes.NicFacts:
@@ -209,7 +250,7 @@ def nic_facts(root: roots.Root, nic: devices.Nic) -> probes.NicFacts:
 def nvmes(root: roots.Root) -> Iterator[probes.Nvme]:
     """Yield the NVMe controllers on PCI."""
     for name in roots.names(root.at("sys/class/nvme")):
-        bus_id = _physical(root, root.at("sys/class/nvme", name, "device"))
+        bus_id = physical(root, root.at("sys/class/nvme", name, "device"))
         if bus_id:
             at = place(root, bus_id)
             yield probes.Nvme(name, bus_id, at.switch, at.root, at.numa)
