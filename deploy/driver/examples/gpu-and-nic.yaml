@@ -1,4 +1,5 @@
-# A GPU and a NIC below one PCIe root, for RDMA without a way over the host bridge.
+# A GPU and a NIC of one NUMA node. Of the NICs there, Muster chooses the GPU's own rail if it is free.
+# A RoCE NIC also needs a network interface in the pod: see docs/devices.md.
 apiVersion: resource.k8s.io/v1
 kind: ResourceClaimTemplate
 metadata:
@@ -13,7 +14,9 @@ spec:
           exactly: {deviceClassName: nic.muster.dev}
       constraints:
         - requests: [gpu, nic]
-          matchAttribute: resource.kubernetes.io/pcieRoot
+          matchAttribute: resource.kubernetes.io/numaNode
+          # Stricter, for RDMA that stays below one host bridge. No GPU of a GB200 or of an Azure VM has such a NIC.
+          # matchAttribute: resource.kubernetes.io/pcieRoot
 ---
 apiVersion: v1
 kind: Pod
