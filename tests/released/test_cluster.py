@@ -1,26 +1,29 @@
 """A leader of today takes over a cluster that the released scheduler left."""
 
+import json
 from pathlib import Path
 from typing import Any
 
 from scheduler.apiserver import paths
+from scheduler.gang.forecasts import run_times
 from scheduler.kube.writer import gang_placement
+from scheduler.model import gangs, requests
 from tests.kube import live
 from tests.released import stored
 
 
-def test_the_record_of_a_plan_reads_as_it_was_written() -> None:
+def test_the_record_of_a_plan_reads_as_it_was_written(release: Path) -> None:
     """A whole GPU, a share, a partition, and a device of another pool."""
-    placement = stored.load("cluster/placement.json")
+    placement = stored.load("cluster/placement.json", release)
     plan = gang_placement.read_plan(placement["object"])
     assert list(stored.differences(plan, placement["plan"])) == []
     assert (gang_placement.term(placement["object"]), gang_placement.phase(placement["object"])) == (5, "Running")
 
 
-async def test_what_runs_stays_and_what_waits_starts_when_room_appears(tmp_path: Path) -> None:
+async def test_what_runs_stays_and_what_waits_starts_when_room_appears(release: Path, tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=3") as home:
         storages = {kind.plural: kind.storage for kind in home.server.objects.served.values()}
-        cluster = stored.load("cluster/cluster.json")
+        cluster = stored.load("cluster/cluster.json", release)
         for plural in (
             "pods",
             "resourceclaims",
@@ -44,6 +47,20 @@ async def test_what_runs_stays_and_what_waits_starts_when_room_appears(tmp_path:
         await home.bound("wait-0", "wait-1")
         given = [device for devices in (await home.claims()).values() for device in devices]
         assert len(given) == len(set(given)) == 22
+
+
+@stored.having("cluster/run_times.json")
+async def test_the_leader_expects_the_run_times_that_were_learned(release: Path, tmp_path: Path) -> None:
+    written = stored.load("cluster/run_times.json", release)
+    collection, _, name = written["path"].rpartition("/")
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await home.api.create("/api/v1/namespaces", {"metadata": {"name": "muster-system"}})
+        await home.api.create(collection, {"metadata": {"name": name}, "data": written["data"]})
+        await home.start()
+        runs: run_times.RunTimes = home.scheduler.loop.machine.runs
+        assert list(stored.differences(runs.known(), json.loads(written["data"]["runs.json"]))) == []
+        workers = gangs.Role("worker", 2, requests.PodRequest(gpus=8))
+        assert runs.expected_s(gangs.Gang("next", (workers,), tenant="red", template="Job/nightly")) == 900
 
 
 async def phase(home: live.Cluster, name: str) -> Any:
