@@ -27,7 +27,7 @@ def nodes() -> list[tuple[str, ast.AST]]:
     kept = []
     for path in tracked():
         name = path.relative_to(ROOT).as_posix()
-        if path.suffix == ".py" and path.is_file() and "_pb2" not in name and not path.match("tests/released/*/*.py"):
+        if path.suffix == ".py" and path.is_file() and "_pb2" not in name and not re.match("tests/released/.*/", name):
             every = ast.walk(ast.parse(path.read_text(encoding="utf-8")))
             kept += [(name, node) for node in every if isinstance(node, kinds)]
     return kept
