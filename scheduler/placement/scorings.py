@@ -25,6 +25,9 @@ RULES: dict[scoring_policies.PodRule, cost_rows.Rule] = {
     "first-fit": kubernetes.first_fit,
 }
 
+_added_rules: dict[str, cost_rows.Rule] = {}
+"""Kept apart from `RULES`, by whose positions the compiled replay numbers its own rules."""
+
 MAX_ROWS = 1024
 """Rows kept; the oldest goes first. 60 kB each at 5,000 nodes."""
 
@@ -170,7 +173,8 @@ class Scoring:
             row = self._rows[wanted.request] = cost_rows.new_row(snapshot, wanted)
         if self.policy.spec.pods.rule == "random":
             row.version = -1  # its order changes with every version, on all nodes
-        row.refresh(RULES[self.policy.spec.pods.rule], self.tables)
+        rule = self.policy.spec.pods.rule
+        row.refresh(RULES.get(rule) or _added_rules[rule], self.tables)
         return row
 
     def scarcity(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> NDArray[np.int64]:
@@ -189,6 +193,22 @@ class Scoring:
             smaller = wanted.kind is not requests.RequestKind.WHOLE or wanted.gpus < size
             if price and smaller:
                 yield price * (self._opened.opens & (self.topology.gpus == size))
+
+
+def add_rule(name: str, rule: cost_rows.Rule) -> scoring_policies.ScoringPolicy:
+    """Make a rule for single pods known to this process, and return a policy that uses it.
+
+    Raises
+    ------
+    ValueError
+        The name is that of a built-in rule, or is not a DNS label.
+    """
+    if name in RULES:
+        raise ValueError(f"scoring rule {name} is built in; choose another name")
+    metadata = scoring_policies.Metadata(name=name)
+    _added_rules[name] = rule
+    pods = scoring_policies.PodScoring().model_copy(update={"rule": name})  # documents can name built-in rules only
+    return scoring_policies.ScoringPolicy(metadata=metadata, spec=scoring_policies.Spec(pods=pods))
 
 
 def compile_scoring(
