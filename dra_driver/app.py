@@ -14,7 +14,7 @@ from typing import Any
 import orjson
 import structlog
 
-from dra_driver import config, threads
+from dra_driver import config, offers, ownership_observer, threads
 from dra_driver.claim_lifecycle import claim_owner, claims_api, node_events
 from dra_driver.claims import checkpoints, locks
 from dra_driver.containers import cdi_files, contents, device_metadata, host_files
@@ -24,7 +24,7 @@ from dra_driver.health import clearing, kept, source, taints, watcher
 from dra_driver.kubelet import health_stream, instances, plugin
 from dra_driver.metrics import driver_metrics, users, work
 from dra_driver.probe import probes
-from dra_driver.publish import publish_locks, publisher
+from dra_driver.publish import publish_locks
 from scheduler.apiserver import client
 from scheduler.model import nodes
 
@@ -43,6 +43,10 @@ class Node:
         Run beside the plugin until it ends: publishing, discovery, health, metrics.
     add_stream_listener : function
         Takes what is to be called when the health changed.
+    observer : Observer or None
+        Says who owns the node, and is run with the services; without one the node is Muster's.
+    offering : Offers or None
+        Is run with the services, and told of foreign MIG instances.
     """
 
     machine: claim_owner.Machine
@@ -54,6 +58,8 @@ class Node:
     hooks: instances.Hooks = instances.Hooks()
     add_stream_listener: Callable[[Callable[[], None]], None] = lambda changed: None
     work: work.WorkMetrics = field(default_factory=work.WorkMetrics)
+    observer: ownership_observer.Observer | None = None
+    offering: offers.Offers | None = None
 
 
 def parts(config: config.Config, node: Node, claims: claim_owner.Claims) -> claim_owner.Collaborators:
@@ -64,7 +70,7 @@ def parts(config: config.Config, node: Node, claims: claim_owner.Claims) -> clai
     )
     daemons = mps_daemons.Daemons(folder / "mps", str(folder / "mps"), programs)
     files = host_files.HostFiles(config.root, config.host_root, config.driver_root)
-    return claim_owner.Collaborators(
+    made = claim_owner.Collaborators(
         config.driver,
         checkpoints.Store(folder),
         locks.Locks(folder / "locks"),
@@ -79,6 +85,7 @@ def parts(config: config.Config, node: Node, claims: claim_owner.Claims) -> clai
         config.dynamic_mig,
         users.Kubelet(config.pod_resources, config.driver).claims,
     )
+    return made if node.observer is None else replace(made, decision=node.observer.decision)
 
 
 async def serve(
@@ -95,13 +102,17 @@ async def serve(
         node.events.warn(reason, message)
         node.hooks.event(reason, message)
 
+    def note(reason: str, message: str) -> None:
+        node.events.note(reason, message)
+        node.hooks.note(reason, message)
+
     def call_ended(call: plugin.Call) -> None:
         if call.method == "unprepare":
             _forget(status, running.state.parts.store)
         node.work.ended(call)
         node.hooks.call_ended(call)
 
-    hooks = replace(node.hooks, prepared_claim=prepared_claim, event=event, call_ended=call_ended)
+    hooks = replace(node.hooks, prepared_claim=prepared_claim, event=event, call_ended=call_ended, note=note)
     running = instances.DriverInstance(
         parts(config, node, claims_api.ApiClaims(api, config.node_name)),
         config.sockets,
@@ -116,6 +127,10 @@ async def serve(
     with _signals() as stopped:
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(work()) for work in (status.run, node.events.run, *node.services)]
+            if node.observer is not None:
+                tasks.append(group.create_task(node.observer.run()))
+            if node.offering is not None:
+                tasks.append(group.create_task(node.offering.run(running.state.foreign_instances)))
             if await _started(running, stopped):
                 tasks.append(group.create_task(running.run()))
                 ready()
@@ -173,19 +188,19 @@ async def run(config: config.Config, probe: probes.Probe) -> None:
                 lock=publish_locks.PublishLock(config.folder),
             )
             watching = _watcher(config, probe, inventory.published, reading)
-
-            def publish_with_taints(machine: nodes.NodeTopology, taints: watcher.Taints) -> None:
-                publishing.want(publisher.NodeState(machine, taints))
-
-            # Devices reach the publisher through the watcher, which adds the taints: no slice goes out without them.
-            watching.add_listener(publish_with_taints)
-            inventory.add_listener(watching.update_devices)
             events = node_events.NodeEvents(api, config.driver, config.node_name)
+            observer = ownership_observer.Observer(api, config.node_name, config.driver, events.note)
+            offering = offers.Offers(publishing.want, lambda: observer.current, events.warn, config.discover_s)
+            observer.add_listener(offering.refresh)
+            # Devices reach the publisher through the watcher, which adds the taints: no slice goes out without them.
+            watching.add_listener(offering.update)
+            inventory.add_listener(watching.update_devices)
             watching.add_cleared_listener(
                 lambda request, name: events.note("FaultsCleared", request.event_message(name))
             )
             await watching.start()
             metrics = driver_metrics.Service(config, api, inventory, watching, publishing, measured)
+            metrics.follow_ownership(lambda: observer.current)
             services = (lambda: inventory.run(config.discover_s), watching.run, publishing.run, *metrics.services)
             node = Node(
                 inventory,
@@ -194,9 +209,11 @@ async def run(config: config.Config, probe: probes.Probe) -> None:
                 events,
                 watching.source,
                 services,
-                instances.Hooks(registered=metrics.registration),
+                instances.Hooks(registered=metrics.registration, note=lambda *_: offering.refresh()),
                 watching.add_stream_listener,
                 measured,
+                observer,
+                offering,
             )
             # As the kubelet would stop it: claims under way end, and the pod's next container opens the library anew.
             watching.add_end_listener(lambda: signal.raise_signal(signal.SIGTERM))

@@ -81,6 +81,17 @@ groups:
             {{ $value | humanize }} failures in 10 minutes. Pods wait in ContainerCreating, or devices are not given
             back; events of the pods and the driver's log have the reason for each claim.
 
+      - alert: MusterNodeHasTwoOwners
+        expr: muster_dra_standing_by == 1 and muster_dra_prepared_claims > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The driver at {{ $labels.instance }} stands by while pods still use its devices
+          description: >-
+            A device plugin or another DRA driver came to the node and may give out the same GPUs. The Event StandingBy
+            of the Node names it. Remove it from the node, or drain the node.
+
       - alert: MusterDriverNotRegistered
         expr: muster_dra_registered == 0
         for: 5m

@@ -33,18 +33,18 @@ spec:
           imagePullPolicy: IfNotPresent
           command: [muster-dra-driver, run]
           args:
-            - --node-name=$(NODE_NAME)
             - --pod-uid=$(POD_UID)
-            # The host's /dev, /proc and /sys are below /host. The GPU driver is found there too, whether packages, the GPU
-            # Operator or GKE installed it; --driver-root names another folder.
-            - --root=/host
-            - --cdi=/var/run/cdi
             - --http=:9400
+          # Node and folders are variables, so that commands run by kubectl exec (doctor, health, checkpoint) have them too.
           env:
-            - name: NODE_NAME
+            - name: MUSTER_NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - name: POD_UID
               valueFrom: {fieldRef: {fieldPath: metadata.uid}}
+            # The host's /dev, /proc and /sys are below /host. The GPU driver is found there too, whether packages, the GPU
+            # Operator or GKE installed it; the setting driver-root names another folder.
+            - {name: MUSTER_ROOT, value: /host}
+            - {name: MUSTER_CDI, value: /var/run/cdi}
           ports:
             - {name: metrics, containerPort: 9400}
           livenessProbe:

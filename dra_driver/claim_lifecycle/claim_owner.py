@@ -4,6 +4,8 @@ Order of a prepare: the record (phase ``STARTED``) goes to disk before the hardw
 ``COMPLETED`` after it, the files for the container last. A claim that changes no hardware has one write. Order of an
 unprepare: back to ``STARTED``, the hardware, the files, then the record goes. So a crash at any place leaves either a
 record from which the call can be repeated, or a claim that is wholly prepared or wholly gone.
+
+While the driver stands by (`ownership`), claims that are prepared already are confirmed and given back, and no others.
 """
 
 from __future__ import annotations
@@ -16,7 +18,8 @@ from typing import Any, Protocol, TypeVar
 
 import structlog
 
-from dra_driver import faultpoint, threads
+from dra_driver import faultpoint, ownership, threads
+from dra_driver.claim_lifecycle import mig_owner
 from dra_driver.claims import allocated_claims, checkpoints, locks, preparation, prepared_claims
 from dra_driver.claims.allocated_claims import ClaimUid
 from dra_driver.containers import cdi_files, contents, device_metadata, host_files, namespace_nodes
@@ -45,6 +48,10 @@ class UnreachableError(RuntimeError):
     """The API server did not answer, or not as it should; a repetition may succeed."""
 
 
+class StandingByError(RuntimeError):
+    """The node is not Muster's, or not known to be; the message has causes and remedies."""
+
+
 EXPECTED = (
     checkpoints.CheckpointError,
     allocated_claims.ClaimError,
@@ -52,6 +59,7 @@ EXPECTED = (
     mig_instances.HardwareError,
     driver_programs.SharingError,
     UnreachableError,
+    StandingByError,
     OSError,
 )
 """What may go wrong about one claim and is reported for it; anything else is a defect of the driver."""
@@ -89,6 +97,10 @@ async def _unknown() -> None:
     """Say of no claim whether containers use it."""
 
 
+async def _uncontested() -> ownership.Ownership:
+    return ownership.Ownership()
+
+
 @dataclass(frozen=True, slots=True)
 class Collaborators:
     """What a state works with.
@@ -99,6 +111,8 @@ class Collaborators:
         MIG instances are ours to make and to remove; otherwise they must exist.
     in_use : function
         Returns namespaces and names of the claims that containers use, as the kubelet has it; None where it does not say.
+    decision : function
+        Returns who owns the node.
     """
 
     driver: str
@@ -114,6 +128,7 @@ class Collaborators:
     claims: Claims
     dynamic_mig: bool = True
     in_use: Callable[[], Awaitable[Collection[tuple[str, str]] | None]] = _unknown
+    decision: Callable[[], Awaitable[ownership.Ownership]] = _uncontested
 
     @property
     def unfinished(self) -> unfinished_gpus.UnfinishedGpus:
@@ -124,13 +139,18 @@ class Collaborators:
 class ClaimOwner:
     """Prepares and unprepares single claims; calls for different GPUs run side by side."""
 
-    def __init__(self, parts: Collaborators) -> None:
+    def __init__(
+        self, parts: Collaborators, boot_id: str = "", note: Callable[[str, str], None] = lambda reason, message: None
+    ) -> None:
         self.parts = parts
         # Calls into hardware that hangs must not take the threads away from those who write the checkpoint.
         self._threads = threads.Threads(HARDWARE_THREADS, "hardware")
+        self._closed = False
+        self.mig = mig_owner.MigOwner(parts.hardware, parts.store, boot_id, self._threads, note)
 
     async def close(self) -> None:
         """Wait for the calls into the hardware that are under way, but for those that hang."""
+        self._closed = True
         await self._threads.close()
 
     async def in_thread(self, call: Callable[..., T], *args: Any) -> T:
@@ -247,12 +267,22 @@ class ClaimOwner:
                     raise UnreachableError(
                         f"{reference}: the API server cannot be reached, and the claim is not prepared yet"
                     )
-                entry = replace(preparation.decide(wanted, machine, parts.store.read(), alone=alone), rebuilt=rebuilt)
+                entry = await self._new_entry(wanted, machine, alone=alone, rebuilt=rebuilt)
                 if entry.mps is not None or any(held.time_slices is not None for held in entry.devices):
                     await asyncio.to_thread(driver_programs.refuse_missing, parts.programs, mps=entry.mps is not None)
             preparation.refuse_missing(entry, machine)
             async with parts.locks.devices(entry.locks):
                 return await self._bring_about(entry, machine)
+
+    async def _new_entry(
+        self, wanted: allocated_claims.ResourceClaim, machine: nodes.NodeTopology, *, alone: bool, rebuilt: bool
+    ) -> prepared_claims.Claim:
+        """Return the record of a claim that has none; a CDI file shows that it had one, perhaps of an earlier release."""
+        entry = preparation.decide(wanted, machine, self.parts.store.read(), alone=alone)
+        had_record = rebuilt and entry.uid in self.parts.cdi.claims()
+        if had_record and (await self.parts.decision()).stands_by:
+            entry = replace(entry, phase=prepared_claims.Phase.COMPLETED)
+        return replace(entry, rebuilt=rebuilt, mig_recorded=not had_record)
 
     async def restore(self, uid: ClaimUid) -> prepared_claims.Claim | None:
         """Make a claim that is recorded as prepared so again, from local state only; errors as in `prepare`.
@@ -275,9 +305,40 @@ class ClaimOwner:
 
     async def _bring_about(self, entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> prepared_claims.Claim:
         """Make true what a record says, as far as it is not; its devices are locked."""
+        decision = await self.parts.decision()
+        made = await (self._confirmed(entry, decision) if decision.stands_by else self._made(entry, decision))
+        if made != self.parts.store.read().claims.get(entry.uid):
+            await self._record(made)
+        await self.in_thread(self._write_files, made, machine)
+        return made
+
+    async def _confirmed(self, entry: prepared_claims.Claim, decision: ownership.Ownership) -> prepared_claims.Claim:
+        """Return a prepared claim whose devices are still set up; raise `StandingByError` for any other."""
+        parts = self.parts
+        # A reboot takes the CDI files, and the MPS daemon with them.
+        if entry.phase is not prepared_claims.Phase.COMPLETED or (entry.mps and entry.uid not in parts.cdi.claims()):
+            raise StandingByError(decision.message)
+        devices = []
+        for held in entry.devices:
+            uuid = held.uuid
+            if held.partition is not None and not held.admin_access:
+                instance = await self.in_thread(mig_instances.find, parts.hardware, held.gpu_uuid, held.partition)
+                if instance is None or not instance.uuid or uuid not in ("", instance.uuid):
+                    raise StandingByError(f"the MIG instance of {held.name} is gone, and {decision.message}")
+                uuid = instance.uuid
+            devices.append(replace(held, uuid=uuid))
+        if entry.mps is not None:
+            names = list(dict.fromkeys(held.uuid for held in devices if held.mps))
+            parts.daemons.keep(entry.mps, names, _serve_many_users(parts.machine.current(), names))
+        return replace(entry, devices=tuple(devices))
+
+    async def _made(self, entry: prepared_claims.Claim, decision: ownership.Ownership) -> prepared_claims.Claim:
+        """Set up the devices of a claim, and return it as completed."""
         await self._make_nodes(entry)
         for gpu in sorted(self.parts.unfinished.gpus() & {held.gpu_uuid for held in entry.devices}):
             await self.clean(gpu)
+        if self.parts.dynamic_mig and entry.mig_recorded:
+            await self.mig.refuse_foreign(entry, adopt=self._may_adopt(decision))
         made = entry
         if preparation.steps(entry):
             if entry.phase is prepared_claims.Phase.STARTED:
@@ -285,11 +346,10 @@ class ClaimOwner:
             made = await self._change_hardware(entry)
             if entry.phase is prepared_claims.Phase.COMPLETED and made != entry:  # MIG devices that a reboot took
                 made = replace(made, metadata_generation=entry.metadata_generation + 1)
-        made = replace(made, phase=prepared_claims.Phase.COMPLETED)
-        if made != self.parts.store.read().claims.get(entry.uid):
-            await self._record(made)
-        await self.in_thread(self._write_files, made, machine)
-        return made
+        return replace(made, phase=prepared_claims.Phase.COMPLETED)
+
+    def _may_adopt(self, decision: ownership.Ownership) -> bool:
+        return decision.adopts_mig_instances and not self.parts.store.read().rebuilding
 
     async def _make_nodes(self, entry: prepared_claims.Claim) -> None:
         """Make device nodes of the GPU driver that a fresh boot left out; what is still missing is refused later."""
@@ -323,10 +383,10 @@ class ClaimOwner:
             match step:
                 case preparation.EnsurePartition(held, place):
                     try:
-                        uuids[held] = await self.in_thread(self._partition, held, place)
-                    except mig_instances.InTheWayError:  # made by hand, or left over
+                        uuids[held] = await self._partition(held, place)
+                    except mig_instances.InTheWayError:  # left over
                         await self.clean(held.gpu_uuid)
-                        uuids[held] = await self.in_thread(self._partition, held, place)
+                        uuids[held] = await self._partition(held, place)
                 case preparation.SetTimeSlices(gpu_uuid, interval):
                     await driver_programs.set_time_slices(self.parts.programs, gpu_uuid, interval)
                 case preparation.EnsureMps(settings, served):
@@ -338,11 +398,11 @@ class ClaimOwner:
         devices = tuple(replace(held, uuid=uuids.get(held, held.uuid)) for held in entry.devices)
         return replace(entry, devices=devices)
 
-    def _partition(self, held: prepared_claims.Device, place: prepared_claims.Partition) -> str:
+    async def _partition(self, held: prepared_claims.Device, place: prepared_claims.Partition) -> str:
         """Return the UUID of a MIG device, made now if it is ours to make."""
         if self.parts.dynamic_mig:
-            return mig_instances.ensure(self.parts.hardware, held.gpu_uuid, place).uuid
-        instance = mig_instances.find(self.parts.hardware, held.gpu_uuid, place)
+            return await self.mig.ensure(held, place)
+        instance = await self.in_thread(mig_instances.find, self.parts.hardware, held.gpu_uuid, place)
         if instance is None or not instance.uuid:
             raise preparation.DeviceError(
                 f"device {held.pool}/{held.name}: its MIG instance does not exist, and dynamic MIG is off; create it with"
@@ -376,18 +436,20 @@ class ClaimOwner:
         store = self.parts.store
         steps = preparation.undo(entry, store.read())
         if steps:
+            if self.parts.dynamic_mig:
+                self.mig.record_earlier(entry)
             if entry.phase is prepared_claims.Phase.COMPLETED:
                 started = replace(entry, phase=prepared_claims.Phase.STARTED)
                 await store.change(lambda checkpoint: checkpoint.having(started))
             for step in steps:
-                await self._undo(step)
+                await self._undo(entry, step)
         await asyncio.to_thread(self.remove_files, entry.uid)
         await store.change(lambda checkpoint: checkpoint.lacking(entry.uid))
 
-    async def _undo(self, step: Step) -> None:
+    async def _undo(self, entry: prepared_claims.Claim, step: Step) -> None:
         """Undo a step, or note what is left of it on a GPU that cannot be used: its pods must end all the same."""
         try:
-            await self._undone(step)
+            await self._undone(entry, step)
         except (mig_instances.HardwareError, driver_programs.SharingError, TimeoutError) as error:
             gpus = _gpus(step)
             unusable = [gpu for gpu in gpus if not await self._is_usable(gpu)]
@@ -409,12 +471,12 @@ class ClaimOwner:
                     except driver_programs.SharingError as stays:
                         log.warning("an MPS control daemon is left to the next sweep", daemon=daemon, error=str(stays))
 
-    async def _undone(self, step: Step) -> None:
+    async def _undone(self, entry: prepared_claims.Claim, step: Step) -> None:
         match step:
             case preparation.DestroyPartition(held, place):
                 if self.parts.dynamic_mig:
                     async with asyncio.timeout(UNDO_S):
-                        await self.in_thread(mig_instances.destroy, self.parts.hardware, held.gpu_uuid, place)
+                        await self.mig.release(entry, held.gpu_uuid, place)
             case preparation.SetTimeSlices(gpu_uuid, interval):
                 await driver_programs.set_time_slices(self.parts.programs, gpu_uuid, interval)
             case preparation.StopMps(daemon, _):
@@ -436,23 +498,27 @@ class ClaimOwner:
         return bool(await self.in_thread(functools.partial(driver_programs.missing, self.parts.programs, mps=False)))
 
     async def clean(self, gpu_uuid: str) -> None:
-        """Undo what no claim asks for on a GPU, which is locked: its MIG instances, and settings left for later.
+        """Undo what no claim asks for on a GPU, which is locked: the driver's MIG instances, and settings left for later.
 
         Raises
         ------
         HardwareError, SharingError
         """
         parts = self.parts
-        checkpoint = parts.store.read()
-        if checkpoint.rebuilding:  # a claim that is not known yet may have what seems to be left over
+        decision = await parts.decision()
+        # During a rebuild, a claim that is not known yet may have what seems to be left over.
+        if decision.stands_by or parts.store.read().rebuilding:
             return
         if parts.dynamic_mig:
-            listed = await self.in_thread(parts.hardware.instances, gpu_uuid)
-            for orphan in mig_instances.orphans(listed, checkpoint):
-                log.warning("a MIG instance of no claim is removed", gpu=gpu_uuid, instance=str(orphan))
-                await self.in_thread(mig_instances.remove, parts.hardware, orphan)
+            await self.mig.clean(gpu_uuid, adopt=decision.adopts_mig_instances)
         if gpu_uuid in parts.unfinished.gpus():
             await parts.unfinished.finish(gpu_uuid)
+
+    async def foreign_instances(self, gpu_uuid: str) -> Sequence[mig_instances.Instance]:
+        """Return the MIG instances of a GPU that claims can't use; without dynamic MIG they use those of the administrator."""
+        if self._closed:
+            raise mig_instances.HardwareError("the driver is stopping")
+        return await self.mig.foreign(gpu_uuid) if self.parts.dynamic_mig else ()
 
     def remove_files(self, uid: ClaimUid) -> None:
         """Remove what was written for the containers of a claim."""

@@ -39,6 +39,7 @@ class Recovery:
         self._left: set[ClaimUid] | None = None  # claims that are not restored yet; None: not known
         self._missing: set[ClaimUid] = set()  # claims that had no CDI file at the last look
         self._toolkit: tuple[str, frozenset[str]] | None = None  # what the files of the prepared claims name
+        self._stood_by = False  # when the claims were restored last, so that their settings were not applied
         self._read_before = False
         self._failures = self._pause = 0  # of rebuilding
         self._gone: set[ClaimUid] = set()  # prepared claims that the API server did not have at the last sweep
@@ -114,9 +115,11 @@ class Recovery:
         checkpoint = self.state.parts.store.read()
         files = self.state.parts.container.files
         toolkit = await self.state.in_thread(lambda: (files.hook_program(), files.known_hooks()))
-        if self._left is None or toolkit != self._toolkit:  # with a program that is gone no container starts anew
+        stands_by = bool(checkpoint.claims) and (await self.state.parts.decision()).stands_by
+        # With a program that is gone no container starts anew.
+        if self._left is None or toolkit != self._toolkit or (self._stood_by and not stands_by):
             self._left = set(checkpoint.claims)
-        self._toolkit = toolkit
+        self._toolkit, self._stood_by = toolkit, stands_by
         self._left |= self._without_files(checkpoint)
         done = await asyncio.gather(*(self._restored(uid) for uid in self._left))
         self._left = {uid for uid, restored in zip(self._left, done, strict=True) if not restored}
@@ -196,7 +199,9 @@ class Recovery:
         return await self.troubles.attempt(f"claim {reference.uid}", "RebuildFailed", take_over(), text)
 
     async def sweep(self) -> None:
-        """Remove what no record asks for: files, MIG instances, and records whose claims are gone."""
+        """Remove the driver's own leftovers: files, MIG instances, and records whose claims are gone."""
+        if (await self.state.parts.decision()).stands_by:
+            return
         await self._part("sweep of claims", self._sweep_claims)
         if not self._complete():
             return  # claims that are not known yet may have what seems to be left over
@@ -271,6 +276,7 @@ class Recovery:
             raise failed[0]
         await asyncio.to_thread(parts.cdi.remove_abandoned)
         await asyncio.to_thread(parts.store.remove_abandoned)
+        await asyncio.to_thread(self.state.mig.records.remove_earlier_boots)
 
     async def _sweep_daemons(self) -> None:
         """End MPS control daemons that no record asks for, which also lets all processes use their GPUs again."""

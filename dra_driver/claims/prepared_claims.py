@@ -147,6 +147,9 @@ class Claim:
         Of the claim's pod in its gang.
     rebuilt : bool
         Found after the loss of the checkpoint; the kubelet may not know that it is prepared.
+    mig_recorded : bool
+        `mig_records` says which of its MIG instances the driver created. Earlier releases kept no such records, and drop this
+        field when they rewrite the checkpoint: all instances of their claims are the driver's.
     """
 
     namespace: str
@@ -161,6 +164,7 @@ class Claim:
     metadata_generation: int = 1
     rebuilt: bool = False
     place: allocated_claims.Place | None = None
+    mig_recorded: bool = False
 
     @property
     def reference(self) -> allocated_claims.Reference:

@@ -1,13 +1,12 @@
 """MIG instances made and removed on demand, so that a crash at any place can be continued.
 
-The record of a claim is on disk before its instance is made and until it is gone. An instance that no record asks for
-is therefore left over, and also one that lacks its compute instance, which lists of MIG devices do not show.
+An instance may lack its compute instance, and lists of MIG devices do not show it then. `mig_records` says whose it is.
 All functions block on the hardware and are called in threads, under the lock of the GPU.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from dra_driver import faultpoint
 from dra_driver.claims import preparation, prepared_claims
@@ -28,8 +27,10 @@ def find(hardware: Hardware, gpu_uuid: str, place: prepared_claims.Partition) ->
     return None
 
 
-def ensure(hardware: Hardware, gpu_uuid: str, place: prepared_claims.Partition) -> Instance:
-    """Return the instance at a placement; make what is missing of it.
+def ensure(
+    hardware: Hardware, gpu_uuid: str, place: prepared_claims.Partition, creating: Callable[[], None] = lambda: None
+) -> Instance:
+    """Return the instance at a placement; make what is missing of it, and call `creating` before a new one is made.
 
     Raises
     ------
@@ -40,11 +41,12 @@ def ensure(hardware: Hardware, gpu_uuid: str, place: prepared_claims.Partition) 
     instance = find(hardware, gpu_uuid, place)
     if instance is None:
         for other in hardware.instances(gpu_uuid):
-            if _overlap(other, place):
+            if overlaps(other, place):
                 raise InTheWayError(
                     f"{place.profile} at slice {place.start} of {gpu_uuid}: {other} is in the way and no claim of ours"
                     " holds it; remove it with nvidia-smi mig -dci and -dgi"
                 )
+        creating()
         instance = hardware.create_gpu_instance(gpu_uuid, place.profile_id, place.start)
         faultpoint.reach("mig-gpu-instance-created")
     if instance.compute_instance < 0:
@@ -86,5 +88,6 @@ def orphans(instances: Iterable[Instance], checkpoint: prepared_claims.Checkpoin
             yield instance
 
 
-def _overlap(instance: Instance, place: prepared_claims.Partition) -> bool:
+def overlaps(instance: Instance, place: prepared_claims.Partition) -> bool:
+    """Return whether an instance has a memory slice of a placement on its GPU."""
     return instance.start < place.start + place.size and place.start < instance.start + instance.size

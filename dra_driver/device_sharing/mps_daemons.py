@@ -136,15 +136,18 @@ class Daemon:
         ------
         SharingError
         """
-        self._settings = settings
-        self._many_users = many_users
-        self._uuids = tuple(uuids)
+        self._settings, self._uuids, self._many_users = settings, tuple(uuids), many_users
         try:
             await self._bring_up()
         finally:
-            if self._watcher is None or self._watcher.done():
-                self._leaving = asyncio.Event()
-                self._watcher = asyncio.create_task(self._supervise(self._leaving))
+            self.keep(settings, uuids, many_users)
+
+    def keep(self, settings: prepared_claims.Mps, uuids: Sequence[str], many_users: bool) -> None:
+        """Supervise a daemon that was set up earlier; nothing is changed as long as it runs."""
+        self._settings, self._uuids, self._many_users = settings, tuple(uuids), many_users
+        if self._watcher is None or self._watcher.done():
+            self._leaving = asyncio.Event()
+            self._watcher = asyncio.create_task(self._supervise(self._leaving))
 
     async def _supervise(self, leaving: asyncio.Event) -> None:
         """Start the daemon whenever it does not run; never cancelled, which may lose a program that is just started."""
@@ -411,6 +414,10 @@ class Daemons:
     async def ensure(self, settings: prepared_claims.Mps, uuids: Sequence[str], many_users: bool = True) -> None:
         """Make a daemon serve devices, and processes of different users at once if the GPUs can do that."""
         await self._daemon(settings.daemon).ensure(settings, uuids, many_users)
+
+    def keep(self, settings: prepared_claims.Mps, uuids: Sequence[str], many_users: bool) -> None:
+        """Supervise the daemon of a prepared claim."""
+        self._daemon(settings.daemon).keep(settings, uuids, many_users)
 
     async def stop(self, name: str, unusable: Collection[str] = ()) -> None:
         """End a daemon; GPUs that are `unusable` keep their mode."""

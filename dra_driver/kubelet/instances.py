@@ -32,6 +32,7 @@ class Hooks:
     call_ended: Callable[[plugin.Call], None] = lambda call: None
     event: lasting_conditions.RecordEvent = lambda reason, message: None
     registered: Callable[[registration.Status], None] = lambda status: None
+    note: lasting_conditions.RecordEvent = lambda reason, message: None  # an Event that is no warning
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +64,7 @@ class DriverInstance:
         hooks: Hooks = Hooks(),
         settings: Settings = Settings(),
     ) -> None:
-        self.state = claim_owner.ClaimOwner(parts)
+        self.state = claim_owner.ClaimOwner(parts, boot_id, hooks.note)
         self._own = own
         self._sweep_s = settings.sweep_s
         self._mend_s = settings.mend_s
@@ -148,14 +149,15 @@ class DriverInstance:
 
     async def run(self) -> None:
         """Keep the node in order, until cancelled; each failure is recorded, and the next turn tries again."""
-        swept = float("-inf")
+        swept, swept_under = float("-inf"), None
         while True:
             try:
                 await self._listen_again()
-                if await self.recovery.mend() and time.monotonic() - swept >= self._sweep_s:
+                complete, decision = await self.recovery.mend(), await self.state.parts.decision()
+                if complete and (time.monotonic() - swept >= self._sweep_s or decision != swept_under):
                     await self.recovery.sweep()
                     await asyncio.to_thread(sockets.remove_left, self.registration.driver, self._own)
-                    swept = time.monotonic()
+                    swept, swept_under = time.monotonic(), decision
                     log.debug("swept")
             except Exception as error:  # a defect of this driver must not end the running pods' service
                 log.error("defect of the driver", exc_info=error)

@@ -8,7 +8,7 @@ from typing import Any
 
 import structlog
 
-from dra_driver import config
+from dra_driver import config, ownership
 from dra_driver.claims import checkpoints, prepared_claims
 from dra_driver.devices import inventories
 from dra_driver.health import watcher
@@ -32,6 +32,7 @@ class Service:
         publishing: publisher.Publisher,
         measured: work.WorkMetrics,
     ) -> None:
+        self._decision: Callable[[], ownership.Ownership] = ownership.Ownership
         self._given = given
         self._publishing = publishing
         self._inventory = inventory
@@ -67,14 +68,21 @@ class Service:
         """Take what the kubelet said about the registration."""
         self._registration = status
 
+    def follow_ownership(self, decision: Callable[[], ownership.Ownership]) -> None:
+        """Take the function that says who owns the node."""
+        self._decision = decision
+
     def started(self) -> None:
         """From now on the sockets must answer."""
         self._started = True
 
     def _state(self, held: prepared_claims.Checkpoint) -> own.Driver:
-        return own.Driver(len(held.claims), self._registration.registered is True, self._slices_problem())
+        registered = self._registration.registered is True
+        return own.Driver(len(held.claims), registered, self._slices_problem(), self._decision().stands_by)
 
     def _slices_problem(self) -> str:
+        if not self._decision().known:
+            return self._decision().reason
         if self._publishing.problem:
             return self._publishing.problem
         return "" if self._publishing.stats.seconds else "not published yet"
@@ -83,7 +91,8 @@ class Service:
         return self._slices_problem()
 
     async def _hardware(self) -> str:
-        return self._inventory.problem
+        """A driver that stands by needs no GPU driver."""
+        return "" if self._decision().stands_by else self._inventory.problem
 
     async def _session(self) -> str:
         """A GPU driver that was unloaded or replaced under us: only a restart helps."""

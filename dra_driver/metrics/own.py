@@ -25,6 +25,7 @@ class Driver:
     prepared_claims: int
     registered: bool
     slices_problem: str
+    stands_by: bool = False
 
 
 def families(gpu_rows: Sequence[Row], node_name: str, driver: Driver) -> Iterator[metrics_core.Metric]:
@@ -54,5 +55,6 @@ def families(gpu_rows: Sequence[Row], node_name: str, driver: Driver) -> Iterato
         ("prepared_claims", "Claims that are prepared on the node.", driver.prepared_claims),
         ("registered", "Whether the kubelet has registered the driver.", driver.registered),
         ("slices_published", "Whether the slices of the node are as wanted.", not driver.slices_problem),
+        ("standing_by", "Whether the driver leaves the node's devices to another program.", driver.stands_by),
     ):
         yield metrics_core.GaugeMetricFamily(f"muster_dra_{name}", text, float(value))

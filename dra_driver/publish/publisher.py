@@ -38,10 +38,20 @@ INVALID_FAILURES = 8
 
 @dataclass(frozen=True, slots=True)
 class NodeState:
-    """What is to be published: the node and the taints of its devices by name."""
+    """What is to be published: the node and the taints of its devices by name.
+
+    Attributes
+    ----------
+    own_taints : mapping
+        Like `taints`, but the partitions of a GPU do not inherit them.
+    withdrawn : bool
+        The node is to have no slice at all.
+    """
 
     machine: nodes.NodeTopology
     taints: Mapping[str, Sequence[Mapping[str, str]]] = field(default_factory=dict)
+    own_taints: Mapping[str, Sequence[Mapping[str, str]]] = field(default_factory=dict)
+    withdrawn: bool = False
 
 
 @dataclass(slots=True)
@@ -155,13 +165,16 @@ class Publisher:
 
     async def _publish_once(self, wanted: NodeState) -> bool:
         """Write what differs; return whether fields were dropped, so that another layout is due."""
+        if wanted.withdrawn:
+            await self._withdraw()
+            return False
         if self._ask or self.form is None:
             self.form = await server.ask(self.api, self.driver, self.node_name, self.lists)
             self._ask = False
         form = self.form
         existing, _ = await self.api.list(server.PATH, fieldSelector=self._selector)
         taints = with_ownership(wanted) if self.owned and form.taints else wanted.taints
-        items = node_slices.encode(wanted.machine, 1, form, self.driver, taints)
+        items = node_slices.encode(wanted.machine, 1, form, self.driver, taints, wanted.own_taints)
         if self._refused and (self._refused.items, self._refused.versions) == (items, _versions(existing)):
             return False
         self._refused = None
@@ -179,6 +192,13 @@ class Publisher:
             existing, _ = await self.api.list(server.PATH, fieldSelector=self._selector)
             self._refused = Refused(items, _versions(existing), problem)
         return self.form != form
+
+    async def _withdraw(self) -> None:
+        self._refused = None
+        existing, _ = await self.api.list(server.PATH, fieldSelector=self._selector)
+        for item in existing:
+            self._floor = max(self._floor, item["spec"]["pool"]["generation"])
+            await self._delete(item)
 
     async def _write(self, todo: plan.Plan) -> tuple[set[str], str]:
         """Return the features that were dropped, and the place of the last difference that belongs to none."""

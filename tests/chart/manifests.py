@@ -128,7 +128,9 @@ def _arguments(part: str) -> set[str]:
         "gateway": "gateway/statefulset.yaml",
     }[part]
     text = (CHART / "templates" / template).read_text()
-    return {"quotas", "fabric", "protect", *re.findall(r"(?m)^ +- --([a-z][a-z-]*)=", text)}
+    variables = re.findall(r"name: MUSTER_([A-Z_]+)", text) if part == "driver" else ()
+    arguments = re.findall(r"(?m)^ +- --([a-z][a-z-]*)=", text)
+    return {"quotas", "fabric", "protect", *arguments, *(name.lower().replace("_", "-") for name in variables)}
 
 
 OPEN = {

@@ -85,6 +85,7 @@ def encode(
     form: Layout | None = None,
     driver: str = claims.DRIVER,
     taints: Mapping[str, Sequence[Mapping[str, str]]] | None = None,
+    own_taints: Mapping[str, Sequence[Mapping[str, str]]] | None = None,
 ) -> list[dict[str, Any]]:
     """Return the ResourceSlices that publish the devices of a node.
 
@@ -97,6 +98,8 @@ def encode(
     taints : mapping of device name to taints, optional
         Each as in the API: key, value, effect, timeAdded. Those of a GPU hold for its partitions too. A NIC without a
         link gets its taint here.
+    own_taints : mapping of device name to taints, optional
+        Further ones, which hold for the named device alone.
 
     Returns
     -------
@@ -120,11 +123,11 @@ def encode(
     entries = [device_attributes.gpu_entry(known, gpu) for gpu in whole]
     entries += [device_attributes.nic_entry(known, nic) for nic in machine.nics]
     entries += [device_attributes.accelerator_entry(known, other) for other in machine.accelerators]
-    plain: list[Part] = _chunks(_tainted(entries, taints, form), form)
+    plain: list[Part] = _chunks(_tainted(entries, taints, own_taints or {}, form), form)
     first, last = _split(known, cut) if form.split_counters else ([], _combined(known, cut))
     for part in (*first, *last):
         if "devices" in part:
-            part["devices"] = _tainted(part["devices"], taints, form)
+            part["devices"] = _tainted(part["devices"], taints, own_taints or {}, form)
     parts = [*first, *plain, *last]
     names: set[str] = set()
     for entry in (entry for part in parts for entry in part.get("devices", ())):
@@ -214,14 +217,18 @@ def _combined(known: device_attributes.Facts, cut: Sequence[devices.Gpu]) -> lis
 
 
 def _tainted(
-    entries: list[dict[str, Any]], taints: Mapping[str, Sequence[Mapping[str, str]]], form: Layout
+    entries: list[dict[str, Any]],
+    taints: Mapping[str, Sequence[Mapping[str, str]]],
+    own_taints: Mapping[str, Sequence[Mapping[str, str]]],
+    form: Layout,
 ) -> list[dict[str, Any]]:
     """Return the entries with their taints, or without those that are not to be used if taints are not kept."""
     kept = []
     for entry in entries:
         parent = entry.get("consumesCounters", [{"counterSet": ""}])[0]["counterSet"].removesuffix("-counters")
         names = dict.fromkeys((entry["name"], parent))
-        worst = _worst([dict(taint) for name in names for taint in taints.get(name, ())], form.max_taints)
+        given = [*(taint for name in names for taint in taints.get(name, ())), *own_taints.get(entry["name"], ())]
+        worst = _worst([dict(taint) for taint in given], form.max_taints)
         if worst and form.taints:
             entry["taints"] = worst
         elif any(taint["effect"] != "None" for taint in worst):

@@ -160,18 +160,6 @@ async def test_a_step_that_fails_on_a_healthy_gpu_is_repeated(make_node: MakeNod
         assert node.hardware.instances(node.machine.gpus[7].uuid) == []
 
 
-async def test_an_instance_that_somebody_made_by_hand_makes_room_for_a_claim(make_node: MakeNode) -> None:
-    node = make_node(mig_gpus=(7,))
-    async with node.driver(), node.kubelet() as calls:
-        uuid = node.machine.gpus[7].uuid
-        for start in (0, 6):
-            node.hardware.create_compute_instance(node.hardware.create_gpu_instance(uuid, 19, start))
-        wanted = node.claims.add(objects.claim(1, "gpu-7-mig-2g20gb-14-0"))
-        assert (await calls.prepare(wanted))[wanted.uid].error == ""
-        (made,) = node.hardware.instances(uuid)
-        assert (made.profile_id, made.start) == (14, 0)
-
-
 async def test_what_is_left_is_not_undone_while_claims_may_be_unknown(make_node: MakeNode) -> None:
     node = make_node(mig_gpus=(7,))
     async with node.driver() as running, node.kubelet() as calls:

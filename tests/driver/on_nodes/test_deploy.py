@@ -8,9 +8,11 @@ from typing import Any
 
 import pytest
 import yaml
+from click import testing
 
-from dra_driver import config
+from dra_driver import cli, config, ownership_observer
 from dra_driver.claims import allocated_claims, device_configs
+from dra_driver.commands import doctor
 from scheduler.apiserver import client, errors, paths
 from scheduler.kube.device_requests import device_catalog
 from tests.driver import host
@@ -53,9 +55,26 @@ def container() -> dict[str, Any]:
     return first
 
 
+def variables() -> dict[str, str]:
+    """Return the settings that every command in the container has, also one that kubectl exec runs."""
+    of_pod = {"spec.nodeName": "real-0", "metadata.uid": "u"}
+    return {
+        each["name"]: each["value"] if "value" in each else of_pod[each["valueFrom"]["fieldRef"]["fieldPath"]]
+        for each in container()["env"]
+    }
+
+
+def test_doctor_needs_no_option_in_the_pod(monkeypatch: pytest.MonkeyPatch) -> None:
+    given: list[config.Config] = []
+    monkeypatch.setattr(doctor, "run", lambda settings, as_json: given.append(settings))
+    assert testing.CliRunner().invoke(cli.main, ["doctor"], env=variables()).exit_code == 0
+    assert (given[0].node_name, given[0].root) == ("real-0", Path("/host"))
+
+
 def test_every_argument_is_a_setting_and_every_path_is_mounted() -> None:
     given = dict(item.removeprefix("--").split("=", 1) for item in container()["args"])
     settings = {name.replace("-", "_"): value for name, value in given.items()}
+    settings |= {name[7:].lower(): value for name, value in variables().items() if name.startswith("MUSTER_")}
     assert settings.keys() <= config.Config.model_fields.keys()
     known = config.Config(**{**settings, "node_name": "n", "pod_uid": "u"})
     mounts = {item["mountPath"]: item for item in container()["volumeMounts"]}
@@ -70,8 +89,7 @@ def test_every_argument_is_a_setting_and_every_path_is_mounted() -> None:
 def test_an_upgrade_never_leaves_a_node_without_a_driver() -> None:
     rolling = daemonset()["spec"]["updateStrategy"]["rollingUpdate"]
     assert rolling == {"maxSurge": 1, "maxUnavailable": 0}
-    refs = {variable["name"]: variable["valueFrom"]["fieldRef"]["fieldPath"] for variable in container()["env"]}
-    assert refs == {"NODE_NAME": "spec.nodeName", "POD_UID": "metadata.uid"}
+    assert "--pod-uid=$(POD_UID)" in container()["args"] and variables()["POD_UID"] == "u"
 
 
 def test_a_cluster_that_limits_critical_pods_lets_the_driver_run() -> None:
@@ -175,8 +193,10 @@ async def test_the_account_may_do_its_work_on_its_own_node_only(real_nodes: clus
             await driver.get(paths.of("v1", "nodes", name="real-0"))
             await driver.list(paths.of(paths.RESOURCE, "resourceclaims"))
             assert await may(driver, "list", "resourceclaims", paths.RESOURCE)
-            for kind, space in (("secrets", SPACE), ("nodes", ""), ("pods", SPACE)):
-                assert not await may(driver, "list", kind, namespace=space)
+            assert (await ownership_observer.observe(driver, "real-0")).known
+            for kind in ("nodes", "pods"):
+                assert await may(driver, "watch", kind) and not await may(driver, "patch", kind)
+            assert not await may(driver, "list", "secrets", namespace=SPACE)
             await driver.delete(f"{SLICES}/of-real-0")
 
 

@@ -62,6 +62,7 @@ SAMPLES: dict[str, dict[str, tuple[float | None, float]]] = {
     "MusterSlicesNotPublished": {"muster_dra_slices_published": (1, 0)},
     "MusterClaimsFailing": {'muster_dra_claims_total{method="NodePrepareResources",result="failed"}': (0, 9)},
     "MusterDriverNotRegistered": {"muster_dra_registered": (1, 0)},
+    "MusterNodeHasTwoOwners": {"muster_dra_standing_by": (0, 1), "muster_dra_prepared_claims": (1, 1)},
     "MusterOutsideHint": {f"muster_gateway_outside_hint_total{POOL}": (None, 1)},
     "MusterBudgetLow": {**budget("research", 9.5)},
     "MusterBudgetUsedUp": {**budget("sales", 11)},

@@ -54,23 +54,23 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [muster-dra-driver, run]
           args:
-            - --node-name=$(NODE_NAME)
             - --pod-uid=$(POD_UID)
-            # The host's /dev, /proc and /sys are below /host. The GPU driver is found there too, whether packages, the GPU
-            # Operator or GKE installed it; --driver-root names another folder.
-            - --root=/host
-            - --cdi={{ .Values.driver.cdiFolder }}
             - --http=:9400
-            {{- if ne .Values.driver.kubeletFolder "/var/lib/kubelet" }}
-            - --plugins={{ .Values.driver.kubeletFolder }}/plugins
-            - --registry={{ .Values.driver.kubeletFolder }}/plugins_registry
-            - --pod-resources={{ .Values.driver.kubeletFolder }}/pod-resources/kubelet.sock
-            {{- end }}
+          # Node and folders are variables, so that commands run by kubectl exec (doctor, health, checkpoint) have them too.
           env:
-            - name: NODE_NAME
+            - name: MUSTER_NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - name: POD_UID
               valueFrom: {fieldRef: {fieldPath: metadata.uid}}
+            # The host's /dev, /proc and /sys are below /host. The GPU driver is found there too, whether packages, the GPU
+            # Operator or GKE installed it; the setting driver-root names another folder.
+            - {name: MUSTER_ROOT, value: /host}
+            - {name: MUSTER_CDI, value: {{ .Values.driver.cdiFolder }}}
+            {{- if ne .Values.driver.kubeletFolder "/var/lib/kubelet" }}
+            - {name: MUSTER_PLUGINS, value: {{ .Values.driver.kubeletFolder }}/plugins}
+            - {name: MUSTER_REGISTRY, value: {{ .Values.driver.kubeletFolder }}/plugins_registry}
+            - {name: MUSTER_POD_RESOURCES, value: {{ .Values.driver.kubeletFolder }}/pod-resources/kubelet.sock}
+            {{- end }}
             {{- with include "muster.settings" .Values.driver.settings }}{{ . | trim | nindent 12 }}{{ end }}
           ports:
             - {name: metrics, containerPort: 9400}

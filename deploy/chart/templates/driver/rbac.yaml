@@ -14,7 +14,7 @@ rules:
   - apiGroups: [resource.k8s.io]
     resources: [resourceslices]
     verbs: [list, watch, create, update, delete]
-  # Claims that the kubelet asks to prepare, and those of the node after a lost checkpoint.
+  # Claims of the node's pods, and all those of the node after a lost checkpoint.
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims]
     verbs: [get, list]
@@ -27,13 +27,14 @@ rules:
     resources: [resourceclaims/driver]
     resourceNames: [gpu.muster.dev]
     verbs: ["associated-node:patch"]
-  # The node's UID, which owns the slices.
+  # Whether a device plugin or another driver serves its node, or their pods remain. It asks for its own node and that node's
+  # pods only, but RBAC can't limit a read to a node. Also the node's UID, which owns the slices.
   - apiGroups: [""]
-    resources: [nodes]
-    verbs: [get]
+    resources: [nodes, pods]
+    verbs: [get, list, watch]
   # The tenant label, for metrics.
   - apiGroups: [""]
-    resources: [pods, namespaces]
+    resources: [namespaces]
     verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

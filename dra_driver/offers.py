@@ -1,0 +1,130 @@
+"""What the node offers: its devices with their faults, less what foreign MIG instances occupy; nothing in stand-by."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+import structlog
+
+from dra_driver import ownership
+from dra_driver.claim_lifecycle import claim_owner, lasting_conditions, mig_owner
+from dra_driver.device_sharing import mig_instances
+from dra_driver.publish import publisher
+from scheduler.model import claims, devices, nodes
+
+FOREIGN_MIG = {"key": "muster.dev/foreign-mig-instance", "effect": "NoSchedule"}
+"""Taint of the devices that overlap a MIG instance which Muster did not create."""
+
+LIST_S = 5.0
+"""For a GPU to list its instances; one that hangs must not keep its own faults from being published."""
+
+Foreign = Callable[[str], Awaitable[Sequence[mig_instances.Instance]]]
+"""Returns the foreign instances of a GPU, by its UUID."""
+
+log = structlog.get_logger()
+
+
+def occupied(gpu: devices.Gpu, instances: Sequence[mig_instances.Instance]) -> Iterator[str]:
+    """Yield the names of the devices that can't exist beside some instances of a GPU: partitions, and the GPU itself."""
+    if not instances:
+        return
+    yield gpu.name
+    parts = list(claims.partitions_of(gpu))
+    placements = {(instance.profile_id, instance.start) for instance in instances}
+    masks = [part.slices for part in parts if (part.profile.profile_id, part.start) in placements]  # with media engines
+    for part in parts:
+        end = part.start + part.profile.memory_slices
+        overlaps = any(other.start < end and part.start < other.start + other.size for other in instances)
+        if overlaps or any(part.slices & mask for mask in masks):
+            yield part.name
+
+
+class Offers:
+    """Tells the publisher what is wanted, while `run` runs.
+
+    Parameters
+    ----------
+    every_s : float
+        Between two searches for foreign instances.
+    """
+
+    def __init__(
+        self,
+        want: Callable[[publisher.NodeState], None],
+        decision: Callable[[], ownership.Ownership],
+        warn: lasting_conditions.RecordEvent,
+        every_s: float,
+    ) -> None:
+        self._want, self._decision, self._every_s = want, decision, every_s
+        self._conditions = lasting_conditions.LastingConditions(warn)
+        self._devices: publisher.NodeState | None = None
+        self._wanted: publisher.NodeState | None = None
+        self._foreign: dict[str, Sequence[mig_instances.Instance]] = {}
+        self._listing: dict[str, asyncio.Future[Sequence[mig_instances.Instance]]] = {}
+        self._search = asyncio.Event()
+
+    def update(self, machine: nodes.NodeTopology, taints: Mapping[str, Sequence[Mapping[str, str]]]) -> None:
+        """Take the devices and the taints of their faults."""
+        self._devices = publisher.NodeState(machine, taints)
+        self.refresh()
+
+    def refresh(self) -> None:
+        """Publish what is known now, and search for foreign instances soon."""
+        self._search.set()
+        self._offer()
+
+    async def run(self, foreign: Foreign) -> None:
+        try:
+            while True:
+                self._search.clear()
+                if self._decision().stands_by:
+                    self._foreign = {}
+                else:
+                    await asyncio.gather(*(self._list(gpu, foreign) for gpu in self._in_mig_mode()))
+                self._offer()
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(self._search.wait(), self._every_s)
+        finally:
+            for listing in self._listing.values():
+                listing.cancel()
+
+    def _in_mig_mode(self) -> list[devices.Gpu]:
+        return [gpu for gpu in self._devices.machine.gpus if gpu.mig_enabled] if self._devices else []
+
+    async def _list(self, gpu: devices.Gpu, foreign: Foreign) -> None:
+        """A GPU that does not answer keeps what is known of it, and is not asked again while the call hangs."""
+        if gpu.uuid not in self._listing:
+            self._listing[gpu.uuid] = asyncio.ensure_future(foreign(gpu.uuid))
+        found = self._foreign.get(gpu.uuid, ())
+        if (await asyncio.wait([self._listing[gpu.uuid]], timeout=LIST_S))[0]:
+            try:
+                found = self._listing.pop(gpu.uuid).result()
+            except claim_owner.EXPECTED as error:
+                log.debug("the MIG instances of a GPU can't be listed", gpu=gpu.uuid, error=str(error))
+        self._foreign[gpu.uuid] = found
+        if found:
+            message = (
+                f"{gpu.name} ({gpu.uuid}) has MIG instances that Muster did not create, and what they occupy is not offered:"
+                f" {', '.join(map(str, found))}; {mig_owner.FOREIGN_REMEDY}"
+            )
+            self._conditions.begin(f"MIG instances of {gpu.uuid}", "ForeignMigInstances", message)
+        else:
+            self._conditions.end(f"MIG instances of {gpu.uuid}")
+
+    def _offer(self) -> None:
+        decision, gpus = self._decision(), self._in_mig_mode()
+        if self._devices is None or not decision.known:
+            return
+        if decision.stands_by:
+            wanted = publisher.NodeState(nodes.NodeTopology(self._devices.machine.name), withdrawn=True)
+        elif all(gpu.uuid in self._foreign for gpu in gpus):
+            names = (name for gpu in gpus for name in occupied(gpu, self._foreign[gpu.uuid]))
+            wanted = replace(self._devices, own_taints={name: [FOREIGN_MIG] for name in names})
+        else:
+            return
+        if wanted != self._wanted:
+            self._wanted = wanted
+            self._want(wanted)
