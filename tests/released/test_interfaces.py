@@ -1,5 +1,6 @@
 """Command lines, routes, metrics, annotations, Event reasons, custom resources and chart values that people use."""
 
+import ast
 import json
 from collections import defaultdict
 from collections.abc import Iterator
@@ -82,6 +83,14 @@ def test_annotations_labels_and_event_reasons_are_called_as_they_were(release: P
         assert resolve_name(":".join(path.rsplit(".", 1))) == key, path
     reasons = [list(reason.value) for reason in kubernetes_events.Reason]
     assert [reason for reason in was["reasons"] if reason not in reasons] == []
+
+
+@stored.having("reasons.json")
+def test_the_driver_and_the_gateway_have_their_reason_codes(release: Path) -> None:
+    for package, codes in stored.load("reasons.json", release).items():
+        trees = (ast.parse(path.read_bytes()) for path in (DEPLOY.parent / package).rglob("*.py"))
+        texts = {node.value for tree in trees for node in ast.walk(tree) if isinstance(node, ast.Constant)}
+        assert codes and [code for code in codes if code not in texts] == []
 
 
 async def test_the_routes_of_the_scheduler_answer(release: Path, tmp_path: Path) -> None:

@@ -97,6 +97,15 @@ def write_names(out: Path) -> None:
     put_json(out / "names.json", {"constants": constants, "keys": keys, "reasons": reasons})
 
 
+def write_reasons(out: Path) -> None:
+    """Write the reason codes that are plain strings in the code, as the manual lists them."""
+    events = Path("docs/driver-events.md").read_text().partition("\n## ")[0]
+    cells = " ".join(re.findall(r"^\| ([^|]+) \|", events, re.M))
+    refusals = Path("docs/gateway-identity.md").read_text().partition("## Reasons for a 401")[2]
+    codes = {"dra_driver": re.findall(r"`(\w+)`", cells), "muster_gateway": re.findall(r"`([a-z-]+)`", refusals)}
+    put_json(out / "reasons.json", codes)
+
+
 def listed(routes: Any) -> list[list[str]]:
     """Return the paths and methods of Starlette's routes."""
     return sorted([route.path, method] for route in routes for method in route.methods or ())
