@@ -61,12 +61,13 @@ def test_azure_pairs_by_address_and_spares_the_front_end(node: hosts.Host, front
     assert planned(machine, 0b1010, 2) == ["ib4", "ib6"]
 
 
-@pytest.mark.parametrize(("state", "gbps"), [("1: DOWN", 10), ("4: ACTIVE", 200)])
-def test_a_bad_port_on_azure_shifts_no_other_pair(node: hosts.Host, state: str, gbps: int) -> None:
-    hosts.azure(node).port("ib6", state, gbps)
+@pytest.mark.parametrize(("gpu", "state", "gbps"), [(0, "1: DOWN", 10), (3, "1: DOWN", 10), (2, "4: ACTIVE", 200)])
+def test_a_bad_port_on_azure_shifts_no_other_pair(node: hosts.Host, gpu: int, state: str, gbps: int) -> None:
+    wanted = EIGHT[::-1]
+    hosts.azure(node).port(wanted.pop(gpu), state, gbps)
     names = rails(scheduled(node))
-    assert names.pop(1) in ("ib7", "ib5", "ib4")
-    assert names == ["ib7", "ib5", "ib4", "ib3", "ib2", "ib1", "ib0"]
+    assert names.pop(gpu) in wanted[:3], "another rail of its NUMA node"
+    assert names == wanted
 
 
 def test_both_gpus_of_a_p4d_bus_get_its_efa(node: hosts.Host) -> None:
