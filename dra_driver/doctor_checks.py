@@ -18,10 +18,10 @@ _runtime, _default_runtime = runtimes.cdi, runtimes.default_handler
 def examine(config: config.Config) -> Iterator[Finding]:
     """Check the host's files, the hardware, the kubelet's folders, the container runtime and the API server."""
     yield folders.root(config)
-    discovered = hardware.discover(config)
-    yield from hardware.check(config, discovered)
+    survey = hardware.survey(config)
+    yield from hardware.check(config, survey)
     yield from folders.check(config)
-    report = asyncio.run(cluster.check(config, None if isinstance(discovered, Finding) else discovered))
+    report = asyncio.run(cluster.check(config, None if isinstance(survey, Finding) else survey))
     yield _runtime(config, report.runtime)
     yield _default_runtime(config, report.runtime)
     yield from report.findings

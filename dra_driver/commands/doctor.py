@@ -10,6 +10,7 @@ from collections.abc import Sequence
 import click
 import rich.console
 import rich.table
+import rich.text
 
 from dra_driver import config, doctor_checks
 
@@ -30,7 +31,9 @@ def run(config: config.Config, as_json: bool) -> None:
 
 
 def _table(findings: Sequence[doctor_checks.Finding]) -> rich.table.Table:
-    table = rich.table.Table("", "", "found", "remedy", box=None, pad_edge=False)
+    columns = (rich.table.Column(title, overflow="fold") for title in ("", "", "found", "remedy"))
+    table = rich.table.Table(*columns, box=None, pad_edge=False)
     for finding in findings:
-        table.add_row(finding.verdict.value, finding.what, finding.found, finding.remedy)
+        # As text, since brackets in a message would be read as markup.
+        table.add_row(*map(rich.text.Text, (finding.verdict.value, finding.what, finding.found, finding.remedy)))
     return table

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 import aiohttp
 
-from dra_driver import config
-from dra_driver.commands.diagnosis import runtime_configs, slices
+from dra_driver import config, ownership_observer
+from dra_driver.commands.diagnosis import hardware, ownership_checks, runtime_configs, slices
 from dra_driver.commands.diagnosis.findings import Finding, Verdict
-from dra_driver.probe import probes
+from dra_driver.publish import server
 from scheduler.apiserver import access, client, errors, paths
 from scheduler.apiserver.json_objects import JsonObject
-from scheduler.model.resource_slices import extended_resources, nvidia_reader
 
 ANSWER_S = 5.0
 """How long the API server may take for the first answers."""
@@ -31,9 +31,8 @@ class Report:
     runtime: runtime_configs.Reported
 
 
-async def check(config: config.Config, discovered: probes.Discovered | None) -> Report:
-    """Ask the API server; `discovered` is None if the devices are not known."""
-    findings: list[Finding] = []
+async def check(config: config.Config, survey: hardware.Survey | None) -> Report:
+    """Ask the API server; `survey` is None if the devices are not known."""
     runtime = runtime_configs.Reported()
     try:
         async with asyncio.timeout(ANSWER_S) as limit, await client.Client.connect(config.kubeconfig) as api:
@@ -41,11 +40,12 @@ async def check(config: config.Config, discovered: probes.Discovered | None) -> 
             node = await api.get(paths.of("v1", "nodes", name=config.node_name))
             runtime = _runtime(node)
             limit.reschedule(asyncio.get_running_loop().time() + CHECKS_S)
-            findings += [Finding("server", Verdict.OK, f"{api.server}, {version}"), await _owner(config, api, node)]
-            if discovered is not None:
-                findings.append(await slices.check(config, discovered, api))
+            findings = [Finding("server", Verdict.OK, f"{api.server}, {version}")]
+            if survey is not None:
+                findings.append(await slices.check(config, survey.discovered, api))
+            findings += await _ownership(config, api, survey)
     except UNREACHABLE as error:
-        findings = [_unreachable(error), *([slices.check_offline(config, discovered)] if discovered else [])]
+        findings = [_unreachable(error), *([slices.check_offline(config, survey.discovered)] if survey else [])]
     return Report(tuple(findings), runtime)
 
 
@@ -61,13 +61,10 @@ def _unreachable(error: Exception) -> Finding:
     return Finding("server", Verdict.FAIL, str(error) or "the API server does not answer in time", remedy)
 
 
-async def _owner(config: config.Config, api: client.Client, node: JsonObject) -> Finding:
-    selector = f"spec.nodeName={config.node_name},spec.driver={nvidia_reader.DRIVER}"
-    theirs, _ = await api.list(paths.of(paths.RESOURCE, "resourceslices"), fieldSelector=selector)
-    allocatable = (node.get("status") or {}).get("allocatable") or {}
-    plugins = [name for name, count in allocatable.items() if extended_resources.of_gpus(name) and str(count) != "0"]
-    if plugins or theirs:
-        owner = f"device plugin ({', '.join(plugins)})" if plugins else f"DRA driver ({nvidia_reader.DRIVER})"
-        state = f"NVIDIA's {owner} gives out the GPUs of this node too"
-        return Finding("ownership", Verdict.WARN, state, "switch it off on this node, or take Muster's driver away")
-    return Finding("ownership", Verdict.OK, "no device plugin or other DRA driver serves the node's GPUs")
+async def _ownership(config: config.Config, api: client.Client, survey: hardware.Survey | None) -> list[Finding]:
+    decision = await ownership_observer.observe(api, config.node_name, config.driver)
+    published: Sequence[JsonObject] = []
+    if decision.known:
+        selector = f"spec.nodeName={config.node_name},spec.driver={config.driver}"
+        published, _ = await api.list(server.PATH, fieldSelector=selector)
+    return list(ownership_checks.check(decision, len(published), survey.foreign if survey else {}))

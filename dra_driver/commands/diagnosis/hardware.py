@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import asyncio
+import contextlib
+from collections.abc import Iterator, Mapping, Sequence
+from concurrent import futures
+from dataclasses import dataclass, field
 
 from dra_driver import config
+from dra_driver.claim_lifecycle import mig_owner
+from dra_driver.claims import checkpoints
 from dra_driver.commands.diagnosis import nvidia
 from dra_driver.commands.diagnosis.findings import Finding, Verdict
 from dra_driver.containers import host_files
@@ -13,28 +19,52 @@ from dra_driver.probe import host, probes, roots, sysfs
 from scheduler.model import nodes, reasons
 
 
-def discover(config: config.Config) -> probes.Discovered | Finding:
-    """Return the devices as `run` would find them, or why it would find none."""
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """The devices as `run` would find them, and the MIG instances that it did not create, by their GPU's UUID."""
+
+    discovered: probes.Discovered
+    foreign: Mapping[str, Sequence[mig_instances.Instance]] = field(default_factory=dict)
+
+
+def survey(config: config.Config) -> Survey | Finding:
+    """Ask the hardware; the finding says why `run` would find no device."""
+    root = roots.Root(config.root)
     try:
-        probe = host.probe(
-            roots.Root(config.root), config.node_name, config.library, config.accelerators, config.driver_root
-        )
-        try:
-            return probe.discover()
-        finally:
-            probe.close()
+        with contextlib.closing(
+            host.probe(root, config.node_name, config.library, config.accelerators, config.driver_root)
+        ) as probe:
+            discovered = probe.discover()
+            return Survey(discovered, asyncio.run(_foreign(config, probe, discovered.topology)))
     except (mig_instances.HardwareError, OSError, ValueError) as error:
         state, named, _ = str(error).partition(f": {host.REPAIR}")
         return Finding("hardware", Verdict.FAIL, state, host.REPAIR if named else "see `discover` on the same node")
 
 
-def check(config: config.Config, discovered: probes.Discovered | Finding) -> Iterator[Finding]:
-    """Check the result of `discover`, and what containers need for its devices."""
-    if isinstance(discovered, Finding):
-        yield discovered
+async def _foreign(
+    config: config.Config, probe: probes.Probe, machine: nodes.NodeTopology
+) -> dict[str, Sequence[mig_instances.Instance]]:
+    """Without dynamic MIG no instance is foreign: claims use those of the administrator."""
+    foreign: dict[str, Sequence[mig_instances.Instance]] = {}
+    with futures.ThreadPoolExecutor(1) as threads:
+        for gpu in (gpu for gpu in machine.gpus if gpu.mig_enabled and config.dynamic_mig):
+            # Other checks report a GPU that does not answer, a missing boot ID and a damaged checkpoint.
+            with contextlib.suppress(mig_instances.HardwareError, OSError, checkpoints.CheckpointError):
+                store, boot_id = checkpoints.Store(config.folder), checkpoints.boot_id(config.root)
+                owner = mig_owner.MigOwner(probe, store, boot_id, threads, lambda reason, message: None)
+                if instances := await owner.foreign(gpu.uuid):
+                    foreign[gpu.uuid] = instances
+    return foreign
+
+
+def check(config: config.Config, surveyed: Survey | Finding) -> Iterator[Finding]:
+    """Check the result of `survey`, and what containers need for its devices."""
+    if isinstance(surveyed, Finding):
+        yield surveyed
         if sysfs.gpus(roots.Root(config.root)):
             yield from nvidia.gpu_driver(config, nodes.NodeTopology(config.node_name), "")
         return
+    discovered = surveyed.discovered
     machine = discovered.topology
     versions = f", driver {discovered.driver_release}, CUDA {machine.cuda_version}" if machine.gpus else ""
     kinds = {"GPU": machine.gpus, "accelerator": machine.accelerators, "NIC": machine.nics}
@@ -43,6 +73,13 @@ def check(config: config.Config, discovered: probes.Discovered | Finding) -> Ite
     for problem in discovered.problems:
         remedy = discovered.remedies.get(problem, "reset the device, or drain the node and reboot it")
         yield Finding("hardware", Verdict.WARN, problem, remedy)
+    for device in discovered.left_out:
+        if not device.remedy:  # the others are among the problems
+            yield Finding("left out", Verdict.OK, device.message)
+    for nic in machine.nics:
+        if nic.link_down:
+            state = f"NIC {nic.name} at {nic.pci_bus_id} has no link, and is not offered"
+            yield Finding("link", Verdict.WARN, state, "if it is meant to be used, check its cable and its switch")
     yield from _accelerators(config, machine)
     if machine.gpus:
         yield from nvidia.gpu_driver(config, machine, discovered.driver_release)

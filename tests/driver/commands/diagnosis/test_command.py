@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import sys
 import tempfile
@@ -13,17 +14,20 @@ from typing import Any
 
 import pytest
 
-from dra_driver import config
-from dra_driver.commands.diagnosis import hardware, slices
+from dra_driver import config, ownership
+from dra_driver.claims import checkpoints
+from dra_driver.commands.diagnosis import hardware, ownership_checks, slices
 from dra_driver.commands.diagnosis.findings import Verdict
-from dra_driver.probe import probes
+from dra_driver.device_sharing import mig_records
+from dra_driver.probe import nvml, probes, roots
 from dra_driver.publish import server
-from scheduler.apiserver import client, errors
+from scheduler.apiserver import client, errors, paths
 from scheduler.model import devices, nodes
 from scheduler.model.machine_models import catalog
+from scheduler.model.resource_slices import node_slices
 from tests.driver import host
-from tests.hardware import library, machine, sysfs
-from tests.testbed import embedded
+from tests.hardware import hosts, library, machine, sysfs
+from tests.testbed import bodies, embedded
 
 MACHINE = catalog.build("hgx-h100", "node-a")
 NODE = "/api/v1/nodes/node-a"
@@ -38,6 +42,20 @@ class Node:
 
     async def report(self, **status: Any) -> None:
         await self.api.patch(f"{NODE}/status", {"status": status})
+
+    def create_mig_instance(self) -> mig_records.Placement:
+        """Create one as an administrator would, on GPU 0."""
+        state, gpu = self.folder / "nvml.state", MACHINE.gpus[0]
+        machine.set_mig_mode(state, 0, True)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("MUSTER_NVML_STATE", str(state))
+            probe = nvml.NvmlProbe(roots.Root(self.folder / "root"), "node-a", library.folder() / library.NAME)
+            with contextlib.closing(probe):
+                probe.discover()
+                profile = gpu.model.mig[0]
+                return mig_records.of_instance(
+                    probe.create_gpu_instance(gpu.uuid, profile.profile_id, profile.starts[0])
+                )
 
     async def doctor(self, *more: str) -> tuple[int, dict[str, dict[str, str]]]:
         """Return the exit code, and the last finding of each subject."""
@@ -92,6 +110,63 @@ async def test_a_wrong_name_of_the_node_is_named(node: Node) -> None:
     assert "can be encoded" in findings["slices"]["found"]
 
 
+async def test_a_node_in_a_migration_passes_at_every_step(node: Node) -> None:
+    async def verdicts() -> tuple[str, ...]:
+        code, findings = await node.doctor()
+        assert code == 0, findings
+        said.append(findings["ownership"]["found"])
+        return tuple(findings[what]["verdict"] for what in ("ownership", "published", "mig instances"))
+
+    said: list[str] = []
+    await asyncio.to_thread(node.create_mig_instance)
+    amounts, pods = {"nvidia.com/gpu": "7"}, paths.of("v1", "pods", "default")
+    await node.report(capacity=amounts, allocatable=amounts)
+    user = bodies.pod("user", nodeName="node-a")
+    user["spec"]["containers"][0]["resources"] = {"limits": {"nvidia.com/gpu": "1"}}
+    await node.api.create(pods, user)
+    assert await verdicts() == ("warn", "ok", "ok")
+    assert "stands by: a device plugin serves nvidia.com/gpu" in said[-1]
+
+    await node.report(capacity={"nvidia.com/gpu": "0"}, allocatable={"nvidia.com/gpu": "0"})
+    assert await verdicts() == ("warn", "ok", "ok")
+    assert said[-1].endswith("default/user")
+
+    await node.api.delete(f"{pods}/user", grace_s=0)
+    assert await verdicts() == ("ok", "warn", "warn")
+
+    for item in node_slices.encode(MACHINE):
+        await node.api.create(server.PATH, item)
+    assert await verdicts() == ("ok", "ok", "warn")
+
+
+async def test_a_mig_instance_that_the_driver_recorded_is_not_foreign(node: Node) -> None:
+    placement = await asyncio.to_thread(node.create_mig_instance)
+    boot_id = checkpoints.boot_id(node.folder / "root")
+    mig_records.MigRecords(node.folder / "plugins" / host.DRIVER, boot_id).add(placement)
+    assert "mig instances" not in (await node.doctor())[1]
+
+
+def test_a_driver_that_may_not_read_who_serves_the_node_is_a_failure() -> None:
+    decision = ownership.decide(ownership.Facts(host.DRIVER, unread="pods is forbidden"))
+    (finding,) = ownership_checks.check(decision, 0, {})
+    assert finding.verdict is Verdict.FAIL and "pods is forbidden" in finding.found and "RBAC" in finding.remedy
+
+
+def test_what_discovery_leaves_out_is_named_with_its_true_cause(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    p5 = hosts.p5(hosts.Host(tmp_path, monkeypatch))
+    p5.function("0000:f0:00.0", "1da3:1020")  # a Gaudi whose kernel driver is not loaded
+    p5.put("proc/devices", "Character devices:")
+    findings = list(hardware.check(config.Config(node_name="node-a", root=p5.root), hardware.Survey(p5.discover())))
+    assert findings[0].found.count("32 NICs") == 1
+    enas = [finding for finding in findings if finding.what == "left out"]
+    assert enas and all(each.verdict is Verdict.OK and each.found.startswith("NIC ena") for each in enas)
+    (card,) = [finding for finding in findings[1:] if finding.what == "hardware"]
+    assert card.verdict is Verdict.WARN and "0000:f0:00.0" in card.found and "kernel driver" in card.remedy
+    assert not any("reset" in finding.remedy for finding in findings)
+
+
 def test_slices_that_cannot_be_encoded_are_a_failure() -> None:
     odd = replace(MACHINE, gpus=(replace(MACHINE.gpus[0], uuid="GPU-" + "0" * 70), *MACHINE.gpus[1:]))
     finding = slices.check_offline(config.Config(node_name="node-a"), probes.Discovered(odd))
@@ -119,6 +194,6 @@ def test_the_device_nodes_of_each_accelerator_are_tried(tmp_path: Path) -> None:
     uevent = "sys/bus/pci/devices/0000:10:00.0/accel/accel0/uevent"
     host.with_files(tmp_path, {uevent: "DEVNAME=accel/accel0\n", "dev/accel/accel0": ""})
     discovered = probes.Discovered(nodes.NodeTopology("node-a", accelerators=cards))
-    _, good, bad = hardware.check(config.Config(node_name="node-a", root=tmp_path), discovered)
+    _, good, bad = hardware.check(config.Config(node_name="node-a", root=tmp_path), hardware.Survey(discovered))
     assert good.verdict is Verdict.OK and good.found.endswith("0000:10:00.0: /dev/accel/accel0")
     assert bad.verdict is Verdict.FAIL and "0000:11:00.0" in bad.found
