@@ -121,8 +121,14 @@ TERM = "muster.dev/term"
 SCORED = "muster.dev/scored"
 """Extended resource that no node has. A pod that requests 0 of it fits everywhere, and kube-scheduler asks about its nodes."""
 
+KUBE_SCHEDULER = "muster-kube-scheduler"
+"""The `schedulerName` of the chart's own kube-scheduler, which asks the extender."""
+
 OWNED = "muster.dev/owned"
-"""Key of the NoSchedule device taint that keeps every other allocator off our devices."""
+"""Key of the NoSchedule device taint that keeps kube-scheduler's allocator off our devices."""
+
+OWNED_POLICY = "muster-owned"
+"""The ValidatingAdmissionPolicy that does the same for schedulers which ignore device taints."""
 
 DISRUPTED = "DisruptionTarget"
 EVICTED_BY = "Muster: "

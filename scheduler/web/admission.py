@@ -45,7 +45,10 @@ class ClusterLookup(Protocol):
     """What is known of the cluster. Every method answers from memory at once, and changes nothing."""
 
     def ours(self, namespace: str, kind: str, name: str) -> bool | None:
-        """Return whether a ResourceClaim or ResourceClaimTemplate asks for our devices; None where it is not known."""
+        """Return whether a ResourceClaim or ResourceClaimTemplate asks for our devices; None where it is not known.
+
+        A lookup may have `owned` too, with the same arguments: whether it is known to ask for devices that were handed over.
+        """
 
     def gang(self, pod: JsonObject) -> str:
         """Return the name of the pod's GangPlacement, "" if only a later look can decide it.
@@ -212,10 +215,23 @@ def marked(known: ClusterLookup, body: bytes | bytearray) -> tuple[bytes, Admiss
     pod = review.pod(asked)
     if asked.operation != "CREATE" or asked.sub_resource or pod.spec.node_name or not pod.spec.containers:
         return review.allowed(asked.uid), AdmissionVerdict()
-    if not _waits(known, asked.namespace, pod.spec.resource_claims or ()):
+    if not _is_scored(known, asked.namespace, pod.spec):
         return review.allowed(asked.uid), AdmissionVerdict()
     verdict = AdmissionVerdict(patch=tuple(_mark(pod.spec.containers[0].resources)))
     return review.allowed(asked.uid, verdict.patch), verdict
+
+
+def _is_scored(known: ClusterLookup, namespace: str, spec: review.Spec) -> bool:
+    """Return whether a pod of an unmanaged namespace has asked for Muster: by its devices, or by its scheduler's name."""
+    claims = spec.resource_claims or ()
+    if spec.scheduler_name == names.KUBE_SCHEDULER or not hasattr(known, "owned"):
+        return _waits(known, namespace, claims)
+    return any(
+        known.owned(namespace, CLAIM, claim.resource_claim_name)
+        if claim.resource_claim_name
+        else known.owned(namespace, TEMPLATE, claim.resource_claim_template_name)
+        for claim in claims
+    )
 
 
 def _mark(resources: messages.Resources | None) -> Iterator[Operation]:

@@ -128,6 +128,13 @@ class Cluster:
         for item in items:
             await self.api.create(paths.of(item["apiVersion"], plurals[item["kind"]], space), item)
 
+    async def own(self, driver: str = "gpu.muster.dev", node: str = "") -> None:
+        """Give the ownership taint to the devices of a driver, on one node or on all."""
+        selector = {"driver": driver} | ({"pool": node} if node else {})
+        spec = {"deviceSelector": selector, "taint": {"key": names.OWNED, "effect": "NoSchedule"}}
+        rule = {"metadata": {"name": f"owned-{node or driver}"}, "spec": spec}
+        await self.api.create(paths.of(paths.RESOURCE, "devicetaintrules"), rule)
+
     async def pods(self, space: str = "default") -> dict[str, dict[str, Any]]:
         items, _ = await self.api.list(paths.of("v1", "pods", space))
         return {item["metadata"]["name"]: item for item in items}

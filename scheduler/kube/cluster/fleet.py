@@ -12,14 +12,14 @@ from typing import Any
 
 import structlog
 
-from scheduler.kube.cluster import node_domains
+from scheduler.kube.cluster import node_domains, ownership_rules
 from scheduler.kube.device_requests import cel, cel_device, device_catalog
 from scheduler.kube.objects import device_classes, nodes, resource_slices, taint_rules, volumes
 from scheduler.kube.objects.node_devices import NodeDevices, on_node, plugged
 from scheduler.model import claims, fabrics, levels, names, node_admission, requests
 from scheduler.model.devices import whole_name
 from scheduler.model.nodes import NodeTopology
-from scheduler.model.resource_slices import extended_resources, node_slices, nvidia_reader
+from scheduler.model.resource_slices import node_slices, nvidia_reader
 from scheduler.placement import engine, scoring_policies, scorings
 from scheduler.placement.pricing import targets
 from scheduler.snapshot import topologies, trees
@@ -63,7 +63,9 @@ RENAMED = resource_slices.DeviceTaint("muster.dev/renamed", "", "NoSchedule")
 """On GPUs that a claim has by the name that they had before: its pod goes on using the same hardware."""
 
 CONTESTED = resource_slices.DeviceTaint("muster.dev/other-driver", "", "NoSchedule")
-"""On the GPUs of a node while a claim has some by another driver: the names of two drivers need not mean the same GPUs."""
+"""On GPUs that another driver serves too: the names of two drivers need not mean the same GPUs."""
+
+OF_OTHER_OWNER = {ownership_rules.OtherOwner.DEVICE_PLUGIN: PLUGGED, ownership_rules.OtherOwner.DRIVER: CONTESTED}
 
 PASSED = resource_slices.DeviceTaint("muster.dev/passthrough", "", "NoSchedule")
 """On GPUs that a claim has for a virtual machine: their driver withdraws them only when it has prepared that claim."""
@@ -220,6 +222,8 @@ class Fleet:
     renamed: dict[str, dict[tuple[str, str], str]] = field(default_factory=dict)
     in_use: Counter[tuple[str, str]] = field(default_factory=Counter)
     passed: Counter[str] = field(default_factory=Counter)
+    _unowned: dict[str, tuple[str, ...]] = field(default_factory=dict, init=False)
+    _unchecked: set[str] = field(default_factory=set, init=False)  # nodes whose entry in `_unowned` may be outdated
 
     def __post_init__(self) -> None:
         self._reorder()
@@ -239,7 +243,7 @@ class Fleet:
                 self._slice_changed(value)
             case taint_rules.Rule(name=name):
                 self._rules[name] = value
-                self._forget_catalog()
+                self._rules_changed()
             case device_classes.DeviceClass(name=name):
                 self._classes[name] = value.selectors
             case volumes.AttachLimits():
@@ -263,7 +267,7 @@ class Fleet:
                 self._slice_changed(value)
             case taint_rules.Rule(name=name):
                 self._rules.pop(name, None)
-                self._forget_catalog()
+                self._rules_changed()
             case device_classes.DeviceClass(name=name):
                 self._classes.pop(name, None)
             case volumes.AttachLimits(node=name):
@@ -396,6 +400,25 @@ class Fleet:
             self._catalog = device_catalog.of(self.machines(), self.options.drivers, self._others(), labels)
         return self._catalog
 
+    def unowned(self) -> Mapping[str, tuple[str, ...]]:
+        """Return the devices of planned drivers that lack the ownership taint, sorted, by node."""
+        self._check_ownership()
+        return self._unowned
+
+    def _check_ownership(self) -> None:
+        """Read the nodes again whose slices or rules have changed; answers that the catalog keeps depend on the result."""
+        if not self._unchecked:
+            return
+        rules = list(self._rules.values())
+        for name in filter(None, self._unchecked):
+            parts = (part for own in self._pools(name).values() for part in own)
+            devices = sorted(device for part in parts for device in ownership_rules.unowned_devices(part, rules))
+            if bool(devices) != bool(self._unowned.pop(name, ())):
+                self._forget_catalog()
+            if devices:
+                self._unowned[name] = tuple(devices)
+        self._unchecked.clear()
+
     def _others(self) -> Iterator[resource_slices.ResourceSlice]:
         """Yield the slices, or parts of them, from which kube-scheduler allocates, with the taints that rules put on them."""
         pools: dict[tuple[str, str, str], list[resource_slices.ResourceSlice]] = {}
@@ -415,7 +438,8 @@ class Fleet:
         self._catalog, self._moved = None, True
 
     def _compare_devices(self) -> None:
-        """Notify of devices that came or went since the last compilation."""
+        """Notify of devices that came or went since the last compilation, or changed hands."""
+        unowned = self.unowned()
         if not self._moved:
             return
         self._moved, (kinds, places) = False, self._published
@@ -426,7 +450,7 @@ class Fleet:
         )
         self._published = (
             frozenset(machine.contents or machine.topology.gpus for machine in machines),
-            frozenset((*published, tuple(reached), *(machine.topology.name for machine in machines))),
+            frozenset((*published, tuple(reached), frozenset(unowned), *(each.topology.name for each in machines))),
         )
         if self._published != (kinds, places):
             self.notify(self._published[0] != kinds)
@@ -482,8 +506,13 @@ class Fleet:
         """Look at a node again, or only at what other drivers publish."""
         if part.driver in self.options.drivers:
             self.dirty.add(part.node)
+            self._unchecked.add(part.node)
         if part.driver not in self.options.drivers or resource_slices.passthrough(part):
             self._forget_catalog()
+
+    def _rules_changed(self) -> None:
+        self._unchecked.update(self._parts)
+        self._forget_catalog()
 
     def _reorder(self) -> None:
         """Take the labels of levels anew; all machines keep others of their labels then."""
@@ -626,17 +655,21 @@ class Fleet:
             yield from ((name, device, taint) for device, taint in machine.taints)
             yield from ((name, device, RENAMED) for device in self._held_by_former_names(machine))
             yield from ((name, device, PASSED) for device in self._passed_through(machine))
-            offered = self._nodes[name].extended
-            if machine.driver and any(count and extended_resources.of_gpus(resource) for resource, count in offered):
-                yield from ((name, gpu.name, PLUGGED) for gpu in machine.topology.gpus)
-            if machine.driver and any(
-                (name, other) in self.in_use for other in self.options.drivers if other != machine.driver
-            ):
-                yield from ((name, gpu.name, CONTESTED) for gpu in machine.topology.gpus)
+            for owner in self._other_owners(machine):
+                yield from ((name, gpu.name, OF_OTHER_OWNER[owner]) for gpu in machine.topology.gpus)
             for rule, taint in rules:
                 if rule.driver in ("", machine.driver) and rule.pool in ("", name):
                     named = (device for device in machine.devices() if rule.device in ("", device))
                     yield from ((name, device, taint) for device in named if self._selects(rule, machine, device))
+
+    def _other_owners(self, machine: NodeDevices) -> list[ownership_rules.OtherOwner]:
+        """Return who else gives out the GPUs that a driver publishes on a node."""
+        if not machine.driver:
+            return []
+        name = machine.topology.name
+        publishing = {part.driver for part in self._parts.get(name, {}).values()}
+        allocated = (driver for driver in self.options.drivers if (name, driver) in self.in_use)
+        return ownership_rules.other_owners_of(machine.driver, self._nodes[name].extended, publishing, allocated)
 
     def _selects(self, rule: taint_rules.Rule, machine: NodeDevices, device: str) -> bool:
         """Return whether the class and the selectors of a rule are for a device; what can't be evaluated selects nothing."""
@@ -684,7 +717,7 @@ def _in_words(taint: resource_slices.DeviceTaint) -> str:
     if taint == PASSED:
         return "passed through to a virtual machine"
     if taint == CONTESTED:
-        return "a claim has GPUs of their node by another driver"
+        return "another driver serves their node too"
     if taint == PLUGGED:
         return "a device plugin gives them out too"
     return f"has taint {node_admission.spelled((taint.key, taint.value, taint.effect))}"
@@ -706,8 +739,12 @@ def _with_lost(last: NodeDevices, current: NodeDevices, in_use: Iterable[str]) -
     gpus = tuple(
         replace(renewed.get(gpu.name, gpu), index=gpu.index, device_name=gpu.device_name) for gpu in last.topology.gpus
     )
+    ports = {nic.device_name: nic for nic in current.topology.nics}
+    nics = tuple(
+        replace(ports.get(nic.device_name, nic), index=nic.index, kept_name=nic.kept_name) for nic in last.topology.nics
+    )
     try:
-        topology = replace(last.topology, gpus=gpus)
+        topology = replace(last.topology, gpus=gpus, nics=nics)
     except ValueError:  # they can't be GPUs of one node
         return _with_stand_ins(last, current, used)
     return _marked(last, replace(current, topology=topology), lost)

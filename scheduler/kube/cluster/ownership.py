@@ -1,14 +1,16 @@
-"""Whether a claim asks for devices that Muster plans, and whether those devices are kept for it by the ownership taint."""
+"""Applies `ownership_rules` to the pods and claims of a cluster: which are Muster's, and what keeps others from its devices."""
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
+from typing import cast
 
 from scheduler.apiserver.json_objects import JsonObject
-from scheduler.kube.cluster import world
-from scheduler.kube.device_requests import claim_drivers, needs, passthrough_requests
-from scheduler.kube.objects import claims, device_classes, pods, resource_slices, taint_rules
-from scheduler.model import names
-from scheduler.model.resource_slices import extended_resources, nvidia_reader
+from scheduler.kube.cluster import ownership_rules, world
+from scheduler.kube.device_requests import claim_drivers, device_catalog, needs, passthrough_requests
+from scheduler.kube.objects import claims, device_classes, pods
+from scheduler.model import names, node_admission
+from scheduler.model.claims import DRIVER
+from scheduler.model.resource_slices import extended_resources
 
 
 def concerns(spec: claims.Spec, known: world.World) -> bool | None:
@@ -46,7 +48,12 @@ OTHER_SCHEDULERS = (*names.KAI_SCHEDULERS, "volcano", "yunikorn")
 
 
 def foreign(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether a pod is certainly not ours to place: none of its claims asks for our devices, or another scheduler does."""
+    """Return whether a pod is not Muster's to place."""
+    return wants_other_devices(pod, known) or not (is_given(pod, known) or _is_adopted(pod, known))
+
+
+def wants_other_devices(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether none of a pod's claims asks for devices that Muster plans, or another scheduler places the pod."""
     if not pod.claims or pod.scheduler in OTHER_SCHEDULERS:
         return True
     specs = []
@@ -59,6 +66,86 @@ def foreign(pod: pods.Pod, known: world.World) -> bool:
     return all(concerns(spec, known) is False for spec in specs)
 
 
+def is_given(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether a pod was handed to Muster: by the label of its namespace, or by the gate."""
+    return names.GATE in pod.gates or known.managed(pod.namespace)
+
+
+def _is_adopted(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether Muster allocates for a pod of an unmanaged namespace, or has done so."""
+    if pod.released or pod.uid in known.planned:
+        return True
+    made = [known.claim(pod.namespace, ref.claim) if ref.claim else None for ref in planned_claims(pod, known)]
+    allocated = [claim for claim in made if claim is not None and claim.rows is not None]
+    if allocated and len(allocated) == len(made):
+        return any(claim.uuids or names.TERM in (claim.annotations or ()) for claim in allocated)
+    gang = known.gangs.gang_of((pod.namespace, pod.name))
+    if gang is not None:
+        known.gangs.by_node.add(gang.key)  # the answer changes when a node changes hands
+    wanted = [request for _, request in _requests(pod, known) if not request.admin]
+    nodes = _candidates((request for request in wanted if not any(map(_tolerates, request.tolerations))), known)
+    if pod.node:  # no scheduler looks at such a pod, and no other node can serve it
+        return nodes.owned and pod.node not in nodes.unowned
+    return ownership_rules.adopts(nodes, bool(pod.unbound) and _is_all_unschedulable(pod, known))
+
+
+def _is_all_unschedulable(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether kube-scheduler has found a node for no pod of a pod's gang that has claims."""
+    gang = known.gangs.gang_of((pod.namespace, pod.name))
+    if gang is None:
+        return True
+
+    def find() -> bool:
+        members = (other for other in known.gangs.members(gang.key) if other.claims and not other.gone)
+        return all(other.unbound or other.released for other in members)
+
+    return known.once(("unschedulable", gang.key), find)
+
+
+def _candidates(wanted: Iterable[claims.Request], known: world.World) -> ownership_rules.Candidates:
+    """Return the nodes with devices that suit any of some requests."""
+    unowned, catalog = known.live.unowned(), known.live.catalog()
+    nodes = ownership_rules.Candidates()
+    for request in wanted:
+        if device_class := known.store["classes"].get(("", request.device_class)):
+            selectors = device_classes.selectors_of(request, {device_class.name: device_class})
+            if (key := ("candidates", selectors)) not in catalog.supplies:
+                suiting = _suiting_nodes(selectors, catalog)
+                others = frozenset(node for node in suiting if node in unowned)
+                catalog.supplies[key] = ownership_rules.Candidates(len(others) < len(suiting), others)
+            nodes |= cast(ownership_rules.Candidates, catalog.supplies[key])
+    return nodes
+
+
+def _suiting_nodes(selectors: tuple[str, ...], catalog: device_catalog.Catalog) -> list[str]:
+    try:
+        match = catalog.match(device_catalog.DeviceFilter(selectors))
+    except device_catalog.SelectorError:
+        return []
+    alike = (machines for machines, devices in zip(catalog.machines, match.devices, strict=True) if devices)
+    nodes = (machine.topology.name for machines in alike for machine in machines)
+    return [node for node in nodes if match.own.get(node, True)]
+
+
+def asks_for_owned(spec: claims.Spec, known: world.World) -> bool:
+    """Return whether a claim asks for devices that were handed to Muster: owned ones, or those of its own driver."""
+    wanted = [way for request in spec.requests for way in request.alternatives or (request,) if not way.admin]
+    nodes = _candidates(wanted, known)
+    machines = map(known.live.machine, nodes.unowned)
+    return nodes.owned or any(machine is not None and machine.driver == DRIVER for machine in machines)
+
+
+def requirements(pod: pods.Pod, known: world.World) -> tuple[node_admission.Requirement, ...]:
+    """Return what keeps a pod of an unmanaged namespace off the nodes whose devices another allocator can take."""
+    if not pod.claims or pod.node or pod.released or is_given(pod, known):
+        return ()
+    unowned = _candidates((request for _, request in _requests(pod, known) if not request.admin), known).unowned
+    if not unowned:
+        return ()
+    why = f"nodes whose devices are left to kube-scheduler outside namespaces with the label {names.MANAGED}=true"
+    return (node_admission.Requirement(node_admission.NAME, "NotIn", tuple(sorted(unowned)), field=True, passing=why),)
+
+
 def backed(pod: pods.Pod, known: world.World) -> tuple[str, device_classes.DeviceClass] | None:
     """Return the extended resource of a pod for which only devices of ours can stand, with its class; None for none."""
     classes = [device_class for _, device_class in sorted(known.store["classes"].items())]
@@ -66,7 +153,8 @@ def backed(pod: pods.Pod, known: world.World) -> tuple[str, device_classes.Devic
         own = _missed(pod, resource, known) or (None if pod.node else device_classes.of_resource(classes, resource))
         if own is None or not count or _served(pod, resource, known):
             continue
-        if _ours(claims.Request(resource, own.name, count=count), known):
+        request = claims.Request(resource, own.name, count=count)
+        if _ours(request, known) and (is_given(pod, known) or _candidates((request,), known).only_owned):
             return resource, own
     return None
 
@@ -136,21 +224,24 @@ def _all_requests(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, clai
 
 
 def barred(pod: pods.Pod, known: world.World) -> str:
-    """Say why the ownership taint keeps a pod off our devices that Muster does not place; "" for one that it lets in.
+    """Say why a pod that Muster does not place is kept off all devices that suit it; "" for one that is not.
 
-    Every scheduler respects taints, for admin access too, and the spec of a claim can't be changed.
+    kube-scheduler respects taints for admin access too, and the spec of a claim can't be changed.
     """
     if pod.node:
         return ""
     for claim, request in _requests(pod, known):
         elsewhere = pod.scheduler in OTHER_SCHEDULERS
-        if not (request.admin or elsewhere) or any(map(_tolerates, request.tolerations)) or not _is_marked(known):
+        if not (request.admin or elsewhere) or any(map(_tolerates, request.tolerations)):
+            continue
+        if not _candidates((request,), known).only_owned:
             continue
         if elsewhere:
             return (
-                f"spec.schedulerName: {pod.scheduler} places pods itself, and gets none of Muster's devices, which have the "
-                f"taint {TAINT}; write schedulerName: default-scheduler, since an operator may fill in an empty one, "
-                "or ask for devices of another class"
+                f"spec.schedulerName: {pod.scheduler} places pods itself and may ignore the taint {TAINT} on Muster's "
+                f"devices: the ValidatingAdmissionPolicy {names.OWNED_POLICY} refuses its allocations, and without that policy "
+                "it can take devices that Muster is allocating, or faulty ones; write schedulerName: default-scheduler, since "
+                "an operator may fill in an empty one, or ask for devices of another class"
             )
         return (
             f"claim {claim}, request {request.name}: adminAccess has no effect without a toleration of the taint "
@@ -175,16 +266,6 @@ def _lacks_toleration(request: claims.Request, known: world.World) -> bool:
     kinds = map(claim_drivers.kind_of, (request, tolerant))
     plain, tolerating = (claim_drivers.supply(kind, classes, known.live.catalog()).groups for kind in kinds)
     return bool(tolerating) and not plain
-
-
-def _is_marked(known: world.World) -> bool:
-    """Return whether any device of ours carries the ownership taint."""
-    drivers = known.options.drivers
-    slices = (part for part in known.store["slices"].values() if part.driver in drivers)
-    rules = known.store["taintrules"].values()
-    return any(rule.taint and _marks(rule.taint) for rule in rules) or any(
-        _marks(taint) for part in slices for _, taint in part.taints
-    )
 
 
 def check_claims(pod: pods.Pod, known: world.World) -> None:
@@ -246,38 +327,8 @@ TOLERATE = f"write a claim or template with tolerations: [{{key: {names.OWNED}, 
 
 @dataclass(slots=True, eq=False)
 class Owned:
-    """Which published devices lack the ownership taint; a slice is read again only where it or a rule has changed."""
-
-    _seen: dict[str, tuple[resource_slices.ResourceSlice, tuple[str, ...]]] = field(default_factory=dict)
-    _rules: list[taint_rules.Rule] = field(default_factory=list)
+    """Which published devices lack the ownership taint."""
 
     def missing(self, known: world.World) -> dict[str, tuple[str, ...]]:
-        """Return the devices of ours that neither their slice nor a taint rule marks, by node, both sorted."""
-        rules = [rule for rule in known.store["taintrules"].values() if rule.taint and _marks(rule.taint)]
-        seen = self._seen if rules == self._rules else {}
-        self._seen, self._rules = {}, rules
-        bare: dict[str, list[str]] = {}
-        for (_, name), part in known.store["slices"].items():
-            if part.driver in known.options.drivers and part.node:
-                last = seen.get(name)
-                last = last if last and last[0] is part else (part, tuple(_left(part, _bare(part), rules)))
-                self._seen[name] = last
-                if last[1]:
-                    bare.setdefault(part.node, []).extend(last[1])
-        return {node: tuple(sorted(devices)) for node, devices in sorted(bare.items())}
-
-
-def _bare(part: resource_slices.ResourceSlice) -> Iterator[str]:
-    """Yield the devices that their slice does not mark; GPUs for virtual machines need no mark."""
-    marked = {name for name, taint in part.taints if _marks(taint)}
-    bare = (entry["name"] for entry in part.content.entries() if entry["name"] not in marked)
-    return (name for name in bare if not nvidia_reader.is_passthrough(part.driver, name))
-
-
-def _left(part: resource_slices.ResourceSlice, devices: Iterable[str], rules: list[taint_rules.Rule]) -> Iterator[str]:
-    """Yield those of some devices that no rule marks either."""
-    return (name for name in devices if not any(rule.selects(part.driver, part.pool, name) for rule in rules))
-
-
-def _marks(taint: resource_slices.DeviceTaint) -> bool:
-    return taint.key == names.OWNED
+        """Return the devices of planned drivers that neither their slice nor a rule taints, by node, both sorted."""
+        return dict(sorted(known.live.unowned().items()))

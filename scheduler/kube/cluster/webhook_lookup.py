@@ -68,15 +68,14 @@ class WebhookLookup:
     def ours(self, namespace: str, kind: str, name: str) -> bool | None:
         """Return whether a claim or template asks for our devices; None where that is not known."""
         known = self.known()
-        if known is None:
-            return None
-        key = namespace, name
-        if kind == CLAIM:
-            claim: claims.Claim | None = known.store["claims"].get(key)
-            spec = claim.spec if claim else None
-        else:
-            spec = known.store["templates"].get(key)
-        return None if spec is None else ownership.concerns(spec, known)
+        spec = known and _spec(known, namespace, kind, name)
+        return None if known is None or spec is None else ownership.concerns(spec, known)
+
+    def owned(self, namespace: str, kind: str, name: str) -> bool:
+        """Return whether a claim or template is known to ask for devices that were handed to Muster."""
+        known = self.known()
+        spec = known and _spec(known, namespace, kind, name)
+        return known is not None and spec is not None and ownership.asks_for_owned(spec, known)
 
     def gang(self, pod: Mapping[str, Any]) -> str:
         """Return the name of the pod's GangPlacement, "" while that is not known."""
@@ -117,6 +116,14 @@ class WebhookLookup:
         metadata = pod["metadata"]
         owner = (metadata.get("labels") or {}).get(marks.JOBSET_UID) or pods.controller(metadata).uid
         return shared_id(owner, metadata.get("namespace", ""), gang)
+
+
+def _spec(known: world.World, namespace: str, kind: str, name: str) -> claims.Spec | None:
+    if kind != CLAIM:
+        template: claims.Spec | None = known.store["templates"].get((namespace, name))
+        return template
+    claim: claims.Claim | None = known.store["claims"].get((namespace, name))
+    return claim.spec if claim else None
 
 
 def shared_id(owner: str, namespace: str, gang: str) -> str:

@@ -357,7 +357,7 @@ class Bindings:
         known = self.core.known
         others = (pod for pod in known.indexed.of(known.indexed.waiting) if pod.uid not in known.planned)
         gated = pod_quorums.gated(waiting, others, self.core.view.object)
-        tainted = bool(gated) and not ownership.Owned().missing(known)
+        tainted = not known.live.unowned()
         for pod in gated:
             if pod.gates != (names.GATE,) or not tainted or ownership.left_alone(replace(pod, gates=()), known):
                 return (

@@ -14,7 +14,7 @@ from scheduler.kube.cluster import double_allocation, foreign_usage, ownership, 
 from scheduler.kube.objects import claims
 from scheduler.kube.writer import kubernetes_events
 from scheduler.model import devices, reasons
-from scheduler.model.claims import Partition, partitions_of
+from scheduler.model.claims import DRIVER, Partition, partitions_of
 from scheduler.snapshot import snapshots
 
 RecordEvent = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
@@ -52,7 +52,7 @@ class Verifier:
     conflicts : int
         Conflicts since the start, each counted once while it lasts.
     unowned : dict of node to devices
-        Devices of ours without the taint.
+        Devices of Muster's driver without the taint.
     """
 
     known: world.World
@@ -61,7 +61,6 @@ class Verifier:
     standing: dict[str, tuple[double_allocation.Conflict, ...]] = field(default_factory=dict)
     conflicts: int = 0
     unowned: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    _owned: ownership.Owned = field(default_factory=ownership.Owned)
 
     def devices(self, foreign: foreign_usage.ForeignUsage) -> Iterator[events.Event]:
         """Yield what closes devices that are given out twice since the last call, and opens those that no longer are."""
@@ -79,7 +78,10 @@ class Verifier:
         if not self.owned or not self.known.devices_changed:
             return
         self.known.devices_changed = False
-        before, self.unowned = self.unowned, self._owned.missing(self.known)
+        # Another driver's devices lack the taint unless an administrator has asked for it.
+        published = {part.node for part in self.known.store["slices"].values() if part.driver == DRIVER}
+        missing = ownership.Owned().missing(self.known)
+        before, self.unowned = self.unowned, {node: own for node, own in missing.items() if node in published}
         fresh = [node for node in self.unowned if node not in before]
         if fresh:
             log.warning("devices without the ownership taint", nodes=len(self.unowned), first=fresh[0], remedy=REMEDY)

@@ -184,6 +184,9 @@ class GangView:
             other = next((pod.scheduler for pod in members if pod.scheduler in ownership.OTHER_SCHEDULERS), "")
             why = f"{other} places these pods itself" if other else "no pod asks for a device that Muster plans"
             remedy = "remove it, and use pod affinity or Kueue's topology-aware scheduling"
+            if not all(ownership.wants_other_devices(pod, self.known) for pod in members):
+                why = f"Muster does not manage namespace {identity.namespace}, so kube-scheduler places these pods"
+                remedy = f"label the namespace {names.MANAGED}=true and recreate them"
             problem = f"{identity.where}: metadata.annotations[{wish}]: has no effect, since {why}; {remedy}"
             yield _refused(identity, members, problem)
 
@@ -341,7 +344,9 @@ class GangView:
         ValueError
             It can't be planned; the message says why.
         """
-        if pod.claims and (ownership.foreign(pod, self.known) or shared_claims.all_served([pod], self.known)):
+        if pod.claims and (
+            ownership.wants_other_devices(pod, self.known) or shared_claims.all_served([pod], self.known)
+        ):
             return None
         return replace(self.wanted(pod, compiled), nodes=node_admission.EVERYWHERE, caps=(), resources=())
 
@@ -379,6 +384,8 @@ class GangView:
             if pod.node:
                 volume_nodes.check_without_scheduler(pod, self.known)
             return wanted.with_nodes(lambda own: replace(node_selection.only(pod.place), closed=own.closed))
+        if owned := ownership.requirements(pod, self.known):
+            wanted = wanted.with_nodes(lambda own: node_selection.both(own, node_admission.Admission(owned)))
         return wanted.with_nodes(lambda own: own.without(levels)) if levels else wanted
 
     def fixed(self, pod: pods.Pod) -> bool:

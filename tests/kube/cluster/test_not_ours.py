@@ -55,6 +55,7 @@ async def settled(home: live.Cluster) -> None:
 async def test_a_pod_that_asks_by_the_resource_of_a_class_is_refused_once_with_the_remedy(home: live.Cluster) -> None:
     path = f"{paths.of(paths.RESOURCE, 'deviceclasses')}/{live.GPU_CLASS}"
     await home.api.patch(path, {"spec": {"extendedResourceName": RESOURCE}}, client.MERGE)
+    await home.own()
     await home.start()
     for name, resource in (("named", RESOURCE), ("implicit", f"deviceclass.resource.kubernetes.io/{live.GPU_CLASS}")):
         await home.create(bare(name, gated=False, **{resource: "2"}))
@@ -72,6 +73,7 @@ async def test_a_pod_that_asks_by_the_resource_of_a_class_is_refused_once_with_t
 async def test_a_name_of_nvidia_s_plugin_needs_the_option(home: live.Cluster) -> None:
     path = f"{paths.of(paths.RESOURCE, 'deviceclasses')}/{live.GPU_CLASS}"
     await home.api.patch(path, {"spec": {"extendedResourceName": "nvidia.com/gpu"}}, client.MERGE)
+    await home.own()
     await home.start()
     await home.create(bare("old", gated=False, **{"nvidia.com/gpu": "2"}))
     [text] = await home.until(lambda: told(home, "old"))

@@ -8,7 +8,6 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-import yaml
 
 from scheduler.apiserver import client, errors, paths
 from scheduler.kube.gangs import plans
@@ -464,8 +463,7 @@ async def test_no_gate_keeps_the_released_pods_of_its_group_from_their_nodes(
     group["spec"] = {"schedulingPolicy": {"gang": {"minCount": 2}}}
     await home.api.create(paths.of(test_kinds_live.NATIVE, "podgroups", "default"), group)
     if tainted:
-        rule = yaml.safe_load((live.CRD.parent / "ownership.yaml").read_text())
-        await home.api.create(paths.of(paths.RESOURCE, "devicetaintrules"), rule)
+        await home.own()
     made = [*(live.pod(f"w-{i}") for i in range(4)), live.pod("w-4", gang, 2)]
     for pod in made:
         pod["spec"] |= {"schedulingGroup": {"podGroupName": "g"}, "schedulerName": "nobody"}

@@ -1,6 +1,6 @@
 """Which lone pods can do without a pin to their node, and what they are free to do then."""
 
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 
 from scheduler.kube.cluster import ownership, world
 from scheduler.kube.gangs import observed_gangs
@@ -13,13 +13,12 @@ class LoosePods:
     """Tells that of the pods of one world."""
 
     known: world.World
-    _owned: ownership.Owned = field(default_factory=ownership.Owned)
 
     def is_led_by_claim(self, pod: pods.Pod) -> bool:
         """Return whether a pod has no node and no pin, its claim is its own, and only Muster can allocate that again."""
         if pod.node or (pod.pinned and not pod.loose) or len(pod.claims) != 1 or not pod.claims[0].template:
             return False
-        return not ownership.left_alone(replace(pod, gates=()), self.known) and not self._owned.missing(self.known)
+        return not ownership.left_alone(replace(pod, gates=()), self.known) and not self.known.live.unowned()
 
     def ruled(self, identity: observed_gangs.Identity, pod: pods.Pod) -> pods.Pod:
         """Return a pod without the limit for each node that a pin would add to its topology spread, if it gets none."""
