@@ -52,7 +52,8 @@ scheduler:
     existingClaim: ""
 
 driver:
-  # Without it Muster plans the GPUs that NVIDIA's DRA driver publishes.
+  # The driver stands by on nodes that a device plugin or another GPU driver serves. With or without it, Muster plans the pods
+  # of managed namespaces on the GPUs that NVIDIA's DRA driver publishes.
   enabled: true
   # The whole reference of its image, as above.
   image: ""
@@ -71,8 +72,8 @@ driver:
   # Folders of the kubelet and of CDI, where a distribution has them elsewhere.
   kubeletFolder: /var/lib/kubelet
   cdiFolder: /var/run/cdi
-  # Name by which pods outside managed namespaces may ask kube-scheduler for GPUs instead of by a claim, on Kubernetes 1.36
-  # and later. In managed namespaces see extendedResources.
+  # Name by which pods may ask for GPUs instead of by a claim, on Kubernetes 1.36 and later. In managed namespaces the webhook
+  # makes a claim of it. Elsewhere it works only with ownership: false, since kube-scheduler allocates for such pods.
   extendedResource: muster.dev/gpu
   # Device classes gpu.nvidia.com and mig.nvidia.com for Muster's devices, for claims that were written for NVIDIA's DRA driver.
   # That driver must not serve GPUs in the cluster any more.
@@ -122,8 +123,15 @@ gate: webhook
 #   extendedResources: {nvidia.com/gpu: gpu.muster.dev}
 extendedResources: {}
 
-# Devices are Muster's alone: kube-scheduler's own allocator is kept off them. Needs Kubernetes 1.37; auto asks the server.
+# Only Muster allocates the devices of its driver: a taint keeps kube-scheduler off them, and an admission policy other
+# schedulers (docs/ownership.md). Needs Kubernetes 1.37; auto asks the server.
+# Without Muster's driver, true takes all devices of NVIDIA's DRA driver, and auto keeps them only if it has them already.
 ownership: auto
+
+# Nodes on which only Muster allocates the devices of NVIDIA's DRA driver. Pods of every namespace then need Muster to get them.
+#   ownedNodes: {gpu.nvidia.com: [node-1, node-2]}
+#   ownedNodes: {gpu.nvidia.com: all}
+ownedNodes: {}
 
 # Muster as an admission check of Kueue; auto: where Kueue is installed.
 kueue: auto

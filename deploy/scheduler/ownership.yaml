@@ -1,4 +1,4 @@
-# All devices of the driver are Muster's: any other allocator is kept off, and what Muster allocates runs without a
+# These devices are Muster's: kube-scheduler's allocator is kept off them, and what Muster allocates runs without a
 # toleration. Apply it when the scheduler runs; on 1.37 and later (on 1.36 it is resource.k8s.io/v1beta2, off by default).
 # Before that nothing but the gate keeps a pod from taking devices by itself: see docs/ownership.md.
 apiVersion: resource.k8s.io/v1
@@ -8,3 +8,54 @@ metadata:
 spec:
   deviceSelector: {driver: gpu.muster.dev}
   taint: {key: muster.dev/owned, effect: NoSchedule}
+---
+# Volcano and KAI ignore device taints. The API server enforces this one for them: it refuses a new allocation of these
+# devices unless Muster writes it, or the request tolerates the taint.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: muster-owned
+spec:
+  # A claim that these expressions can't evaluate may well be for other devices, which are none of Muster's business.
+  failurePolicy: Ignore
+  # With what the server would add: Argo CD compares.
+  matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
+    resourceRules:
+      - apiGroups: [resource.k8s.io]
+        apiVersions: [v1]
+        operations: [UPDATE]
+        resources: [resourceclaims/status]
+        scope: "*"
+  matchConditions:
+    - name: allocates
+      expression: object.?status.?allocation.hasValue() && !oldObject.?status.?allocation.hasValue()
+  variables:
+    - name: owned
+      expression: '["gpu.muster.dev"]'
+    - name: taken
+      expression: >-
+        object.status.allocation.devices.?results.orValue([]).filter(d,
+        (d.driver in variables.owned || d.driver + '/' + d.pool in variables.owned)
+        && !object.spec.devices.requests.exists(r, has(r.exactly)
+        ? r.name == d.request && r.exactly.?tolerations.orValue([]).exists(t, t.?key.orValue('') in ['', 'muster.dev/owned'])
+        : r.firstAvailable.exists(s, r.name + '/' + s.name == d.request
+        && s.?tolerations.orValue([]).exists(t, t.?key.orValue('') in ['', 'muster.dev/owned']))))
+  validations:
+    # Whoever may write Muster's plans is Muster, under whichever account it runs, or an administrator.
+    - expression: >-
+        size(variables.taken) == 0 || authorizer.group('muster.dev').resource('gangplacements').check('create').allowed()
+      reason: Forbidden
+      messageExpression: >-
+        'device ' + variables.taken[0].pool + '/' + variables.taken[0].device + ' has the taint muster.dev/owned, so only Muster
+        allocates it; set schedulerName: default-scheduler, or keep the pod off this node'
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: muster-owned
+spec:
+  policyName: muster-owned
+  validationActions: [Deny]

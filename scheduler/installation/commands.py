@@ -86,14 +86,27 @@ def doctor(kubeconfig: str, namespace: str, lease: str, service: str, certificat
 @click.command()
 @_kubeconfig
 @_service
-def leave(kubeconfig: str, service: str) -> None:
-    """Release all pods, queues and devices before Muster is uninstalled.
+@click.option(
+    "--namespace",
+    envvar="MUSTER_NAMESPACE",
+    default="muster-system",
+    show_default=True,
+    help="Where the scheduler's Deployment is; it has the name of the Service.",
+)
+@click.option(
+    "--keep-ownership",
+    envvar="MUSTER_KEEP_OWNERSHIP",
+    is_flag=True,
+    help="Leave the devices tainted. Use it if the driver is removed too, so that no waiting pod gets one of its devices.",
+)
+def leave(kubeconfig: str, service: str, namespace: str = "muster-system", keep_ownership: bool = False) -> None:
+    """Stop the scheduler and release all pods, queues and devices before Muster is uninstalled.
 
     Pods that run keep their devices. Pods that wait are left to kube-scheduler.
     """
 
     async def go(api: client.Client) -> None:
-        await removal.leave(api, service, click.echo)
+        await removal.leave(api, service, click.echo, namespace, keep_ownership)
 
     _asked(kubeconfig, go)
     click.echo("nothing waits for Muster any more")

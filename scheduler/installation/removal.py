@@ -1,16 +1,19 @@
 """What an installation takes back before it goes, so that nothing of it keeps a pod from running.
 
-The order matters: first nothing new is made to wait for Muster, then what waits is released. Pods that run keep their
-devices. They end only while the driver of their node runs, since the kubelet asks it to take the devices back.
+The order matters: first nothing new is made to wait for Muster, then the scheduler stops, and only then is what waits left to
+kube-scheduler: two allocators could give out one device. Pods that run keep their devices. They end only while the driver of
+their node runs, since the kubelet asks it to take the devices back.
 """
 
 from __future__ import annotations
 
+import asyncio
+import time
 from collections.abc import Callable
 from typing import Any
 
 from scheduler.apiserver import client, errors, paths
-from scheduler.installation import admission_names
+from scheduler.installation import admission_names, node_owners
 from scheduler.kube.kueue_admission import admission_check
 from scheduler.kube.objects import kueue
 from scheduler.model import claims, names, reasons
@@ -32,19 +35,47 @@ ADMISSION = (
 
 BINDINGS = "mutatingadmissionpolicybindings", "validatingadmissionpolicybindings"
 
+STOP_S = 45.0
+"""Longer than the grace period of the scheduler's pods. One that is there after that is on a node which does not answer."""
+
 Report = Callable[[str], None]
 
 
-async def leave(api: client.Client, service: str, report: Report) -> None:
-    """Take back everything; doing it twice does no harm."""
+async def leave(
+    api: client.Client, service: str, report: Report, namespace: str = "muster-system", keep_ownership: bool = False
+) -> None:
+    """Take back everything; doing it twice does no harm.
+
+    With `keep_ownership` the devices stay tainted, for a caller that removes the rules after the device classes.
+    """
     await _delete(api, paths.of(paths.ADMISSION, "mutatingwebhookconfigurations", name=service), report)
     await _unbind(api, report)
     for plural, name in ADMISSION:
         await _delete(api, paths.of(paths.ADMISSION, plural, name=name), report)
     await _free_queues(api, report)
-    await _disown(api, report)
+    await _stop_scheduler(api, namespace, service, report)
+    if not keep_ownership:
+        await _disown(api, report)
     await _free_pods(api, report)
     await _name_users(api, report)
+
+
+async def _stop_scheduler(api: client.Client, namespace: str, name: str, report: Report) -> None:
+    """Scale the scheduler's Deployment to zero and wait for its pods. A scheduler that runs otherwise is its user's to stop."""
+    try:
+        await api.patch(paths.of("apps/v1", "deployments", namespace, name, "scale"), {"spec": {"replicas": 0}})
+    except errors.ApiError as error:
+        if not error.missing:
+            raise
+        return
+    selectors = {"labelSelector": f"app.kubernetes.io/name={name}", "fieldSelector": node_owners.NOT_FINISHED}
+    end = time.monotonic() + STOP_S
+    while pods := (await api.list(paths.of("v1", "pods", namespace), **selectors))[0]:
+        if time.monotonic() >= end:
+            report(f"pod {namespace}/{pods[0]['metadata']['name']} has not ended within {STOP_S:.0f} s; going on")
+            return
+        await asyncio.sleep(0.5)
+    report(f"scaled deployment/{name} to 0")
 
 
 async def _delete(api: client.Client, path: str, report: Report) -> None:
@@ -96,10 +127,21 @@ async def _free_queues(api: client.Client, report: Report) -> None:
 
 
 async def _disown(api: client.Client, report: Report) -> None:
-    """Let other allocators have the devices."""
-    for rule in await _listed(api, paths.of(paths.RESOURCE, "devicetaintrules")):
-        if rule["spec"]["taint"]["key"] == names.OWNED:
-            await _delete(api, paths.of(paths.RESOURCE, "devicetaintrules", name=rule["metadata"]["name"]), report)
+    """Let other allocators have the devices, unless Muster's slices offer some that are not free."""
+    rules = await _listed(api, paths.of(paths.RESOURCE, "devicetaintrules"))
+    rules = [rule for rule in rules if rule["spec"]["taint"]["key"] == names.OWNED]
+    nodes = (await node_owners.survey(api)).values() if rules else ()
+    if contested := [node for node in nodes if node.contested]:
+        report(
+            f"kept the taint {names.OWNED}: on node {contested[0].name}, {contested[0].others[0]}, and Muster's driver "
+            f"publishes the same GPUs. Remove that driver from {reasons.some([node.name for node in contested], 3)}, "
+            "then run this command again"
+        )
+        return
+    for plural in ("validatingadmissionpolicybindings", "validatingadmissionpolicies"):
+        await _delete(api, paths.of(paths.ADMISSION, plural, name=names.OWNED_POLICY), report)
+    for rule in rules:
+        await _delete(api, paths.of(paths.RESOURCE, "devicetaintrules", name=rule["metadata"]["name"]), report)
 
 
 async def _free_pods(api: client.Client, report: Report) -> None:

@@ -115,6 +115,8 @@ def schema() -> dict[str, Any]:
     properties["protect"] = {"enum": ["nothing", "explain", "all"]}
     properties["certificates"]["properties"]["source"] = {"enum": ["muster", "cert-manager", "secret"]}
     properties["extendedResources"] = {"type": "object", "additionalProperties": {"type": "string"}}
+    nodes = {"type": "array", "items": {"type": "string", "pattern": "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"}}
+    properties["ownedNodes"] = _object({"gpu.nvidia.com": {"anyOf": [nodes, {"const": "all"}]}})
     # Of charts that have this one as a dependency: their values for all, and the usual condition for a dependency.
     properties |= {"global": {"type": "object"}, "enabled": {"type": "boolean"}}
     return {"$schema": "https://json-schema.org/draft/2020-12/schema", "title": "Values of Muster's chart", **shape}

@@ -3,10 +3,11 @@
 import pytest
 
 from muster_gateway.admission import api_server_policies
-from scheduler.apiserver import paths
+from scheduler.apiserver import client, paths
 from scheduler.installation import removal
 from scheduler.model import names
 from tests.gateway.admission import setups
+from tests.installation import clusters_in_use
 from tests.testbed import bodies
 
 HOOKS = paths.of(paths.ADMISSION, "mutatingwebhookconfigurations")
@@ -54,6 +55,51 @@ async def test_only_our_webhook_and_our_rule_go(api):
     await removal.leave(api, "muster-scheduler", lambda _: None)
     assert [item["metadata"]["name"] for item in (await api.list(HOOKS))[0]] == ["somebody"]
     assert [item["metadata"]["name"] for item in (await api.list(RULES))[0]] == ["broken"]
+
+
+async def test_the_taint_stays_on_request(api):
+    await api.create(RULES, rule("muster-owned", names.OWNED))
+    await api.create(PODS, pod("ours", names.GATE))
+    await removal.leave(api, "muster-scheduler", lambda _: None, keep_ownership=True)
+    assert len((await api.list(RULES))[0]) == 1 and await gates(api, "ours") == []
+
+
+async def test_the_taint_stays_while_muster_s_slices_offer_the_gpus_of_a_device_plugin(api):
+    await api.create(RULES, rule("muster-owned", names.OWNED))
+    await clusters_in_use.node(api, "shared", allocatable={"nvidia.com/mig-3g.40gb": "4"})
+    await clusters_in_use.publish(api, "shared")
+    said = []
+    await removal.leave(api, "muster-scheduler", said.append)
+    assert len((await api.list(RULES))[0]) == 1
+    assert "on node shared, a device plugin offers nvidia.com/mig-3g.40gb" in said[0]
+
+
+async def test_no_pod_is_left_to_kube_scheduler_before_the_scheduler_has_stopped(api, monkeypatch):
+    await api.create(RULES, rule("muster-owned", names.OWNED))
+    await api.create(PODS, pod("ours", names.GATE))
+    await clusters_in_use.pod(api, "replica", labels={"app.kubernetes.io/name": "muster-scheduler"})
+    patch, listed, looks, seen = client.Client.patch, client.Client.list, [], []
+
+    async def scale(self, path, change, *more):
+        if not path.endswith("/deployments/muster-scheduler/scale"):
+            return await patch(self, path, change, *more)
+        seen.append(change)
+        return {}
+
+    async def end_late(self, path, **query):
+        """The replica is there for two looks."""
+        if "labelSelector" in query:
+            looks.append(path)
+            if len(looks) == 3:
+                seen.append((await gates(api, "ours"), len((await api.list(RULES))[0])))
+                await api.delete(f"{PODS}/replica", grace_s=0)
+        return await listed(self, path, **query)
+
+    monkeypatch.setattr(client.Client, "patch", scale)
+    monkeypatch.setattr(client.Client, "list", end_late)
+    await removal.leave(api, "muster-scheduler", lambda _: None, "default")
+    assert seen == [{"spec": {"replicas": 0}}, ([names.GATE], 1)]
+    assert await gates(api, "ours") == [] and not (await api.list(RULES))[0]
 
 
 async def test_pods_that_cannot_end_without_the_driver_are_named(api):

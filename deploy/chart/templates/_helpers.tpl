@@ -52,6 +52,9 @@ containers:
     command: [muster-scheduler, {{ index . 1 }}]
     env:
       - {name: MUSTER_NAMESPACE, value: {{ $top.Release.Namespace }}}
+      {{- if eq (index . 1) "leave" }}
+      - {name: MUSTER_KEEP_OWNERSHIP, value: "true"}
+      {{- end }}
       {{- if $asks }}
       - {name: MUSTER_EXTENDER_CERTIFICATES, value: /etc/muster}
     volumeMounts:

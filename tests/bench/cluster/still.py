@@ -84,7 +84,7 @@ class Cluster:
                 self.items[body.path].append(item)
         self.items[paths.of(paths.RESOURCE, "deviceclasses")].append(burst.device_class())
         self.items[paths.of("v1", "namespaces")].append({"metadata": {"name": SPACE}})
-        self.items[paths.of(paths.RESOURCE, "devicetaintrules")] = sites.manifest("ownership.yaml")
+        self.items[paths.of(paths.RESOURCE, "devicetaintrules")] = sites.manifest("ownership.yaml")[:1]
         self.free = {member.name: list(range(gpus)) for member, gpus in self._sizes()}
 
     def names(self) -> list[str]:

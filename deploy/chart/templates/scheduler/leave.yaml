@@ -1,6 +1,7 @@
 {{- if .Values.scheduler.enabled }}
 {{- $hook := dict "helm.sh/hook" "pre-delete" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
-# Before Muster is uninstalled: no pod, queue or device may wait for it afterwards.
+# Before Muster is uninstalled: the scheduler stops, and no pod or queue waits for it afterwards. The ownership rules stay until
+# Helm deletes them, after the device classes, so that no waiting pod gets a device of a driver that is about to go.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -27,9 +28,6 @@ rules:
     resources: [mutatingadmissionpolicybindings, validatingadmissionpolicybindings]
     verbs: [list, delete]
   - apiGroups: [resource.k8s.io]
-    resources: [devicetaintrules]
-    verbs: [list, delete]
-  - apiGroups: [resource.k8s.io]
     resources: [resourceclaims]
     verbs: [list]
   - apiGroups: [kueue.x-k8s.io]
@@ -52,6 +50,28 @@ metadata:
   name: muster-leave
   annotations: {{- toYaml (merge (dict "helm.sh/hook-weight" "-1") $hook) | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: muster-leave}
+subjects:
+  - {kind: ServiceAccount, namespace: {{ .Release.Namespace }}, name: muster-leave}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: muster-leave
+  namespace: {{ .Release.Namespace }}
+  annotations: {{- toYaml (merge (dict "helm.sh/hook-weight" "-1") $hook) | nindent 4 }}
+rules:
+  - apiGroups: [apps]
+    resources: [deployments/scale]
+    resourceNames: [muster-scheduler]
+    verbs: [patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: muster-leave
+  namespace: {{ .Release.Namespace }}
+  annotations: {{- toYaml (merge (dict "helm.sh/hook-weight" "-1") $hook) | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: muster-leave}
 subjects:
   - {kind: ServiceAccount, namespace: {{ .Release.Namespace }}, name: muster-leave}
 ---

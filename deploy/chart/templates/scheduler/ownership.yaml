@@ -1,12 +1,100 @@
-{{- if and .Values.scheduler.enabled (include "muster.chosen" (list .Values.ownership (.Capabilities.APIVersions.Has "resource.k8s.io/v1/DeviceTaintRule"))) }}
-# All devices of the driver are Muster's: any other allocator is kept off, and what Muster allocates runs without a
+{{- if .Values.scheduler.enabled }}
+{{- $served := .Capabilities.APIVersions.Has "resource.k8s.io/v1/DeviceTaintRule" }}
+{{- /* Each rule by its name, with the devices that it selects. */}}
+{{- $rules := dict }}
+{{- if include "muster.chosen" (list .Values.ownership $served) }}
+{{- if .Values.driver.enabled }}
+{{- $_ := set $rules "muster-owned" (dict "driver" "gpu.muster.dev") }}
+{{- else if not (hasKey (.Values.ownedNodes | default dict) "gpu.nvidia.com") }}
+{{- /* Without its own driver Muster takes NVIDIA's devices if it is told so, or if this installation has them already. */}}
+{{- $before := dict }}
+{{- if $served }}{{ $before = lookup "resource.k8s.io/v1" "DeviceTaintRule" "" "muster-owned" }}{{ end }}
+{{- if or (eq (toString .Values.ownership) "true") (eq (dig "spec" "deviceSelector" "driver" "" $before) "gpu.nvidia.com") }}
+{{- $_ := set $rules "muster-owned" (dict "driver" "gpu.nvidia.com") }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- range $driver, $nodes := .Values.ownedNodes }}
+{{- if and $nodes (not $served) (ne (toString $.Values.ownership) "true") }}
+{{- fail "ownedNodes: this cluster serves no DeviceTaintRules in resource.k8s.io/v1, which needs Kubernetes 1.37; remove the value" }}
+{{- end }}
+{{- if kindIs "string" $nodes }}
+{{- $_ := set $rules (printf "muster-owned-%s" $driver) (dict "driver" $driver) }}
+{{- else }}
+{{- range $node := $nodes }}
+{{- /* A node's name alone may be as long as that of a rule. */}}
+{{- $name := printf "muster-owned-%s-%s" (trunc 63 $node | trimAll ".-") (printf "%s/%s" $driver $node | sha256sum | trunc 8) }}
+{{- $_ := set $rules $name (dict "driver" $driver "pool" $node) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- /* The same devices for the policy: drivers of which Muster has all, and driver/pool of the others. */}}
+{{- $owned := list }}
+{{- range $name, $selector := $rules }}
+{{- $owned = append $owned (compact (list $selector.driver $selector.pool) | join "/") }}
+---
+# These devices are Muster's: kube-scheduler's allocator is kept off them, and what Muster allocates runs without a
 # toleration. Apply it when the scheduler runs; on 1.37 and later (on 1.36 it is resource.k8s.io/v1beta2, off by default).
 # Before that nothing but the gate keeps a pod from taking devices by itself: see docs/ownership.md.
 apiVersion: resource.k8s.io/v1
 kind: DeviceTaintRule
 metadata:
+  name: {{ $name }}
+spec:
+  deviceSelector: {driver: {{ $selector.driver }}{{ with $selector.pool }}, pool: {{ quote . }}{{ end }}}
+  taint: {key: muster.dev/owned, effect: NoSchedule}
+{{- end }}
+{{- if $owned }}
+---
+# Volcano and KAI ignore device taints. The API server enforces this one for them: it refuses a new allocation of these
+# devices unless Muster writes it, or the request tolerates the taint.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
   name: muster-owned
 spec:
-  deviceSelector: {driver: {{ ternary "gpu.muster.dev" "gpu.nvidia.com" .Values.driver.enabled }}}
-  taint: {key: muster.dev/owned, effect: NoSchedule}
+  # A claim that these expressions can't evaluate may well be for other devices, which are none of Muster's business.
+  failurePolicy: Ignore
+  # With what the server would add: Argo CD compares.
+  matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
+    resourceRules:
+      - apiGroups: [resource.k8s.io]
+        apiVersions: [v1]
+        operations: [UPDATE]
+        resources: [resourceclaims/status]
+        scope: "*"
+  matchConditions:
+    - name: allocates
+      expression: object.?status.?allocation.hasValue() && !oldObject.?status.?allocation.hasValue()
+  variables:
+    - name: owned
+      expression: {{ toJson $owned | squote }}
+    - name: taken
+      expression: >-
+        object.status.allocation.devices.?results.orValue([]).filter(d,
+        (d.driver in variables.owned || d.driver + '/' + d.pool in variables.owned)
+        && !object.spec.devices.requests.exists(r, has(r.exactly)
+        ? r.name == d.request && r.exactly.?tolerations.orValue([]).exists(t, t.?key.orValue('') in ['', 'muster.dev/owned'])
+        : r.firstAvailable.exists(s, r.name + '/' + s.name == d.request
+        && s.?tolerations.orValue([]).exists(t, t.?key.orValue('') in ['', 'muster.dev/owned']))))
+  validations:
+    # Whoever may write Muster's plans is Muster, under whichever account it runs, or an administrator.
+    - expression: >-
+        size(variables.taken) == 0 || authorizer.group('muster.dev').resource('gangplacements').check('create').allowed()
+      reason: Forbidden
+      messageExpression: >-
+        'device ' + variables.taken[0].pool + '/' + variables.taken[0].device + ' has the taint muster.dev/owned, so only Muster
+        allocates it; set schedulerName: default-scheduler, or keep the pod off this node'
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: muster-owned
+spec:
+  policyName: muster-owned
+  validationActions: [Deny]
+{{- end }}
 {{- end }}
