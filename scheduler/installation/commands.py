@@ -59,7 +59,7 @@ def _asked(kubeconfig: str, question: Callable[[client.Client], Coroutine[Any, A
 )
 @click.option("--json", "as_json", is_flag=True, help="Print JSON for programs.")
 def doctor(kubeconfig: str, namespace: str, lease: str, service: str, certificates: Path | None, as_json: bool) -> None:
-    """Say whether Muster's parts reach each other; ends with 1 if one of them does not."""
+    """Say whether Muster's parts reach each other, and who serves which node; ends with 1 if something is broken."""
     findings: list[connections.Finding] = []
 
     def report(finding: connections.Finding) -> None:

@@ -1,4 +1,4 @@
-"""Whether the parts of an installation reach each other: one finding for each connection. Writes nothing."""
+"""Whether the parts of an installation reach each other, and who has the nodes and devices. Writes nothing."""
 
 from __future__ import annotations
 
@@ -9,29 +9,20 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Literal
 
 import aiohttp
 
 from scheduler.apiserver import client, errors, paths, timestamps
-from scheduler.model import claims, names, reasons
+from scheduler.installation import device_protection, findings, node_findings, ownership_findings
+from scheduler.model import names, reasons
 
 LEASE_SILENCE_S = 30.0
 ANSWER_S = 10.0
 WEBHOOKS = paths.ADMISSION, "mutatingwebhookconfigurations"
+UNANSWERED = errors.ApiError, TimeoutError, OSError, aiohttp.ClientError
 
-Verdict = Literal["ok", "warn", "fail"]
-"""`warn` for what may be meant so."""
-
-
-@dataclass(frozen=True, slots=True)
-class Finding:
-    """One connection that was tried; `remedy` is "" if it works."""
-
-    subject: str
-    verdict: Verdict
-    observation: str
-    remedy: str = ""
+Verdict = findings.Verdict
+Finding = findings.Finding
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,15 +66,30 @@ async def reach(extender: Extender) -> Finding:
 
 async def examine(installation: Installation, now: datetime.datetime) -> AsyncIterator[Finding]:
     """Try each connection in turn; one that can't be tried is a finding as well."""
+    api = installation.api
     for subject, check in CHECKS:
         try:
             yield await check(installation, now)
-        except errors.ApiError as error:
-            yield Finding(
-                subject, "fail", error.message, "see the rights of this account" if error.status == 403 else ""
-            )
-        except (TimeoutError, OSError, aiohttp.ClientError) as error:
-            yield Finding(subject, "fail", f"no answer: {error}", f"see whether {installation.api.server} is reachable")
+        except UNANSWERED as error:
+            yield unanswered(subject, error, api)
+    subject = "driver"
+    try:
+        nodes = await node_findings.read(api, installation.namespace)
+        for finding in node_findings.of(nodes, installation.namespace, now.timestamp()):
+            yield finding
+        subject = "ownership"
+        for finding in ownership_findings.of(nodes, await device_protection.read(api), await _managed(api)):
+            yield finding
+    except UNANSWERED as error:
+        yield unanswered(subject, error, api)
+
+
+def unanswered(subject: str, error: Exception, api: client.Client) -> Finding:
+    """Return the finding of a check whose request has failed; the API server's own message names a missing permission."""
+    if isinstance(error, errors.ApiError):
+        remedy = "ask an administrator for this RBAC permission, or to run this command"
+        return Finding(subject, "fail", error.message, remedy if error.status in (401, 403) else "")
+    return Finding(subject, "fail", f"no answer: {error}", f"see whether {api.server} is reachable")
 
 
 async def _leader(installation: Installation, now: datetime.datetime) -> Finding:
@@ -116,26 +122,12 @@ async def _lease(installation: Installation, now: datetime.datetime) -> Finding:
 async def _records(installation: Installation, _now: datetime.datetime) -> Finding:
     """Look for the kind of Muster's records."""
     try:
-        items, _ = await installation.api.list(paths.of(names.API_VERSION, names.PLURAL))
+        items, _ = await installation.api.projected(paths.of(names.API_VERSION, names.PLURAL), lambda _: True)
     except errors.ApiError as error:
         if not error.missing:
             raise
         return Finding("records", "fail", f"the server has no {names.PLURAL}", "apply deploy/scheduler/crd.yaml")
     return Finding("records", "ok", reasons.counted(len(items), "gang"))
-
-
-async def _devices(installation: Installation, _now: datetime.datetime) -> Finding:
-    """Look for devices that the driver has published."""
-    slices, _ = await installation.api.list(paths.of(paths.RESOURCE, "resourceslices"))
-    ours = [item["spec"] for item in slices if item["spec"].get("driver") == claims.DRIVER]
-    nodes = {spec["nodeName"] for spec in ours if spec.get("nodeName")}
-    devices = sum(len(spec.get("devices") or ()) for spec in ours)
-    if not devices:
-        remedy = (
-            f"see kubectl -n {installation.namespace} get pods, and `muster-dra-driver doctor` in one of the driver's"
-        )
-        return Finding("driver", "warn", "no devices are published", remedy)
-    return Finding("driver", "ok", f"{reasons.counted(devices, 'device')} on {reasons.counted(len(nodes), 'node')}")
 
 
 async def _webhook(installation: Installation, _now: datetime.datetime) -> Finding:
@@ -166,36 +158,24 @@ async def _webhook(installation: Installation, _now: datetime.datetime) -> Findi
     return Finding("gate", "ok", "the API server reaches the webhook and trusts it")
 
 
-async def _ownership(installation: Installation, _now: datetime.datetime) -> Finding:
-    """Look for the rule that keeps other allocators off the devices."""
-    try:
-        rules, _ = await installation.api.list(paths.of(paths.RESOURCE, "devicetaintrules"))
-    except errors.ApiError as error:
-        if not error.missing:
-            raise
-        remedy = "label every namespace that uses GPUs as managed"
-        return Finding("ownership", "warn", "this Kubernetes has no DeviceTaintRules", remedy)
-    if any(rule["spec"]["taint"]["key"] == names.OWNED for rule in rules):
-        return Finding("ownership", "ok", "kube-scheduler's allocator is kept off the devices")
-    return Finding(
-        "ownership", "warn", "other allocators may take the devices", "apply deploy/scheduler/ownership.yaml"
-    )
+async def _managed(api: client.Client) -> list[str]:
+    path, selector = paths.of("v1", "namespaces"), f"{names.MANAGED}=true"
+    return sorted((await api.projected(path, lambda item: item["metadata"]["name"], labelSelector=selector))[0])
 
 
 async def _namespaces(installation: Installation, _now: datetime.datetime) -> Finding:
     """Look for namespaces whose gangs Muster places."""
-    items, _ = await installation.api.list(paths.of("v1", "namespaces"), labelSelector=f"{names.MANAGED}=true")
-    if not items:
+    managed = await _managed(installation.api)
+    if not managed:
         remedy = f"kubectl label namespace NAMESPACE {names.MANAGED}=true"
         return Finding("namespaces", "warn", "none is managed", remedy)
-    return Finding("namespaces", "ok", ", ".join(sorted(item["metadata"]["name"] for item in items)[:8]))
+    return Finding("namespaces", "ok", ", ".join(managed[:8]))
 
 
 CHECKS: tuple[tuple[str, Callable[[Installation, datetime.datetime], Awaitable[Finding]]], ...] = (
     ("leader", _leader),
     ("records", _records),
-    ("driver", _devices),
     ("gate", _webhook),
-    ("ownership", _ownership),
     ("namespaces", _namespaces),
 )
+"""The checks with one finding each; those of nodes and ownership follow them."""

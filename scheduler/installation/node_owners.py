@@ -12,6 +12,7 @@ from typing import Literal
 from scheduler.apiserver import client, paths
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.model import claims, names, other_owners, quantities
+from scheduler.model.resource_slices import nvidia_reader
 
 NOT_FINISHED = "status.phase!=Succeeded,status.phase!=Failed"
 
@@ -46,7 +47,7 @@ class OtherOwner:
 
 @dataclass(frozen=True, slots=True)
 class Slice:
-    """A ResourceSlice with devices. `unowned` names those that it does not publish with the ownership taint."""
+    """A ResourceSlice of GPUs or of Muster's. `unowned` names those that it does not publish with the ownership taint."""
 
     driver: str
     pool: str
@@ -61,7 +62,6 @@ class Node:
 
     name: str
     labels: Mapping[str, str] = field(default_factory=dict)
-    annotations: Mapping[str, str] = field(default_factory=dict)
     kubelet: str = ""
     resources: tuple[str, ...] = ()
     slices: list[Slice] = field(default_factory=list)
@@ -69,8 +69,17 @@ class Node:
 
     @property
     def published(self) -> bool:
-        """Return whether Muster's driver publishes devices for the node."""
+        """Return whether Muster's driver publishes slices for the node."""
         return any(part.driver == claims.DRIVER for part in self.slices)
+
+    @property
+    def served_by(self) -> str:
+        """Return in words who else serves the node, "" for nobody."""
+        return ", and ".join(dict.fromkeys(map(str, self.others)))
+
+    def devices_of(self, driver: str) -> int:
+        """Count the devices that a driver publishes for the node."""
+        return sum(part.devices for part in self.slices if part.driver == driver)
 
     @property
     def contested(self) -> bool:
@@ -138,7 +147,6 @@ def _node(item: JsonObject) -> Node:
     return Node(
         metadata["name"],
         labels,
-        {key: value for key, value in (metadata.get("annotations") or {}).items() if key.startswith(names.PREFIX)},
         (status.get("nodeInfo") or {}).get("kubeletVersion", ""),
         tuple(sorted({*capacity, *allocatable})),
         others=others,
@@ -160,9 +168,12 @@ def _is_positive(amount: str) -> bool:
 def _slice(item: JsonObject) -> tuple[str, Slice] | None:
     spec = item["spec"]
     driver, devices = spec["driver"], spec.get("devices") or ()
-    if not devices or not (driver == claims.DRIVER or other_owners.is_other_gpu_driver(driver)):
+    # A driver that finds no hardware publishes an empty slice.
+    if driver != claims.DRIVER and not (devices and other_owners.is_other_gpu_driver(driver)):
         return None
     unowned = (each for each in devices if all(taint["key"] != names.OWNED for taint in each.get("taints") or ()))
+    # Muster never allocates GPUs for virtual machines, so they need no taint.
+    unowned = (each for each in unowned if not nvidia_reader.is_passthrough(driver, each["name"]))
     has_gpus = any((each.get("attributes") or {}).get("type") != {"string": "nic"} for each in devices)
     part = Slice(driver, spec["pool"]["name"], len(devices), tuple(sys.intern(d["name"]) for d in unowned), has_gpus)
     return spec.get("nodeName", ""), part

@@ -375,7 +375,9 @@ def console(port: int, no_browser: bool, **values: Any) -> None:
 def doctor(bundle: Path | None, **values: Any) -> None:
     """Check the whole installation, and name each fault with its remedy. Changes nothing.
 
-    Exit code 1 where something is broken.
+    In a cluster without Muster, say what the chart would change with its default values.
+
+    Exit code 1 where something is broken, or the cluster can't take Muster.
     """
     from scheduler.kubectl import examinations  # the other commands start sooner without it
 

@@ -1,11 +1,13 @@
-"""``kubectl muster doctor``: looks at the whole installation, and writes a support bundle if one is wanted."""
+"""``kubectl muster doctor``: checks the installation or previews one, and writes a support bundle if one is wanted."""
 
+import contextlib
 import datetime
 from dataclasses import asdict
 from pathlib import Path
 from urllib import parse
 
-from scheduler.kubectl import health_checks, reach, support_bundles, tables
+from scheduler.installation import connections
+from scheduler.kubectl import health_checks, installation_preview, reach, support_bundles, tables
 
 MARKS = {"ok": "ok", "warn": "warning", "fail": "BROKEN"}
 
@@ -20,22 +22,39 @@ async def examined(where: reach.Location, bundle: Path | None) -> reach.Answer:
 
     async with reach.api_server(where) as api:
         whole = health_checks.Examined(api, where.service.partition("/")[0], ask)
-        findings = [finding async for finding in health_checks.examine(whole, datetime.datetime.now(datetime.UTC))]
+        absent, changes = False, None
+        with contextlib.suppress(*connections.UNANSWERED):  # the checks of an installation report it
+            absent = not where.server and await installation_preview.is_absent(api, whole.namespace)
+        if absent:
+            findings, changes = await installation_preview.preview(api, whole.namespace)
+        else:
+            findings = [finding async for finding in health_checks.examine(whole, datetime.datetime.now(datetime.UTC))]
         missing = await support_bundles.write(bundle, whole, findings) if bundle else []
-    answer: reach.Answer = {"findings": [asdict(finding) for finding in findings]}
+    answer: reach.Answer = {"findings": [asdict(finding) for finding in findings], "installed": not absent}
+    answer |= {"changes": changes} if changes else {}
     return answer | ({"bundle": str(bundle), "missing": missing} if bundle else {})
 
 
 def table(paper: tables.Paper, answer: reach.Answer) -> None:
     """Write the findings, each remedy below its fault."""
+    installed = answer.get("installed", True)
+    if not installed:
+        paper.line("Muster is not installed. This is what the chart would change with its default values.")
+        paper.line()
     for finding in answer["findings"]:
         style = {"ok": "green", "warn": "yellow", "fail": "bold red"}[finding["verdict"]]
         paper.line(f"{MARKS[finding['verdict']]:<8} {finding['subject']:<12} {finding['observation']}", style)
         if finding["remedy"]:
             paper.line(f"{'':<21} {finding['remedy']}")
     faults = sum(finding["verdict"] == "fail" for finding in answer["findings"])
+    if "changes" in answer:
+        installation_preview.table(paper, answer["changes"])
     paper.line()
-    paper.line(f"{faults} {'part is' if faults == 1 else 'parts are'} broken." if faults else "Nothing is broken.")
+    if installed:
+        paper.line(f"{faults} {'part is' if faults == 1 else 'parts are'} broken." if faults else "Nothing is broken.")
+    else:
+        verdict = "Resolve what is marked BROKEN, and ask again." if faults else "This cluster can take Muster."
+        paper.line(f"{verdict} Nothing was changed.")
     if "bundle" in answer:
         lacks = f"; it lacks {len(answer['missing'])} things that could not be read" if answer["missing"] else ""
         paper.line(f"{answer['bundle']} has no secrets, but the names of nodes, pods and images{lacks}.")

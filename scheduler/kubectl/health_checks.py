@@ -6,16 +6,14 @@ It looks at the cluster from outside, with the rights of who asks: at the pods, 
 import datetime
 import re
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 
-import aiohttp
-
-from scheduler.apiserver import client, errors, paths, timestamps
+from scheduler.apiserver import client, paths, timestamps
 from scheduler.apiserver.json_objects import JsonObject
-from scheduler.installation import connections
-from scheduler.kubectl import reach
-from scheduler.model import claims, reasons
+from scheduler.installation import connections, findings
+from scheduler.kubectl import reach, views
+from scheduler.model import reasons
 
 Finding = connections.Finding
 
@@ -43,7 +41,7 @@ REMEDIES = {
 STUCK_S = 600.0
 """A plan is written within seconds."""
 
-NAMED = 4
+NAMED = findings.NAMED
 
 Ask = Callable[[str], Awaitable[reach.Answer]]
 
@@ -65,7 +63,7 @@ async def examine(examined: Examined, now: datetime.datetime) -> AsyncIterator[F
     installation = connections.Installation(examined.api, examined.namespace, "muster-scheduler", "muster-scheduler")
     async for finding in connections.examine(installation, now):
         yield finding
-    for subject, check in (("nodes", _nodes), ("fleet", _fleet), ("gangs", _gangs)):
+    for subject, check in (("fleet", _fleet), ("gangs", _gangs)):
         async for finding in _tried(subject, check, examined):
             yield finding
 
@@ -76,23 +74,23 @@ async def _tried(
     try:
         async for finding in check(examined):
             yield finding
-    except errors.ApiError as error:
-        remedy = "ask an administrator to run this command" if error.status in (401, 403) else ""
-        yield Finding(subject, "fail", error.message, remedy)
     except (reach.Unreachable, reach.Refused) as problem:
         yield Finding(subject, "fail", str(problem), "see the findings above")
-    except (TimeoutError, OSError, aiohttp.ClientError) as error:
-        yield Finding(subject, "fail", f"no answer: {error}", f"see whether {examined.api.server} is reachable")
+    except connections.UNANSWERED as error:
+        yield connections.unanswered(subject, error, examined.api)
 
 
 async def _kubernetes(examined: Examined) -> AsyncIterator[Finding]:
     said = str((await examined.api.get("/version")).get("gitVersion", ""))
-    numbers = tuple(map(int, re.findall(r"\d+", said)[:3]))
-    if numbers and numbers < OLDEST:
-        wanted = ".".join(map(str, OLDEST))
-        yield Finding("kubernetes", "fail", f"{said} is too old", f"upgrade the cluster to {wanted} or later")
-    else:
-        yield Finding("kubernetes", "ok", said)
+    yield too_old("kubernetes", said) or Finding("kubernetes", "ok", said)
+
+
+def too_old(subject: str, version: str) -> Finding | None:
+    """Return the finding for a version of Kubernetes that Muster does not support."""
+    numbers = tuple(map(int, re.findall(r"\d+", version)[:3]))
+    if not numbers or numbers >= OLDEST[: len(numbers)]:
+        return None
+    return Finding(subject, "fail", f"{version} is too old", f"upgrade to {'.'.join(map(str, OLDEST))} or later")
 
 
 async def _pods(examined: Examined) -> AsyncIterator[Finding]:
@@ -152,30 +150,6 @@ def _trouble(pod: JsonObject, namespace: str) -> tuple[str, str] | None:
     return f"{name} is not ready", logs
 
 
-async def _nodes(examined: Examined) -> AsyncIterator[Finding]:
-    """Look for nodes whose driver publishes nothing, and for those where a device plugin gives out the same GPUs."""
-    slices, _ = await examined.api.list(paths.of(paths.RESOURCE, "resourceslices"))
-    publishing = {item["spec"].get("nodeName") for item in slices if item["spec"].get("driver") == claims.DRIVER}
-    selector = "app.kubernetes.io/name=muster-dra-driver"
-    pods, _ = await examined.api.list(paths.of("v1", "pods", examined.namespace), labelSelector=selector)
-    serving = {item["spec"].get("nodeName"): item for item in pods if _trouble(item, examined.namespace) is None}
-    silent = {node: item for node, item in serving.items() if node and node not in publishing}
-    if silent:
-        pod = next(iter(silent.values()))["metadata"]["name"]
-        remedy = f"kubectl -n {examined.namespace} exec {pod} -- muster-dra-driver doctor"
-        yield Finding("nodes", "fail", f"the driver runs and publishes nothing on {_some(silent)}", remedy)
-    nodes, _ = await examined.api.list(paths.of("v1", "nodes"))
-    offered = {item["metadata"]["name"]: (item.get("status") or {}).get("allocatable") or {} for item in nodes}
-    plugged = [
-        name for name, amounts in offered.items() if amounts.get("nvidia.com/gpu", "0") != "0" and name in publishing
-    ]
-    if plugged:
-        remedy = "take the device plugin off these nodes: docs/ownership.md"
-        yield Finding("nodes", "fail", f"a device plugin gives out the same GPUs on {_some(plugged)}", remedy)
-    if not silent and not plugged and publishing:
-        yield Finding("nodes", "ok", f"{len(publishing)} publish their devices")
-
-
 async def _fleet(examined: Examined) -> AsyncIterator[Finding]:
     """Ask the scheduler which devices and nodes it can't use."""
     top = await examined.ask("/explain/top?limit=0")
@@ -190,9 +164,12 @@ async def _fleet(examined: Examined) -> AsyncIterator[Finding]:
         remedy = "kubectl muster topology shows where; docs/driver.md has the remedy of each fault"
         yield Finding("fleet", "warn", f"{devices['failed']} of {devices['gpus']} GPUs have failed", remedy)
     if not devices["gpus"]:
-        yield Finding("fleet", "warn", "the scheduler knows no GPUs", "see the findings about driver and nodes")
+        yield Finding(
+            "fleet", "warn", "the scheduler has no GPUs to allocate yet", "see the findings about driver and nodes"
+        )
     elif not left_out and not devices["failed"]:
-        yield Finding("fleet", "ok", f"{reasons.counted(devices['gpus'], 'GPU')}, {devices['free']} free")
+        held = "".join(f", {devices[name]} {words}" for name, words in views.HELD.items() if devices.get(name))
+        yield Finding("fleet", "ok", f"{reasons.counted(devices['gpus'], 'GPU')}, {devices['free']} free{held}")
 
 
 async def _gangs(examined: Examined) -> AsyncIterator[Finding]:
@@ -208,16 +185,12 @@ async def _gangs(examined: Examined) -> AsyncIterator[Finding]:
     if rejected:
         space, _, name = rejected[0].partition("/")
         remedy = f"kubectl muster explain gang {name} -n {space}"
-        yield Finding("gangs", "warn", f"{len(rejected)} can never start as they are: {_some(rejected)}", remedy)
+        yield Finding(
+            "gangs", "warn", f"{len(rejected)} can never start as they are: {findings.some(rejected)}", remedy
+        )
     if stuck:
         remedy = f"kubectl -n {examined.namespace} logs deployment/muster-scheduler"
-        yield Finding("gangs", "fail", f"{len(stuck)} have devices and do not start: {_some(stuck)}", remedy)
+        yield Finding("gangs", "fail", f"{len(stuck)} have devices and do not start: {findings.some(stuck)}", remedy)
     if not rejected and not stuck:
         states = Counter(gang["state"].lower() for gang in gangs)
         yield Finding("gangs", "ok", ", ".join(f"{count} {state}" for state, count in sorted(states.items())) or "none")
-
-
-def _some(every: Iterable[str]) -> str:
-    listed = sorted(every)
-    more = f" and {len(listed) - NAMED} more" if len(listed) > NAMED else ""
-    return ", ".join(listed[:NAMED]) + more

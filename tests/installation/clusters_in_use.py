@@ -52,3 +52,21 @@ async def claim(api, name, on, driver=NVIDIA, pool=""):
         },
     }
     await api.patch(f"{path}/{name}/status", {"status": {"allocation": allocation}})
+
+
+async def driver_pod(api, on, ready_since="2026-01-01T00:00:00Z"):
+    ready = {"conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": ready_since}]}
+    await pod(api, f"muster-system/driver-{on}", on, None, ready, {"app.kubernetes.io/name": "muster-dra-driver"})
+
+
+async def rule(api, name, **selector):
+    body = {"metadata": {"name": name}, "spec": {"deviceSelector": selector, "taint": OWNED}}
+    await api.create(paths.of(paths.RESOURCE, "devicetaintrules"), body)
+
+
+async def namespace(api, name, labels):
+    await api.create(paths.of("v1", "namespaces"), {"metadata": {"name": name, "labels": labels}})
+
+
+async def volcano_pod(api, name):
+    await pod(api, name, schedulerName="volcano", resourceClaims=[{"name": "gpu", "resourceClaimName": name}])

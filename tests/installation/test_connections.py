@@ -8,8 +8,9 @@ from aiohttp import web
 
 from scheduler.apiserver import paths
 from scheduler.installation import connections
-from scheduler.model import claims, names
+from scheduler.model import names
 from scheduler.web import tls
+from tests.installation import clusters_in_use
 from tests.testbed.machine import ports
 from tests.web import certificates
 
@@ -38,8 +39,9 @@ async def test_in_an_empty_cluster_everything_has_a_remedy(api):
         "gate": "warn",
         "ownership": "warn",
         "namespaces": "warn",
+        "schedulers": "ok",
     }
-    assert all(finding.remedy for finding in findings.values())
+    assert all(finding.remedy for finding in findings.values() if finding.verdict != "ok")
 
 
 @pytest.mark.parametrize(("silence_s", "verdict"), [(10, "ok"), (31, "fail")])
@@ -65,10 +67,8 @@ async def test_a_replica_that_takes_over_has_its_time(api):
 
 async def test_devices_are_counted_by_node(api):
     for node, count in (("a", 8), ("b", 4)):
-        devices = [{"name": f"gpu-{place}"} for place in range(count)]
-        pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
-        spec = {"driver": claims.DRIVER, "nodeName": node, "pool": pool, "devices": devices}
-        await api.create(paths.of(paths.RESOURCE, "resourceslices"), {"metadata": {"name": node}, "spec": spec})
+        await clusters_in_use.node(api, node)
+        await clusters_in_use.publish(api, node, count=count)
     assert (await verdicts(api))["driver"].observation == "12 devices on 2 nodes"
 
 

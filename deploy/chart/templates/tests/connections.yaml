@@ -14,18 +14,27 @@ metadata:
   annotations: {{- toYaml (merge (dict "helm.sh/hook-weight" "-1") $hook) | nindent 4 }}
 rules:
   - apiGroups: [""]
-    resources: [namespaces]
+    # Pods show what remains of a device plugin on a node, and which other schedulers allocate devices.
+    resources: [namespaces, nodes, pods]
     verbs: [list]
   - apiGroups: [muster.dev]
     resources: [gangplacements]
     verbs: [list]
   - apiGroups: [resource.k8s.io]
-    resources: [resourceslices, devicetaintrules]
+    resources: [resourceslices, resourceclaims, devicetaintrules]
     verbs: [list]
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations]
     resourceNames: [muster-scheduler]
     verbs: [get]
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [validatingadmissionpolicies, validatingadmissionpolicybindings]
+    resourceNames: [muster-owned]
+    verbs: [get]
+  # Why a driver stands by, if only the driver can see it. A Role would do, but the chart writes nothing into `default`.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -1,0 +1,61 @@
+"""What the chart does with its default values, for those who have not installed it yet. A test compares this with the chart."""
+
+from collections.abc import Mapping
+
+from scheduler.installation import device_protection
+from scheduler.model import names
+
+GPU_LABELS: Mapping[str, str | None] = {
+    "muster.dev/gpu": "true",
+    "feature.node.kubernetes.io/pci-10de.present": "true",
+    "feature.node.kubernetes.io/pci-0302_10de.present": "true",
+    "feature.node.kubernetes.io/pci-0300_10de.present": "true",
+    "nvidia.com/gpu.present": "true",
+    "cloud.google.com/gke-accelerator": None,
+    "kubernetes.azure.com/accelerator": "nvidia",
+    "karpenter.k8s.aws/instance-gpu-manufacturer": "nvidia",
+    "eks.amazonaws.com/instance-gpu-manufacturer": "nvidia",
+}
+"""The driver runs on a node with one of these labels, whatever its taints; None stands for any value."""
+
+DEVICE_CLASSES = tuple(f"{name}.muster.dev" for name in ("accelerator", "gpu", "mig", "nic", "nvlink", "shared"))
+
+WEBHOOKS = {
+    "placement.muster.dev": "gates new pods of managed namespaces that ask for GPUs by claims",
+    "scoring.muster.dev": "sees new pods with claims in other namespaces, and changes only those that ask for owned devices",
+    "owners.muster.dev": "checks the muster.dev annotations of workloads in managed namespaces",
+}
+"""All have the failure policy Ignore."""
+
+NEVER_GATED = "kube-system"
+"""Muster's own namespace is left out too."""
+
+
+def runs_driver(labels: Mapping[str, str]) -> bool:
+    """Return whether the driver's DaemonSet selects a node."""
+    return any(key in labels and value in (None, labels[key]) for key, value in GPU_LABELS.items())
+
+
+def cluster_objects(taint_rules: bool, kueue: bool) -> dict[str, list[str]]:
+    """Return the names of the cluster-scoped objects by kind, for a server with or without DeviceTaintRules and Kueue."""
+    roles = [
+        "muster-certificates",
+        "muster-dra-driver",
+        "muster-reader",
+        "muster-scheduler",
+        "muster-scheduler-extended-resources",
+    ]
+    roles += ["muster-scheduler-kueue"] if kueue else []
+    owned = [device_protection.POLICY] if taint_rules else []
+    objects = {
+        "CustomResourceDefinition": [f"{names.PLURAL}.{names.GROUP}"],
+        "DeviceClass": list(DEVICE_CLASSES),
+        "DeviceTaintRule": owned,
+        "MutatingWebhookConfiguration": ["muster-scheduler"],
+        "ValidatingAdmissionPolicy": ["muster-dra-driver", *owned],
+        "ValidatingAdmissionPolicyBinding": ["muster-dra-driver", *owned],
+        "ClusterRole": sorted([*roles, "muster-placements-view"]),
+        "ClusterRoleBinding": sorted([*roles, "muster-scheduler-readers"]),
+        "AdmissionCheck": ["muster-placement"] if kueue else [],
+    }
+    return {kind: listed for kind, listed in objects.items() if listed}

@@ -1,0 +1,116 @@
+"""What keeps other allocators off Muster's devices, and which other schedulers the cluster has. Only reads."""
+
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from scheduler.apiserver import client, errors, paths
+from scheduler.apiserver.json_objects import JsonObject
+from scheduler.installation import node_owners
+from scheduler.model import names
+
+RULE_VERSIONS = (paths.RESOURCE, "resource.k8s.io/v1beta2", "resource.k8s.io/v1alpha3")
+
+POLICY = "muster-owned"
+
+STOCK_SCHEDULERS = ("default-scheduler", "muster-kube-scheduler")
+
+SCHEDULERS_BY_GROUP = {
+    "scheduling.volcano.sh": "volcano",
+    "scheduling.run.ai": "kai-scheduler",
+    "kai.scheduler": "kai-scheduler",
+}
+"""API groups of CRDs that come with a scheduler, with its `schedulerName`."""
+
+IGNORE_TAINTS = {"volcano": "Volcano 1.15", **dict.fromkeys(names.KAI_SCHEDULERS, "KAI 0.17")}
+"""Schedulers that are known to allocate tainted devices, with the release of which that is known."""
+
+
+@dataclass(frozen=True, slots=True)
+class Rules:
+    """The DeviceTaintRules with the ownership taint.
+
+    `version` is the API version in which the server has such rules, "" if it has none. `selectors` has driver, pool and
+    device of each rule, with "" for any.
+    """
+
+    version: str = ""
+    selectors: frozenset[tuple[str, str, str]] = frozenset()
+
+    def cover(self, driver: str, pool: str = "", device: str = "") -> bool:
+        """Return whether a rule taints a device; without a device all of the pool, without a pool all of the driver."""
+        return any((d, p, n) in self.selectors for d in (driver, "") for p in (pool, "") for n in (device, ""))
+
+    def unowned(self, part: node_owners.Slice) -> int:
+        """Count the devices of a slice that have the taint neither from their driver nor from a rule."""
+        if not self.selectors:
+            return len(part.unowned)
+        if self.cover(part.driver, part.pool):
+            return 0
+        return sum(not self.cover(part.driver, part.pool, device) for device in part.unowned)
+
+
+@dataclass(frozen=True, slots=True)
+class Protection:
+    """The rules, whether the admission policy is in force, and the other schedulers with their pods that have claims."""
+
+    rules: Rules = field(default_factory=Rules)
+    policy: bool = False
+    schedulers: Mapping[str, int] = field(default_factory=dict)
+
+
+async def read(api: client.Client) -> Protection:
+    """Return the protection that is in force."""
+    return Protection(await rules(api), await _policy(api), await other_schedulers(api))
+
+
+async def rules(api: client.Client) -> Rules:
+    """Return the ownership rules, from the newest API version that has them."""
+    for version in RULE_VERSIONS:
+        try:
+            selectors, _ = await api.projected(paths.of(version, "devicetaintrules"), _selector)
+        except errors.ApiError as error:
+            if not error.missing:
+                raise
+        else:
+            return Rules(version, frozenset(selectors))
+    return Rules()
+
+
+def _selector(item: JsonObject) -> tuple[str, str, str] | None:
+    """Project an ownership rule. One that selects by class or expression too is not counted on, as in the scheduler."""
+    taint, selector = item["spec"]["taint"], item["spec"].get("deviceSelector")
+    if taint["key"] != names.OWNED or taint.get("effect") not in ("NoSchedule", "NoExecute"):
+        return None
+    if selector is None or selector.keys() - {"driver", "pool", "device"}:
+        return None
+    return selector.get("driver") or "", selector.get("pool") or "", selector.get("device") or ""
+
+
+async def _policy(api: client.Client) -> bool:
+    try:
+        await api.get(paths.of(paths.ADMISSION, "validatingadmissionpolicies", name=POLICY))
+        binding = await api.get(paths.of(paths.ADMISSION, "validatingadmissionpolicybindings", name=POLICY))
+    except errors.ApiError as error:
+        if not error.missing:
+            raise
+        return False
+    return binding["spec"].get("policyName") == POLICY and "Deny" in (binding["spec"].get("validationActions") or ())
+
+
+async def api_groups(api: client.Client) -> dict[str, set[str]]:
+    """Return the API groups of the server with their versions, which every user may ask for."""
+    groups = (await api.get("/apis"))["groups"]
+    return {group["name"]: {version["version"] for version in group["versions"]} for group in groups}
+
+
+async def other_schedulers(api: client.Client) -> dict[str, int]:
+    """Return the schedulers that pods with claims name or whose CRDs are installed, with the number of such pods."""
+    others = ",".join(f"spec.schedulerName!={name}" for name in STOCK_SCHEDULERS)
+    named, _ = await api.projected(
+        paths.of("v1", "pods"),
+        lambda item: item["spec"].get("schedulerName") if item["spec"].get("resourceClaims") else None,
+        fieldSelector=f"{others},{node_owners.NOT_FINISHED}",
+    )
+    installed = {SCHEDULERS_BY_GROUP[group]: 0 for group in await api_groups(api) if group in SCHEDULERS_BY_GROUP}
+    return dict(sorted({**installed, **Counter(named)}.items()))

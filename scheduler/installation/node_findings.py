@@ -1,0 +1,172 @@
+"""Findings about nodes: where Muster's driver serves the GPUs, where it stands by and for whom, and where it does neither."""
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+
+from scheduler.apiserver import client, paths, timestamps
+from scheduler.apiserver.json_objects import JsonObject
+from scheduler.installation import findings, node_owners
+from scheduler.model import claims, reasons
+from scheduler.model.resource_slices import nvidia_reader
+
+Finding = findings.Finding
+
+DRIVER_PODS = "app.kubernetes.io/name=muster-dra-driver"
+
+STARTING_S = 60.0
+"""A driver that has just become ready may not have published its slices or its Event yet."""
+
+MANUAL = "docs/ownership.md"
+
+
+@dataclass(frozen=True, slots=True)
+class DriverPod:
+    """A ready pod of Muster's driver; the times are seconds since the epoch."""
+
+    name: str
+    node: str
+    created: float
+    ready_since: float
+
+
+@dataclass(frozen=True, slots=True)
+class Nodes:
+    """All nodes, and the driver's pods by node.
+
+    `reported` has the message of the Event `StandingBy` for nodes where only the driver itself knows of another owner.
+    """
+
+    nodes: Mapping[str, node_owners.Node]
+    drivers: Mapping[str, DriverPod]
+    reported: Mapping[str, str]
+
+    def idle(self) -> list[node_owners.Node]:
+        """Return the nodes on which the driver is ready and publishes nothing."""
+        return [node for name, node in self.nodes.items() if name in self.drivers and not node.published]
+
+
+async def read(api: client.Client, namespace: str) -> Nodes:
+    """Return the nodes of a cluster that has Muster in a namespace."""
+    pods, _ = await api.projected(paths.of("v1", "pods", namespace), _driver_pod, labelSelector=DRIVER_PODS)
+    drivers = {pod.node: pod for pod in sorted(pods, key=lambda pod: -pod.created)}  # of two in an upgrade, the older
+    nodes = await node_owners.survey(api, lambda node: node.name in drivers and not node.published)
+    unexplained = {node.name for node in Nodes(nodes, drivers, {}).idle() if not node.others}
+    events = await _last_events(api) if unexplained else {}
+    reported = {
+        name: message
+        for name, (at, reason, message) in events.items()
+        if name in unexplained and reason == "StandingBy" and at >= drivers[name].created
+    }
+    return Nodes(nodes, drivers, reported)
+
+
+def _driver_pod(item: JsonObject) -> DriverPod | None:
+    conditions = (item.get("status") or {}).get("conditions") or ()
+    ready = next((each for each in conditions if each["type"] == "Ready" and each["status"] == "True"), None)
+    if ready is None:
+        return None
+    created, since = item["metadata"]["creationTimestamp"], ready.get("lastTransitionTime")
+    name, node = item["metadata"]["name"], item["spec"].get("nodeName", "")
+    return DriverPod(name, node, timestamps.seconds(created), timestamps.seconds(since or created))
+
+
+async def _last_events(api: client.Client) -> dict[str, tuple[float, str, str]]:
+    """Return time, reason and message of the last Event by which each node's driver said whether it stands by."""
+
+    def project(item: JsonObject) -> tuple[float, str, str, str]:
+        at = timestamps.seconds(item.get("lastTimestamp") or item["metadata"]["creationTimestamp"])
+        return at, item["reason"], item.get("message", ""), item["involvedObject"]["name"]
+
+    events = []
+    for reason in ("StandingBy", "TookOver"):
+        selector = f"involvedObject.kind=Node,reason={reason}"
+        events += (await api.projected(paths.of("v1", "events", "default"), project, fieldSelector=selector))[0]
+    return {node: (at, reason, message) for at, reason, message, node in sorted(events)}
+
+
+def of(seen: Nodes, namespace: str, now: float) -> Iterator[Finding]:
+    """Yield one finding about the driver as a whole, then those about its nodes."""
+    idle = seen.idle()
+    standing_by = [node for node in idle if node.others or node.name in seen.reported]
+    yield _driver(seen, standing_by, namespace)
+    yield from _silent(
+        [seen.drivers[node.name] for node in idle if not node.others and node.name not in seen.reported], namespace, now
+    )
+    for why, names in by_owner(node for node in seen.nodes.values() if node.contested).items():
+        yield Finding(
+            "nodes",
+            "warn",
+            f"Muster's driver still publishes the GPUs of {findings.some(names)}, where {why}. Muster allocates none of them, "
+            "but without the ownership taint kube-scheduler can give one out twice",
+            f"upgrade Muster's driver, which then stands by, or finish handing these nodes over: {MANUAL}",
+        )
+    for why, names in by_owner(standing_by).items():
+        yield Finding("nodes", "ok", f"the driver stands by on {findings.some(names)}: {why}")
+    if seen.reported:
+        first = min(seen.reported)
+        yield Finding(
+            "nodes",
+            "ok",
+            f"the driver stands by on {findings.some(seen.reported)}; the Event of {first} says: {seen.reported[first]}",
+        )
+    without = (node for node in seen.nodes.values() if node.name not in seen.drivers and not node.published)
+    for why, names in by_owner(without).items():
+        yield Finding("nodes", "ok", f"Muster's driver has no ready pod on {findings.some(names)}: {why}")
+    if served := sum(node.published and not node.contested for node in seen.nodes.values()):
+        yield Finding("nodes", "ok", f"Muster's driver serves {reasons.counted(served, 'node')}")
+
+
+def by_owner(nodes: Iterable[node_owners.Node]) -> dict[str, list[str]]:
+    """Group the names of nodes that have another owner by the words for it."""
+    groups: dict[str, list[str]] = {}
+    for node in nodes:
+        if node.others:
+            groups.setdefault(node.served_by, []).append(node.name)
+    return groups
+
+
+def _driver(seen: Nodes, standing_by: list[node_owners.Node], namespace: str) -> Finding:
+    counts = {name: node.devices_of(claims.DRIVER) for name, node in seen.nodes.items()}
+    if devices := sum(counts.values()):
+        nodes = sum(map(bool, counts.values()))
+        return Finding("driver", "ok", f"{reasons.counted(devices, 'device')} on {reasons.counted(nodes, 'node')}")
+    if standing_by:
+        observation = f"stands by on {reasons.counted(len(standing_by), 'node')} and serves none yet"
+        return Finding("driver", "ok", observation, hand_over(standing_by[0]))
+    nvidia = sum(bool(node.devices_of(nvidia_reader.DRIVER)) for node in seen.nodes.values())
+    if nvidia and not seen.drivers:
+        planned = f"Muster plans the GPUs that {nvidia_reader.DRIVER} publishes on {reasons.counted(nvidia, 'node')}"
+        return Finding("driver", "ok", f"has no ready pod; {planned}")
+    remedy = f"see kubectl -n {namespace} get pods, and `muster-dra-driver doctor` in one of the driver's"
+    return Finding("driver", "warn", "no devices are published", remedy)
+
+
+def hand_over(node: node_owners.Node) -> str:
+    """Say how to hand a first node over to Muster's driver."""
+    kinds = {owner.kind: owner.name for owner in node.others}
+    if "device-plugin" in kinds:
+        label = f"kubectl label node {node.name} {node_owners.DEPLOY_PLUGIN}=false --overwrite"
+        step = f"drain its GPU pods and remove the device plugin from it (with the GPU Operator: {label})"
+    elif "driver" in kinds:
+        step = f"drain its GPU pods and remove {kinds['driver']} from it"
+    elif holders := {owner.holder for owner in node.others if owner.holder}:
+        step = f"let {findings.some(holders)} finish, or drain the node"
+    else:
+        step = "drain its GPU pods and remove the device plugin or the other driver from it"
+    return f"to hand over {node.name}, {step}: {MANUAL}"
+
+
+def _silent(pods: list[DriverPod], namespace: str, now: float) -> Iterator[Finding]:
+    """Yield the nodes whose driver publishes nothing although nobody else serves them."""
+    if stuck := [pod for pod in pods if now - pod.ready_since > STARTING_S]:
+        remedy = f"kubectl -n {namespace} exec {stuck[0].name} -- muster-dra-driver doctor"
+        yield Finding(
+            "nodes",
+            "fail",
+            f"the driver runs and publishes nothing on {findings.some(pod.node for pod in stuck)}",
+            remedy,
+        )
+    if starting := [pod.node for pod in pods if now - pod.ready_since <= STARTING_S]:
+        yield Finding(
+            "nodes", "warn", f"the driver has just started on {findings.some(starting)}", "ask again in a minute"
+        )

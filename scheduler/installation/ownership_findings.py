@@ -1,0 +1,125 @@
+"""Findings about ownership: whose devices are tainted, whether the policy enforces that, and what other schedulers can do."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from scheduler.installation import device_protection, findings, node_findings, node_owners
+from scheduler.model import claims, names, reasons
+from scheduler.model.resource_slices import nvidia_reader
+
+Finding = findings.Finding
+
+MANUAL = node_findings.MANUAL
+
+APPLY = f"upgrade with the chart value ownership=true, or apply deploy/scheduler/ownership.yaml: {MANUAL}"
+
+
+@dataclass(slots=True)
+class Devices:
+    """The nodes of one DRA driver: those whose devices all have the ownership taint, and the others."""
+
+    owned: list[str] = field(default_factory=list)
+    unowned: list[str] = field(default_factory=list)
+
+
+def by_driver(nodes: Iterable[node_owners.Node], rules: device_protection.Rules) -> dict[str, Devices]:
+    """Sort the nodes of each driver by whether their devices are owned."""
+    drivers: dict[str, Devices] = {}
+    for node in nodes:
+        for driver in {part.driver for part in node.slices if part.devices}:
+            devices = drivers.setdefault(driver, Devices())
+            is_open = any(rules.unowned(part) for part in node.slices if part.driver == driver)
+            (devices.unowned if is_open else devices.owned).append(node.name)
+    return dict(sorted(drivers.items()))
+
+
+def of(
+    seen: node_findings.Nodes, protection: device_protection.Protection, managed: Sequence[str]
+) -> Iterator[Finding]:
+    """Yield the findings of an installation; `managed` are the names of the managed namespaces."""
+    drivers = by_driver(seen.nodes.values(), protection.rules)
+    own = drivers.pop(claims.DRIVER, None)
+    if own or seen.drivers or not drivers or protection.rules.cover(claims.DRIVER):
+        yield _own_devices(own or Devices(), protection.rules)
+    yield from other_devices(drivers, managed, protection.rules)
+    if protection.rules.selectors:
+        yield _policy(protection)
+    yield other_schedulers(protection.schedulers, protection.policy)
+
+
+def _own_devices(devices: Devices, rules: device_protection.Rules) -> Finding:
+    if rules.cover(claims.DRIVER) or (devices.owned and not devices.unowned):
+        return Finding(
+            "ownership",
+            "ok",
+            f"the devices of {claims.DRIVER} have the taint {names.OWNED}, so kube-scheduler's allocator is kept off them",
+        )
+    where = f" on {findings.some(devices.unowned)}" if devices.unowned else ""
+    problem = f"other allocators may take the devices of {claims.DRIVER}{where}"
+    if rules.version:
+        return Finding("ownership", "warn", f"no taint {names.OWNED}: {problem}", APPLY)
+    remedy = f"label every namespace that uses these GPUs as managed: {MANUAL}"
+    return Finding("ownership", "warn", f"this Kubernetes has no DeviceTaintRules: {problem}", remedy)
+
+
+def other_devices(
+    drivers: Mapping[str, Devices], managed: Sequence[str], rules: device_protection.Rules
+) -> Iterator[Finding]:
+    """Yield what becomes of the devices of other DRA drivers."""
+    for driver, devices in drivers.items():
+        planned = driver == nvidia_reader.DRIVER
+        if devices.owned:
+            tainted = f"the devices of {driver} on {findings.some(devices.owned)} have the taint {names.OWNED}"
+            if planned:
+                yield Finding("ownership", "ok", f"{tainted}, so pods of every namespace get them through Muster")
+            else:
+                remedy = f"limit the DeviceTaintRule to the drivers that Muster plans: {MANUAL}"
+                yield Finding("ownership", "warn", f"{tainted}, but Muster does not allocate them", remedy)
+        if not devices.unowned:
+            continue
+        left = f"the devices of {driver} on {findings.some(devices.unowned)} are not tainted"
+        if planned and managed:
+            race = (
+                f"Muster allocates them for {findings.some(managed)} and kube-scheduler for other namespaces, "
+                "so a GPU can be given out twice"
+            )
+            remedy = "label every namespace that uses them as managed"
+            remedy += ", or hand their nodes over by the chart value ownedNodes" if rules.version else ""
+            yield Finding("ownership", "warn", f"{left}: {race}", f"{remedy}: {MANUAL}")
+        else:
+            until = " while no namespace is managed" if planned else ""
+            yield Finding("ownership", "ok", f"{left}, and Muster leaves them alone{until}")
+
+
+def _policy(protection: device_protection.Protection) -> Finding:
+    name = f"the ValidatingAdmissionPolicy {device_protection.POLICY}"
+    if protection.policy:
+        return Finding("policy", "ok", f"{name} refuses other schedulers the devices of Muster's DeviceTaintRules")
+    observation = f"{name} is not in force: a scheduler that ignores device taints can allocate owned devices"
+    return Finding("policy", "warn" if protection.schedulers else "ok", observation, APPLY)
+
+
+def other_schedulers(schedulers: Mapping[str, int], policy: bool) -> Finding:
+    """Say which other schedulers the cluster has, and what they can do with or without the admission policy."""
+    if not schedulers:
+        return Finding(
+            "schedulers", "ok", "no pod with claims names another scheduler, and neither Volcano nor KAI is installed"
+        )
+    found = findings.some(
+        f"{name} ({reasons.counted(pods, 'pod')} with claims)" if pods else f"{name} (its CRDs)"
+        for name, pods in schedulers.items()
+    )
+    known = sorted(
+        {device_protection.IGNORE_TAINTS[name] for name in schedulers if name in device_protection.IGNORE_TAINTS}
+    )
+    ignoring = f"{' and '.join(known)} {'ignores' if len(known) == 1 else 'ignore'} device taints. " if known else ""
+    remains = (
+        "is refused owned devices, but may choose them again and again, so that its pods stay Pending; it allocates devices "
+        "that are not owned, faulty ones too"
+        if policy
+        else "allocates Muster's devices, faulty ones too, since no admission policy refuses that"
+    )
+    observation = f"other schedulers: {found}. {ignoring}A scheduler that ignores taints {remains}"
+    return Finding(
+        "schedulers", "warn", observation, f"keep their pods off Muster's nodes and device classes: {MANUAL}"
+    )
