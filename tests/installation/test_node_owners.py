@@ -2,6 +2,7 @@
 
 import pytest
 
+from dra_driver import ownership_observer
 from scheduler.installation import node_owners
 from tests.installation import clusters_in_use
 
@@ -11,6 +12,12 @@ GPU = "nvidia.com/gpu"
 async def others(api, **options):
     nodes = await node_owners.survey(api, **options)
     return {name: [(each.kind, each.name, each.holder) for each in node.others] for name, node in nodes.items()}
+
+
+async def agrees_with_the_driver(api):
+    for name, node in (await node_owners.survey(api, lambda _: True)).items():
+        decision = await ownership_observer.observe(api, name)
+        assert decision.known and decision.stands_by == bool(node.others), name
 
 
 @pytest.mark.parametrize(
@@ -28,6 +35,7 @@ async def others(api, **options):
 async def test_a_device_plugin_is_known_by_the_node(api, allocatable, capacity, label, expected):
     await clusters_in_use.node(api, "a", {node_owners.DEPLOY_PLUGIN: label}, allocatable, capacity)
     assert await others(api) == {"a": expected}
+    await agrees_with_the_driver(api)
 
 
 async def test_another_driver_is_known_by_its_slices_and_then_by_its_claims(api):
@@ -36,6 +44,7 @@ async def test_another_driver_is_known_by_its_slices_and_then_by_its_claims(api)
     await clusters_in_use.publish(api, "a", clusters_in_use.NVIDIA)
     await clusters_in_use.claim(api, "beside", "a")
     await clusters_in_use.claim(api, "left", "b", pool="a-pool-of-its-own")
+    await clusters_in_use.pod(api, "user", "b", resourceClaims=[{"name": "gpu", "resourceClaimName": "left"}])
     await clusters_in_use.publish(api, "c", "compute-domain.nvidia.com")
     await clusters_in_use.claim(api, "ours", "c", "gpu.muster.dev")
     await clusters_in_use.publish(api, "deleted", clusters_in_use.NVIDIA)
@@ -44,6 +53,7 @@ async def test_another_driver_is_known_by_its_slices_and_then_by_its_claims(api)
         "b": [("claim", clusters_in_use.NVIDIA, "default/left")],
         "c": [],
     }
+    await agrees_with_the_driver(api)
 
 
 @pytest.mark.parametrize("most", [0, 100])
@@ -57,6 +67,7 @@ async def test_pods_of_a_plugin_that_has_gone_count_until_they_finish(api, monke
     await clusters_in_use.pod(api, "none", "b", {GPU: "0"})
     await clusters_in_use.pod(api, "claimed", "c", {GPU: "1"}, {"extendedResourceClaimStatus": by_claim})
     assert await others(api) == {"a": [("pod", GPU, "default/running")], "b": [], "c": []}
+    await agrees_with_the_driver(api)
 
 
 async def test_pods_are_read_only_where_they_can_be_the_sole_evidence(api):
