@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 
-from scheduler.installation import device_protection
 from scheduler.model import names
 
 GPU_LABELS: Mapping[str, str | None] = {
@@ -46,7 +45,7 @@ def cluster_objects(taint_rules: bool, kueue: bool) -> dict[str, list[str]]:
         "muster-scheduler-extended-resources",
     ]
     roles += ["muster-scheduler-kueue"] if kueue else []
-    owned = [device_protection.POLICY] if taint_rules else []
+    owned = [names.OWNED_POLICY] if taint_rules else []
     objects = {
         "CustomResourceDefinition": [f"{names.PLURAL}.{names.GROUP}"],
         "DeviceClass": list(DEVICE_CLASSES),

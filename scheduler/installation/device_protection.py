@@ -11,9 +11,7 @@ from scheduler.model import names
 
 RULE_VERSIONS = (paths.RESOURCE, "resource.k8s.io/v1beta2", "resource.k8s.io/v1alpha3")
 
-POLICY = "muster-owned"
-
-STOCK_SCHEDULERS = ("default-scheduler", "muster-kube-scheduler")
+STOCK_SCHEDULERS = ("default-scheduler", names.KUBE_SCHEDULER)
 
 SCHEDULERS_BY_GROUP = {
     "scheduling.volcano.sh": "volcano",
@@ -89,13 +87,15 @@ def _selector(item: JsonObject) -> tuple[str, str, str] | None:
 
 async def _policy(api: client.Client) -> bool:
     try:
-        await api.get(paths.of(paths.ADMISSION, "validatingadmissionpolicies", name=POLICY))
-        binding = await api.get(paths.of(paths.ADMISSION, "validatingadmissionpolicybindings", name=POLICY))
+        await api.get(paths.of(paths.ADMISSION, "validatingadmissionpolicies", name=names.OWNED_POLICY))
+        binding = await api.get(paths.of(paths.ADMISSION, "validatingadmissionpolicybindings", name=names.OWNED_POLICY))
     except errors.ApiError as error:
         if not error.missing:
             raise
         return False
-    return binding["spec"].get("policyName") == POLICY and "Deny" in (binding["spec"].get("validationActions") or ())
+    return binding["spec"].get("policyName") == names.OWNED_POLICY and "Deny" in (
+        binding["spec"].get("validationActions") or ()
+    )
 
 
 async def api_groups(api: client.Client) -> dict[str, set[str]]:

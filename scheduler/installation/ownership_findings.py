@@ -92,7 +92,7 @@ def other_devices(
 
 
 def _policy(protection: device_protection.Protection) -> Finding:
-    name = f"the ValidatingAdmissionPolicy {device_protection.POLICY}"
+    name = f"the ValidatingAdmissionPolicy {names.OWNED_POLICY}"
     if protection.policy:
         return Finding("policy", "ok", f"{name} refuses other schedulers the devices of Muster's DeviceTaintRules")
     observation = f"{name} is not in force: a scheduler that ignores device taints can allocate owned devices"
