@@ -34,11 +34,13 @@ class Nodes:
     """All nodes, and the driver's pods by node.
 
     `reported` has the message of the Event `StandingBy` for nodes where only the driver itself knows of another owner.
+    `unready` counts the driver's pods that are not ready.
     """
 
     nodes: Mapping[str, node_owners.Node]
     drivers: Mapping[str, DriverPod]
     reported: Mapping[str, str]
+    unready: int = 0
 
     def idle(self) -> list[node_owners.Node]:
         """Return the nodes on which the driver is ready and publishes nothing."""
@@ -47,7 +49,9 @@ class Nodes:
 
 async def read(api: client.Client, namespace: str) -> Nodes:
     """Return the nodes of a cluster that has Muster in a namespace."""
-    pods, _ = await api.projected(paths.of("v1", "pods", namespace), _driver_pod, labelSelector=DRIVER_PODS)
+    path = paths.of("v1", "pods", namespace)
+    listed, _ = await api.projected(path, lambda item: _driver_pod(item) or False, labelSelector=DRIVER_PODS)
+    pods = [pod for pod in listed if isinstance(pod, DriverPod)]
     drivers = {pod.node: pod for pod in sorted(pods, key=lambda pod: -pod.created)}  # of two in an upgrade, the older
     nodes = await node_owners.survey(api, lambda node: node.name in drivers and not node.published)
     unexplained = {node.name for node in Nodes(nodes, drivers, {}).idle() if not node.others}
@@ -57,7 +61,7 @@ async def read(api: client.Client, namespace: str) -> Nodes:
         for name, (at, reason, message) in events.items()
         if name in unexplained and reason == "StandingBy" and at >= drivers[name].created
     }
-    return Nodes(nodes, drivers, reported)
+    return Nodes(nodes, drivers, reported, len(listed) - len(pods))
 
 
 def _driver_pod(item: JsonObject) -> DriverPod | None:
@@ -134,9 +138,9 @@ def _driver(seen: Nodes, standing_by: list[node_owners.Node], namespace: str) ->
         observation = f"stands by on {reasons.counted(len(standing_by), 'node')} and serves none yet"
         return Finding("driver", "ok", observation, hand_over(standing_by[0]))
     nvidia = sum(bool(node.devices_of(nvidia_reader.DRIVER)) for node in seen.nodes.values())
-    if nvidia and not seen.drivers:
+    if nvidia and not seen.drivers and not seen.unready:
         planned = f"Muster plans the GPUs that {nvidia_reader.DRIVER} publishes on {reasons.counted(nvidia, 'node')}"
-        return Finding("driver", "ok", f"has no ready pod; {planned}")
+        return Finding("driver", "ok", f"runs on no node; {planned}")
     remedy = f"see kubectl -n {namespace} get pods, and `muster-dra-driver doctor` in one of the driver's"
     return Finding("driver", "warn", "no devices are published", remedy)
 

@@ -64,6 +64,13 @@ async def test_the_last_event_of_the_driver_explains_what_the_api_does_not_show(
     assert finding.verdict == verdict and ("may be restarting" in finding.observation) == (verdict == "ok")
 
 
+async def test_nvidias_devices_do_not_hide_a_driver_that_is_not_ready(api):
+    await clusters_in_use.node(api, "a")
+    await clusters_in_use.publish(api, "a", NVIDIA)
+    await clusters_in_use.pod(api, "muster-system/driver", "a", labels={"app.kubernetes.io/name": "muster-dra-driver"})
+    assert [each.verdict for each in await said(api, "driver")] == ["warn"]
+
+
 async def test_gpus_that_two_programs_offer_are_a_warning(api):
     for name, offered in (("a", PLUGIN), ("b", None), ("c", None)):
         await clusters_in_use.node(api, name, allocatable=offered)
