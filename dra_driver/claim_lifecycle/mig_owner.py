@@ -85,13 +85,13 @@ class MigOwner:
 
     async def ensure(self, held: prepared_claims.Device, place: prepared_claims.Partition) -> str:
         """Return the UUID of the MIG device at a placement, which is created if need be; errors as `mig_instances.ensure`."""
+        return await self._in_thread(self._partition, held, place)
+
+    def _partition(self, held: prepared_claims.Device, place: prepared_claims.Partition) -> str:
         placement = mig_records.Placement(held.gpu_uuid, place.profile_id, place.start)
-        instance = await self._in_thread(
-            mig_instances.ensure, self._hardware, held.gpu_uuid, place, lambda: self.records.add(placement)
-        )
-        if (
-            instance.uuid == held.uuid
-        ):  # a node that is itself a container gets a new boot ID while its GPUs keep their instances
+        instance = mig_instances.ensure(self._hardware, held.gpu_uuid, place, lambda: self.records.add(placement))
+        # A node that is itself a container gets a new boot ID while its GPUs keep their instances.
+        if instance.uuid == held.uuid:
             self.records.add(placement)
         return instance.uuid
 
