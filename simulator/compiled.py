@@ -58,7 +58,7 @@ def refusal(
         return "numba is not installed (extra 'sim')"
     if queue.mode == "easy" or queue.quotas or queue.preempt or queue.defragment or queue.reservation_s:
         return "it knows neither EASY back-fill nor quotas, preemption, moves and reservations"
-    why = _quick_refusal(trace, scored, queue) if queue.mode == "quick" else ""
+    why = _quick_refusal(trace, scored) if queue.mode == "quick" else ""
     if why:
         return why
     if queue.mode != "quick" and (queue.patience_s or queue.least_bandwidth):
@@ -75,10 +75,8 @@ def refusal(
     return ""
 
 
-def _quick_refusal(trace: jobs.Trace, scored: scorings.Scoring, queue: queue_config.QueueConfig) -> str:
+def _quick_refusal(trace: jobs.Trace, scored: scorings.Scoring) -> str:
     """Return why the queue ``quick`` needs the machine, "" when it does not."""
-    if queue.edition != queue_config.EDITION:
-        return "it knows the latest rules of the queue only"
     if scored.policy.spec.pods.rule == "random":
         return "it draws no random nodes in the queue quick"
     examples, _ = _likes(trace)

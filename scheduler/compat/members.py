@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from types import ModuleType
 from typing import Any
 
-from scheduler.compat import former_names
+from scheduler.compat import former_names, removed_parameters
 
 
 def resolve(path: str) -> Any:
@@ -71,6 +71,9 @@ def _wrap(module: ModuleType, path: str, renamed: dict[str, str]) -> None:
     member = inspect.getattr_static(holder, name)
     decorator = type(member) if isinstance(member, staticmethod | classmethod) else None
     function = member.__func__ if decorator else member
+    for old in [old for old, new in renamed.items() if new == removed_parameters.IGNORED]:
+        function = removed_parameters.accept(function, old.split(", "))
+        del renamed[old]
 
     @functools.wraps(function)
     def call(*args: Any, **kwargs: Any) -> Any:
@@ -79,4 +82,5 @@ def _wrap(module: ModuleType, path: str, renamed: dict[str, str]) -> None:
         return function(*args, **kwargs)
 
     call.former_parameters = renamed  # type: ignore[attr-defined]
-    setattr(holder, name, decorator(call) if decorator else call)
+    wrapper = call if renamed else function
+    setattr(holder, name, decorator(wrapper) if decorator else wrapper)

@@ -120,10 +120,10 @@ class Machine(machine_state.MachineState):
         def asked(gone: Collection[str]) -> gangs.Gang:
             return self.asked(entry.gang, entry.key, gone=gone)
 
-        gang, opens = asked(()), asked if self.config.edition > 2 else None
+        gang = asked(())
         search = self.search_for(gang)
         shrink = self.config.shrink
-        offers = (room_search.find_offer(search, gang, holders, way, opens, shrink) for way in self.config.offers)
+        offers = (room_search.find_offer(search, gang, holders, way, asked, shrink) for way in self.config.offers)
         return next((offer for offer in offers if offer is not None), None)
 
     def fits_without(self, gang: gangs.Gang, stays: tuple[int, ...], gone: Collection[str]) -> bool:
@@ -309,7 +309,7 @@ class Machine(machine_state.MachineState):
         holding = self.release(name)
         self.enqueue(holding.gang, holding.number, now)
         entry = self.queue.waiting[name]
-        answer = self.place(entry) if self.config.edition > 18 and self.ledger.allows(entry.gang) else None
+        answer = self.place(entry) if self.ledger.allows(entry.gang) else None
         if isinstance(answer, placements.Placement):
             ahead = (other for other in self.queue.in_order() if other.gang.priority > entry.gang.priority)
             able = itertools.islice((other for other in ahead if self.ledger.allows(other.gang)), AHEAD)
@@ -349,7 +349,7 @@ class Machine(machine_state.MachineState):
         """Follow a gang that has its devices already; it keeps its place in the queue when it is evicted later."""
         gang, grants = event.gang, event.grants
         if gang.name in self.held:
-            return self.config.edition > 12 and self._adopt_again(event)
+            return self._adopt_again(event)
         counted = self.forget_hidden(gang.name)
         waiting = self.queue.remove(gang.name)
         _, _, number = self._resting.pop(gang.name, (0.0, gang, 0))
@@ -415,10 +415,10 @@ class Machine(machine_state.MachineState):
             self._resting[gang.name] = until, gang, number
         if gang.name not in self.held:
             return False
-        if self.config.edition > 7 and not stays and _got_its_id(self.held[gang.name], gang):
+        if not stays and _got_its_id(self.held[gang.name], gang):
             stays = tuple(range(gang.size))
             event = replace(event, stays=stays)
-        resized = self.config.edition > 5 and self._resize(event)
+        resized = self._resize(event)
         holding = self.held[gang.name]
         grants = holding.placement.grants
         before, asks = self.short.pop(gang.name, None), short_gangs.ShortGang(gang, stays)
@@ -428,7 +428,7 @@ class Machine(machine_state.MachineState):
         if event.evicts:
             opened |= self._clear_for(event, now)
         beyond = self.beyond_quota(gang)
-        if beyond is not None and not stays and self.config.edition > 4:
+        if beyond is not None and not stays:
             # None of its pods runs yet: it starts with as many as are allowed, or waits without devices.
             self.release(gang.name)
             self.admit(gang, holding.number, now)
@@ -439,9 +439,9 @@ class Machine(machine_state.MachineState):
         kept = asks.running(grants)
         if self._refill(holding, event, kept, now):
             return True
-        if len(kept) < gang.minimum and self.config.edition > 1:
+        if len(kept) < gang.minimum:
             self.short[gang.name] = asks
-            return (self.config.edition > 4 and self._end_standstill(gang.name, now)) or opened
+            return self._end_standstill(gang.name, now) or opened
         return opened
 
     def _clear_for(self, event: events.GangChanged, now: float) -> bool:
@@ -484,7 +484,7 @@ class Machine(machine_state.MachineState):
 
         def order(holding: holdings.Holding) -> tuple[int, bool, int]:
             key = holding.gang.name
-            guarded = self.config.edition > 20 and key in self.budgets and self.short[key].gang.waits_in_place
+            guarded = key in self.budgets and self.short[key].gang.waits_in_place
             return -holding.gang.priority, not guarded, holding.number
 
         for other in [other for other in self.short if other != name]:
@@ -492,11 +492,11 @@ class Machine(machine_state.MachineState):
             stays, leaves = sorted(both, key=order)
             # What a short gang holds has the wishes of the time when it last had room.
             wishes = self.short[leaves.gang.name].gang
-            if not (leaves.gang.movable and leaves.may_leave) or self._waits_in_place(wishes):
+            if not (leaves.gang.movable and leaves.may_leave) or wishes.waits_in_place:
                 continue
             asks = self.short[stays.gang.name]
             kept = asks.running(stays.placement.grants)
-            if self.config.edition > 20 and self._has_room(stays, asks.gang, kept):
+            if self._has_room(stays, asks.gang, kept):
                 continue  # room has appeared, and it has not asked again yet
             room = self.open_to(asks.gang, leaves.placement.grants)
             asked = self.asked(asks.gang, gone=(leaves.gang.name,))
@@ -524,7 +524,7 @@ class Machine(machine_state.MachineState):
             self.snapshot.release(grant)
         self.settle(gone)  # a device that was tainted meanwhile must not go to the replacement
         answer = self._fill_beside(before, event, kept) or self._fill(gang, kept, replacements.choices(before, kept))
-        if isinstance(answer, reasons.Rejection) and self.config.edition > 19:
+        if isinstance(answer, reasons.Rejection):
             answer = self._fill_as_before(before, gang, kept, gone) or answer
         stands = isinstance(answer, reasons.Rejection) and len(kept) < gang.minimum
         if stands and not self._moves(gang, kept) and self._make_room(event, kept, now):
@@ -533,14 +533,14 @@ class Machine(machine_state.MachineState):
             self._exchange(holding, answer, kept, now)
             return True
         lacks = len(kept) < gang.minimum and (holding.crippled or len(kept) < len(before.grants))
-        if lacks and (self.config.edition == 1 or self._moves(gang, kept)):
+        if lacks and self._moves(gang, kept):
             self.forget_holding(gang.name)
             self.give_back(tuple(kept.values()))
             self.settle(gone)
             self.requeue(replace(holding, gang=gang), effects.Eviction.MEMBER_LOST, now)
             return True
         self.hold_again(gone)
-        if not kept and holding.expires < math.inf and self.config.edition > 5:
+        if not kept and holding.expires < math.inf:
             # No pod has come to what was kept for the gang as it was: it waits as it is now, without devices.
             self.release(gang.name)
             self.admit(gang, holding.number, now)
@@ -564,10 +564,7 @@ class Machine(machine_state.MachineState):
 
     def _moves(self, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant]) -> bool:
         """Return whether a gang that lacks pods is to start anew in another place. One without pods loses nothing by that."""
-        return not (kept and (gang.anchored or self._waits_in_place(gang))) and self._fits_elsewhere(gang, kept)
-
-    def _waits_in_place(self, gang: gangs.Gang) -> bool:
-        return self.config.edition > 13 and gang.waits_in_place
+        return not (kept and (gang.anchored or gang.waits_in_place)) and self._fits_elsewhere(gang, kept)
 
     def _fill_beside(
         self, before: placements.Placement, event: events.GangChanged, kept: Mapping[int, snapshots.Grant]
@@ -586,7 +583,7 @@ class Machine(machine_state.MachineState):
         if isinstance(answer, reasons.Rejection):
             return None
         near = event.overdue or levels.index(answer.level) >= levels.index(before.level)
-        if near and not event.overdue and answer.bandwidth_mb_s < before.bandwidth_mb_s and self.config.edition > 18:
+        if near and not event.overdue and answer.bandwidth_mb_s < before.bandwidth_mb_s:
             later = self._fill(event.gang, kept, replacements.choices(before, kept))
             if isinstance(later, placements.Placement) and later.bandwidth_mb_s > answer.bandwidth_mb_s:
                 return later
@@ -594,14 +591,14 @@ class Machine(machine_state.MachineState):
 
     def _make_room(self, event: events.GangChanged, kept: Mapping[int, snapshots.Grant], now: float) -> bool:
         """Evict one gang for another that stands still without its missing pods; return whether one had to leave."""
-        if not (self.config.preempt and event.gang.preempts and self.config.edition > 1):
+        if not (self.config.preempt and event.gang.preempts):
             return False
         for reason, weaker in room_search.victim_sets(event.gang, self.holders(now), shrink=self.config.shrink):
             others = [victim for victim in weaker if victim.gang.name != event.gang.name]
             others.sort(key=lambda other: (not self.held[other.gang.name].ending, other.gang.priority, other.burden))
             for victim in others[:VICTIMS]:
                 holding = self.held[victim.gang.name]
-                gone = (victim.gang.name,) if self.config.edition > 2 and holding.gang.preemptible else ()
+                gone = (victim.gang.name,) if holding.gang.preemptible else ()
                 room, asked = self.open_to(event.gang, victim.grants), self.asked(event.gang, gone=gone)
                 answer = self._fill_in(room, asked, kept, gone=gone)
                 if isinstance(answer, placements.Placement):
@@ -630,10 +627,8 @@ class Machine(machine_state.MachineState):
         """Return whether a gang has room as a whole when it gives back what it keeps."""
         room, asked = self.open_to(gang).copy(), self.asked(gang)
         bulk.release_all(room, tuple(kept.values()))
-        if self.config.edition > 5:
-            asked = followed_gangs.beside_leaders(asked, self.scoring.topology)
-        packs = len(asked.roles) > 1 and self.search.backtracks
-        if packs or ((asked.balances or asked.roles_apart) and self.config.edition > 18):
+        asked = followed_gangs.beside_leaders(asked, self.scoring.topology)
+        if len(asked.roles) > 1 or asked.balances or asked.roles_apart:
             return isinstance(separate_roles.place(self.search.on(room), asked, self.held), placements.Placement)
         if asked.label_rules:
             return isinstance(label_values.place(self.search.on(room), asked), placements.Placement)
@@ -651,7 +646,7 @@ class Machine(machine_state.MachineState):
     ) -> placements.Placement | reasons.Rejection:
         """Ask the engine for missing pods; the wishes of the gang decide as at its start, also among these pods."""
         answer = self._fill_beside_own(room, gang, kept, chosen)
-        if self.config.edition <= 21 or not kept or isinstance(answer, reasons.Rejection):
+        if not kept or isinstance(answer, reasons.Rejection):
             return answer
         parted = joining_pods.parted(self._fill_beside_own, room, gang, kept, chosen, answer)
         others = (holding for holding in self.held if holding.gang.name != gang.name)
@@ -665,23 +660,21 @@ class Machine(machine_state.MachineState):
         """Ask the engine for missing pods, whose wishes count the pods that stay."""
         asked = self.asked(gang)
         answer = self._fill_in(room, asked, kept, chosen)
-        if self.config.edition <= (13 if kept else 12) or isinstance(answer, reasons.Rejection):
-            return answer
-        if len(kept) == len(answer.grants):
+        if isinstance(answer, reasons.Rejection) or len(kept) == len(answer.grants):
             return answer
         others = [holding for holding in self.held if holding.gang.name != gang.name] if gang.balances else []
         for roles in dict.fromkeys(((), *(rule.for_roles for rule in gang.balances if rule.soft))):
             if roles and all(rank in kept for rank, role, _ in gang.ranks() if role.name in roles):
                 continue
             wishing = wished_nodes.beside_own(gang, kept, self.scoring.topology, roles)
-            for wished in wished_nodes.kept_off(asked, wishing, others, self.scoring.topology, self.config.edition):
+            for wished in wished_nodes.kept_off(asked, wishing, others, self.scoring.topology):
                 better = self._fill_in(room, wished, kept, chosen)
                 if not isinstance(better, placements.Placement) or len(better.grants) != len(answer.grants):
                     continue
-                if self.config.edition <= 18 or self._is_as_even(kept, better, answer):
+                if self._is_as_even(kept, better, answer):
                     asked, answer = wished, better
                     break
-        return self._improved(room, asked, kept, chosen, answer) if self.config.edition > 18 else answer
+        return self._improved(room, asked, kept, chosen, answer)
 
     def _is_as_even(self, kept: replacements.Kept, other: placements.Placement, answer: placements.Placement) -> bool:
         return even_successors.is_as_even(self.scoring.topology, kept, other, answer, self.held)
@@ -715,7 +708,7 @@ class Machine(machine_state.MachineState):
         gone: Collection[str] = (),
     ) -> placements.Placement | reasons.Rejection:
         """Ask the engine for missing pods; new leaders need room for their followers, as at the start of the gang."""
-        if self.config.edition > 5 and any(role.followers for role in asked.roles):
+        if any(role.followers for role in asked.roles):
             free, own = room, self.held_by_followers(asked)
             if own:
                 free = room.copy()
@@ -754,13 +747,10 @@ class Machine(machine_state.MachineState):
             hangs=holding.hangs,
         )
         self.keep(changed, confirmed=True)  # it runs: nothing of it expires
-        if new and self.config.edition > 8:
+        if new:
             self.recount_followers(placement.gang)
-        if new and self.config.edition > 5:
             self.keep_for_followers(placement.gang, placement.grants, now)
-        elif (
-            followed is not None and self.config.edition > 7 and _followers(holding.gang) == _followers(placement.gang)
-        ):
+        elif followed is not None and _followers(holding.gang) == _followers(placement.gang):
             self.followed[holding.gang.name] = replace(followed, gang=placement.gang)
         self._out.append(effects.Refill(placement.gang, placement, new, self.decisions, self._because, keeps))
 
@@ -818,16 +808,15 @@ class Machine(machine_state.MachineState):
         self.snapshot = snapshots.empty(compiled.topology)
         self.queue.forget()
         self._best.clear()
-        rows, by_name = compiled.topology.row, self.config.edition > 4
+        rows = compiled.topology.row
         for devices in (self._failed_gpus, self._tainted):
-            if by_name:
-                self._renumber(devices, before)
+            self._renumber(devices, before)
             devices &= {(n, g) for n, g in devices if n in rows and g < compiled.topology.gpus[rows[n]]}
         self._down = {node: why for node, why in self._down.items() if node in rows}
         self.take_down(self.snapshot, nodes=False)
         broken = []
         for holding in list(self.held):
-            left = holdings.left(holding, before, compiled.topology, by_name)
+            left = holdings.left(holding, before, compiled.topology)
             kept = {} if replacements.hold_all(self.snapshot, tuple(left.values())) else left
             if len(kept) == len(holding.placement.grants):
                 self.held.replace(holding, replace(holding.placement, grants=tuple(kept.values())))
@@ -858,14 +847,14 @@ class Machine(machine_state.MachineState):
         Without room, all of it leaves if less than its minimum is left and it fits elsewhere as a whole; else the rest runs on.
         """
         if kept and holding.expires == math.inf:
-            gang, before = holding.counted(self.config.edition), dict(enumerate(holding.placement.choices))
+            gang, before = holding.counted(), dict(enumerate(holding.placement.choices))
             answer = self._fill(gang, kept, {rank: pick for rank, pick in before.items() if rank in kept})
             if isinstance(answer, placements.Placement):
                 self._exchange(holding, replace(answer, gang=holding.gang), kept, now)
                 return
             # Whether a budget lets the rest go is known when the successors are asked for.
-            stays = len(kept) >= gang.minimum or (self.config.edition > 20 and gang.name in self.budgets)
-            if self.config.edition > 4 and (stays or not self._fits_elsewhere(gang, kept)):
+            stays = len(kept) >= gang.minimum or gang.name in self.budgets
+            if stays or not self._fits_elsewhere(gang, kept):
                 self._run_on(holding, kept, now)
                 return
         self.give_back(tuple(kept.values()))

@@ -70,10 +70,10 @@ class Holding:
         milli = sum(grant.gpu_milli for grant in self.placement.grants)
         return math.ceil(milli * (min(self.ran_s(now), max(0.0, now - self.saved_at)) + 1) / devices.WHOLE_GPU_MILLI)
 
-    def counted(self, edition: int) -> gangs.Gang:
-        """Return what counts against the tenant's quota: the pods that have devices, up to edition 4 all of them."""
+    def counted(self) -> gangs.Gang:
+        """Return what counts against the tenant's quota: the pods that have devices."""
         pods = len(self.placement.grants)
-        return self.gang if edition < 5 or pods == self.gang.size else gangs.first(self.gang, pods)
+        return self.gang if pods == self.gang.size else gangs.first(self.gang, pods)
 
     @property
     def expected_end(self) -> float:
@@ -180,15 +180,10 @@ class Holdings:
             self._by_node[node] = {other: None for other in self._by_node[node] if other != name}
 
 
-def left(
-    holding: Holding, before: topologies.Topology, after: topologies.Topology, by_name: bool = False
-) -> dict[int, snapshots.Grant]:
+def left(holding: Holding, before: topologies.Topology, after: topologies.Topology) -> dict[int, snapshots.Grant]:
     """Return what a gang holds that another topology still has, by rank, with the rows of that topology.
 
-    Parameters
-    ----------
-    by_name : bool
-        Devices are known by their names, not by their positions, which change when one comes back before them.
+    Devices are known by their names, not by their positions, which change when one comes back before them.
     """
     left_over = {}
     for rank, grant in enumerate(holding.placement.grants):
@@ -196,7 +191,7 @@ def left(
         row = after.row.get(was.name)
         if row is None:
             continue
-        moved = _renumbered(grant, was, after.nodes[row]) if by_name else grant
+        moved = _renumbered(grant, was, after.nodes[row])
         if not moved.mask & ~int(after.all_gpus[row]):
             left_over[rank] = replace(moved, node=row)
     return left_over

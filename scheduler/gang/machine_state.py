@@ -28,7 +28,6 @@ from scheduler.gang.node_choice import (
     even_domains,
     even_successors,
     followed_gangs,
-    label_values,
     leaving_gangs,
     plain_gpus,
     pool_replicas,
@@ -144,9 +143,8 @@ class MachineState:
 
     def __post_init__(self) -> None:
         self.snapshot = snapshots.empty(self.scoring.topology)
-        self.ledger = quotas.Ledger({quota.tenant: quota for quota in self.config.quotas}, edition=self.config.edition)
+        self.ledger = quotas.Ledger({quota.tenant: quota for quota in self.config.quotas})
         self.queue.by_tenant = bool(self.config.quotas)
-        self.queue.by_roles_apart = self.config.edition > 8
 
     def copy(self, now: float = 0.0) -> Self:
         """Return an independent machine in the same state, which may decide in another thread: its caches are its own.
@@ -169,16 +167,7 @@ class MachineState:
     @property
     def search(self) -> searches.Search:
         """Return what the engine needs to look for places now."""
-        edition = self.config.edition
-        return searches.Search(
-            self.snapshot,
-            self.scoring,
-            self.tiers,
-            thorough=edition > 17,
-            backtracks=edition > 19,
-            reorders=edition > 22,
-            rechecks=edition > 23,
-        )
+        return searches.Search(self.snapshot, self.scoring, self.tiers, thorough=True)
 
     def asked(
         self,
@@ -228,16 +217,12 @@ class MachineState:
     ) -> placements.Placement | reasons.Rejection:
         """Do as `replacements.fill`, within the rules that count the pods of other gangs, but of those that are `gone`."""
         others = (holding for holding in self.held if holding.gang.name not in gone)
-        if not kept and self.config.edition > 18:
-            return separate_roles.place(self.search.on(room), asked, others)
         if not kept:
-            return label_values.place(self.search.on(room), asked)
+            return separate_roles.place(self.search.on(room), asked, others)
         first = replacements.fill(room, asked, kept, self.scoring, self.tiers, chosen)
-        if isinstance(first, reasons.Rejection) or not asked.balances or self.config.edition <= 18:
+        if isinstance(first, reasons.Rejection) or not asked.balances:
             return first
-        if self.config.edition > 19:
-            return even_successors.even(self.search.on(room), asked, kept, first, list(others))
-        return even_successors.evened(even_successors.filling(self.search), room, asked, kept, first, list(others))
+        return even_successors.even(self.search.on(room), asked, kept, first, list(others))
 
     def keeping_for_followers(self, gang: gangs.Gang, key: queues.Key) -> list[short_gangs.ShortGang]:
         """Return the leaders whose nodes for their followers are closed to a gang with a place in the queue.
@@ -246,7 +231,7 @@ class MachineState:
         """
         own = {name: kept.nodes for name, kept in self.followed.items() if gang.name.startswith(f"{name}.")}
         others = [kept for name, kept in self.followed.items() if name not in own and -kept.gang.priority <= key[0]]
-        if not own or self.config.edition < 15:
+        if not own:
             return others
         return [
             replace(kept, nodes=kept.nodes.difference(*own.values())) if -kept.gang.priority == key[0] else kept
@@ -255,7 +240,7 @@ class MachineState:
 
     def _grows_behind(self, gang: gangs.Gang, key: queues.Key, until: float) -> bool:
         """Return whether a gang that runs asks for more spare pods, and has to leave what is kept for one in the queue."""
-        if self.config.edition < 7 or gang.name not in self.held or -gang.priority < key[0]:
+        if gang.name not in self.held or -gang.priority < key[0]:
             return False
         holding = self.held[gang.name]
         spare = 0 < gang.min_member <= len(holding.placement.grants) < gang.size
@@ -263,7 +248,7 @@ class MachineState:
 
     def standing(self, gang: gangs.Gang, key: queues.Key) -> queues.Key:
         """Return a gang's place in the queue now: of equally important ones, those come last that borrow from other tenants."""
-        if self.config.edition < 5 or not self.ledger.quotas or self.ledger.entitled(gang):
+        if not self.ledger.quotas or self.ledger.entitled(gang):
             return key
         priority, due, number = key
         return priority, due + AFTER_OWNERS_S, number
@@ -283,7 +268,7 @@ class MachineState:
 
     def _owners_wait(self, gang: gangs.Gang) -> bool:
         """Return whether an elastic gang had better start without pods that would borrow: these come when others have started."""
-        if self.config.edition < 5 or not self.ledger.quotas or gang.minimum == gang.size:
+        if not self.ledger.quotas or gang.minimum == gang.size:
             return False
         waiting = (shape.head() for shape in self.queue.shapes.values())
         others = (entry.gang for entry in waiting if entry is not None and entry.gang.tenant != gang.tenant)
@@ -291,7 +276,7 @@ class MachineState:
 
     def is_kept_out(self, gang: gangs.Gang, key: queues.Key, lasts_s: int | None) -> bool:
         """Return whether a gang may not use the nodes that are kept; its standing may have changed since they are kept for it."""
-        own = self.drain is not None and gang.name == self.drain.gang and self.config.edition > 5
+        own = self.drain is not None and gang.name == self.drain.gang
         return not own and self.keeps_out(self.standing(gang, key), lasts_s)
 
     def keeps_out(self, key: queues.Key, lasts_s: int | None) -> bool:
@@ -301,9 +286,8 @@ class MachineState:
         """
         if self.drain is None or key <= self.drain.key:
             return False
-        left_s = self.drain.until - self.now
-        if self.config.edition > 2:
-            left_s = round(left_s, 3)  # whole seconds for what starts now; microseconds between events must not decide
+        # Whole seconds for what starts now; microseconds between events must not decide.
+        left_s = round(self.drain.until - self.now, 3)
         return not lasts_s or lasts_s > left_s
 
     def quota_allows(self, entry: queues.Waiting) -> bool:
@@ -349,7 +333,7 @@ class MachineState:
         """Keep the nodes where pods that running gangs lack would fit now."""
         short = sorted(self.short.items(), key=lambda item: (-item[1].gang.priority, self.held[item[0]].number))
         kept = [(self.asked(other.gang), other.running(self.held[name].placement.grants)) for name, other in short]
-        rooms = short_gangs.rooms(self.search, kept, self.fill if self.config.edition > 19 else None)
+        rooms = short_gangs.rooms(self.search, kept, self.fill)
         for (name, other), nodes in zip(short, rooms, strict=True):
             until = min(other.until, now + short_gangs.KEPT_S) if nodes else math.inf
             self.short[name] = replace(other, nodes=nodes, until=until)
@@ -379,7 +363,7 @@ class MachineState:
 
     def _yielding(self, gang: gangs.Gang) -> set[str]:
         """Return the foreign holders that keep nothing from a gang."""
-        yielding = self.foreign.yielding(tolerated_by_all(gang, self.config.edition), gang.in_pods)
+        yielding = self.foreign.yielding(tolerated_by_all(gang), gang.in_pods)
         yielding |= self.foreign.of_other_profiles(gang)
         return yielding | self.pressed if gang.name == self.pressing else yielding
 
@@ -397,14 +381,13 @@ class MachineState:
             Whether there are any such pods.
         """
         self.pressing, self.pressed = gang.name, set()
-        if self.config.edition > 4 and gang.preempts and self.foreign.least < gang.in_pods:
+        if gang.preempts and self.foreign.least < gang.in_pods:
             need = 0 if everywhere else min(role.request.total_gpu_milli for role in gang.roles)
             rows = np.flatnonzero(self.snapshot.up & (self.snapshot.gpu_free.sum(axis=1) >= need))
             fleet = self.scoring.topology.nodes
             self.pressed = self.foreign.pressed((fleet[row].name for row in rows), gang.in_pods)
             # Members leave only with their gangs: kube-scheduler might take another pod of these in their place.
-            if self.config.edition > 23:
-                self.pressed -= {holder for holder, name in self.foreign.members.items() if name in self.held}
+            self.pressed -= {holder for holder, name in self.foreign.members.items() if name in self.held}
         return bool(self.pressed)
 
     def _entered(self, gang: gangs.Gang, room: snapshots.Snapshot) -> snapshots.Snapshot:
@@ -436,10 +419,8 @@ class MachineState:
 
     def take(self, gang: gangs.Gang, grants: Sequence[snapshots.Grant]) -> None:
         """Take devices for a gang, from the taints that it tolerates and the pods that yield to it or end now too."""
-        contested = (
-            self.foreign.waiting or (self.foreign.ending and self.config.edition > 4) or gang.name == self.pressing
-        )
-        tolerates = self.foreign.profiles or tolerated_by_all(gang, self.config.edition)
+        contested = self.foreign.waiting or self.foreign.ending or gang.name == self.pressing
+        tolerates = self.foreign.profiles or tolerated_by_all(gang)
         nodes = self._nodes(grants) if contested or tolerates else ()
         for node in nodes:
             self.foreign.leave(self.snapshot, node)
@@ -459,10 +440,10 @@ class MachineState:
         search, gang = self.search_for(entry.gang), self.asked_whole(entry, gone)
         answer = separate_roles.place(search, gang, self.held)
         if isinstance(answer, placements.Placement):
-            gang, answer = wished_nodes.granted(search, gang, entry.gang, answer, self.held, self.config.edition)
+            gang, answer = wished_nodes.granted(search, gang, entry.gang, answer, self.held)
             past = self.past_replicas.of(gang.replica, self.now) if gang.replica else ()
             answer = pool_replicas.preferred(search, gang, answer, self.held, past)
-            answer = plain_gpus.preferred(search, gang, answer, self.held) if self.config.edition > 18 else answer
+            answer = plain_gpus.preferred(search, gang, answer, self.held)
             answer = separate_shares.preferred(lambda own: separate_roles.place(search, own, self.held), gang, answer)
         if isinstance(answer, reasons.Rejection):
             return answer
@@ -489,9 +470,8 @@ class MachineState:
 
     def beyond_quota(self, gang: gangs.Gang) -> reasons.Rejection | None:
         """Return why a gang that runs may not become larger, as far as that is up to its tenant's quota."""
-        edition = self.config.edition
-        had = self.held[gang.name].counted(edition)
-        refused = self.ledger.refusal(gang, had) if edition > 3 else None
+        had = self.held[gang.name].counted()
+        refused = self.ledger.refusal(gang, had)
         for kept in self.quota_kept_before(gang) if refused is None else ():
             both = self.ledger.need(gang) - self.ledger.need(had) + self.ledger.least(kept.gang)
             if not self.ledger.allows_more(gang.tenant, both):
@@ -507,9 +487,10 @@ class MachineState:
     def holders(self, now: float, waits: gangs.Gang | None = None) -> room_search.Holders:
         """Return who holds devices, as the searches for victims and moves need it for a gang that waits."""
         before = now - self.config.move_after_s
-        shared, edition = self.common_budgets, self.config.edition
-        held_back = waits if waits is not None and edition > 5 and not self.ledger.allows(waits) else None
-        return room_search.Holders(self.held, self.ledger, before, self.budgets, edition, now, shared, held_back)
+        held_back = waits if waits is not None and not self.ledger.allows(waits) else None
+        return room_search.Holders(
+            self.held, self.ledger, before, self.budgets, now=now, shared=self.common_budgets, held_back=held_back
+        )
 
     def why(self, name: str) -> reasons.Rejection | None:
         """Return why a gang waits, None when it does not wait."""
@@ -540,7 +521,7 @@ class MachineState:
     def _confined(self, gang: gangs.Gang, refused: reasons.Rejection) -> reasons.Rejection:
         """Return a refusal that does not speak of the whole fleet where only the gang's assigned places were tried."""
         assigned = gang.within or any(role.places for role in gang.roles)
-        return replace(refused, confined=True) if assigned and refused.nearest and self.config.edition > 9 else refused
+        return replace(refused, confined=True) if assigned and refused.nearest else refused
 
     def _refusal(self, entry: queues.Waiting, asks: bool) -> reasons.Rejection | None:
         """Return why the gang's shape is blocked; what is missing is counted again when anything has changed since.
@@ -576,7 +557,7 @@ class MachineState:
         if isinstance(answer, reasons.Rejection):
             return answer
         # If it would fit by now, only its place in the queue holds it back, or that it waits for a better one.
-        return before if before.reason is reasons.Reason.SLOW and self.config.edition > 2 else None
+        return before if before.reason is reasons.Reason.SLOW else None
 
     # Into the queue, and out of it.
 
@@ -593,12 +574,12 @@ class MachineState:
     def never(self, gang: gangs.Gang) -> reasons.Rejection | None:
         """Return the refusal of a gang that the empty fleet provably can't hold, None for every other."""
         refused = engine.never(gang, self.scoring)
-        if self.config.edition <= 9 or (refused and not (refused.resource == "GPUs" and alternatives.exist(gang))):
+        if refused and not (refused.resource == "GPUs" and alternatives.exist(gang)):
             return refused
         # Of alternatives the engine says only what the first one lacks.
         fleet = self.scoring.topology
         refused = role_pools.never(fleet, gang) or refused or followed_gangs.never(gang, fleet)
-        return refused or (separate_roles.never(self.search, gang) if self.config.edition > 13 else None)
+        return refused or separate_roles.never(self.search, gang)
 
     def enqueue(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Queue a gang; its reason to wait is given at the end of the event."""
@@ -639,9 +620,7 @@ class MachineState:
         """Give the reason of a gang that was queued just now, unless that was done or it has started meanwhile."""
         entry = self.queue.waiting.get(name)
         if entry is not None:
-            refused = self._refused(entry)
-            # Earlier editions wrote the details twice, and their logs have to come out the same.
-            self.say(entry, refused if self.config.edition > 2 else self._detailed(entry, refused))
+            self.say(entry, self._refused(entry))
 
     # Devices taken and given back.
 
@@ -655,8 +634,7 @@ class MachineState:
         self.decisions += 1
         self.keep(holdings.Holding(gang, placement, entry.number, self.decisions, now), confirmed=False)
         self._out.append(effects.Start(gang, placement, self.decisions, self._because))
-        if self.config.edition > 4:
-            self._note_follower(gang, now)
+        self._note_follower(gang, now)
         self.keep_for_followers(gang, placement.grants, now)
 
     def keep_for_followers(self, gang: gangs.Gang, grants: Sequence[snapshots.Grant], now: float) -> None:
@@ -668,14 +646,13 @@ class MachineState:
         seats = followed_gangs.seated(gang, whole, grants, self.held_by_followers(gang), fleet.tree)
         if whole.size > len(seats):
             nodes = self._room_for_followers(self.asked(whole), seats)
-            kept_s = short_gangs.LEADER_S if self.config.edition > 4 else short_gangs.KEPT_S
             missing = (-1,) * (whole.size - len(seats))
-            self.followed[gang.name] = short_gangs.ShortGang(gang, missing, nodes, now + kept_s)
+            self.followed[gang.name] = short_gangs.ShortGang(gang, missing, nodes, now + short_gangs.LEADER_S)
 
     def _room_for_followers(self, whole: gangs.Gang, seats: dict[int, snapshots.Grant]) -> frozenset[str]:
         """Return nodes for the followers of a gang; those that are kept for other followers only if no others do."""
         kept = {node for name, other in self.followed.items() if name != whole.name for node in other.nodes}
-        if kept and self.config.edition > 14:
+        if kept:
             [nodes] = short_gangs.rooms(self.search, [(gangs.closed_to(whole, kept), seats)])
             if nodes:
                 return nodes
@@ -694,7 +671,7 @@ class MachineState:
 
     def held_by_followers(self, gang: gangs.Gang) -> tuple[snapshots.Grant, ...]:
         """Return what the followers of a gang have."""
-        if self.config.edition < 6 or not any(role.followers for role in gang.roles):
+        if not any(role.followers for role in gang.roles):
             return ()
         own = (holding for holding in self.held if holding.gang.name.startswith(f"{gang.name}."))
         return tuple(grant for holding in own for grant in holding.placement.grants)
@@ -725,7 +702,7 @@ class MachineState:
         """Note that a gang holds its grants, which have been taken; unconfirmed ones expire."""
         if not confirmed and self.config.reservation_s:
             holding = replace(holding, expires=holding.since + self.config.reservation_s)
-        self.ledger.charge(holding.counted(self.config.edition), +1)
+        self.ledger.charge(holding.counted(), +1)
         self.held.add(holding)
 
     def forget_hidden(self, name: str) -> bool:
@@ -748,7 +725,7 @@ class MachineState:
         holding = self.held.remove(name)
         self.short.pop(name, None)
         self.followed.pop(name, None)
-        self.ledger.charge(holding.counted(self.config.edition), -1)
+        self.ledger.charge(holding.counted(), -1)
         return holding
 
     def give_back(self, grants: Sequence[snapshots.Grant]) -> None:
@@ -849,7 +826,7 @@ class MachineState:
             fresh.hold(grant)
         snapshots.compare(self.snapshot, fresh)
         used: dict[str, int] = {}
-        for counted in (*(holding.counted(self.config.edition) for holding in self.held), *self.hidden.values()):
+        for counted in (*(holding.counted() for holding in self.held), *self.hidden.values()):
             used[counted.tenant] = used.get(counted.tenant, 0) + self.ledger.need(counted)
         if used != {tenant: milli for tenant, milli in self.ledger.used.items() if milli or tenant in used}:
             raise snapshots.InvariantError(f"the ledger says {self.ledger.used}, the gangs hold {used}")
@@ -865,12 +842,12 @@ class MachineState:
             snapshot.set_up(rows[node], False)
 
 
-def tolerated_by_all(gang: gangs.Gang, edition: int = queue_config.EDITION) -> tuple[node_admission.Toleration, ...]:
+def tolerated_by_all(gang: gangs.Gang) -> tuple[node_admission.Toleration, ...]:
     """Return the device taints that every pod of a gang puts up with."""
     several = [pod.device_tolerations for role in gang.roles for pod in (role.request, *role.request.alternatives)]
-    if edition > 9 and len(several) > 1:
+    if len(several) > 1:
         return node_admission.tolerated_by_each(several)
-    return tuple(toleration for toleration in several[0] if all(toleration in other for other in several))
+    return several[0]
 
 
 def _behind_quota(gang: gangs.Gang, kept: quotas.Kept) -> reasons.Rejection:

@@ -136,8 +136,6 @@ class Queue:
         Gangs of two tenants are never of one shape.
     added : int
         Entries ever made.
-    by_roles_apart : bool
-        Nor are gangs that keep other roles apart; false for the editions that took them as one shape.
     """
 
     by_tenant: bool = False
@@ -145,11 +143,10 @@ class Queue:
     shapes: dict[ShapeKey, Shape] = field(default_factory=dict)
     added: int = 0
     _order: list[tuple[Key, int, Waiting]] = field(default_factory=list)
-    by_roles_apart: bool = field(default=True, kw_only=True)
 
     def copy(self) -> "Queue":
         """Return a queue of its own, with the same refusals."""
-        other = Queue(self.by_tenant, added=self.added, by_roles_apart=self.by_roles_apart)
+        other = Queue(self.by_tenant, added=self.added)
         other.shapes = {key: replace(shape, heap=[], count=0) for key, shape in self.shapes.items()}
         for key, turn, entry in self._order:
             own = replace(entry, shape=other.shapes[entry.shape.key])
@@ -257,7 +254,7 @@ class Queue:
             gang.alike,
             gang.separate_gpus,
             gang.label_rules,
-            gang.roles_apart if self.by_roles_apart else (),
+            gang.roles_apart,
             gang.guaranteed and self.by_tenant,
             lasts_s,
         )

@@ -15,20 +15,19 @@ from scheduler.placement.feasibility import refusals
 WHOLE = devices.WHOLE_GPU_MILLI
 
 
-def gpu_milli(gang: gangs.Gang, edition: int = queue_config.EDITION) -> int:
+def gpu_milli(gang: gangs.Gang) -> int:
     """Return what a gang counts against its quota: of alternatives the largest, and MIG partitions as parts of GPUs."""
-    return sum(_milli(role, edition) for role in gang.roles)
+    return sum(_milli(role) for role in gang.roles)
 
 
-def _milli(role: gangs.Role, edition: int) -> int:
-    return max(_of(role.count, pod, edition) for pod in (role.request, *role.request.alternatives))
+def _milli(role: gangs.Role) -> int:
+    return max(_of(role.count, pod) for pod in (role.request, *role.request.alternatives))
 
 
-def _of(count: int, pod: requests.PodRequest, edition: int) -> int:
+def _of(count: int, pod: requests.PodRequest) -> int:
     if not pod.mig:
         return count * pod.total_gpu_milli
-    part = gpu_models.part_of_gpu(pod.mig) if edition > 1 else 1
-    return int(count * pod.gpus * WHOLE * part)
+    return int(count * pod.gpus * WHOLE * gpu_models.part_of_gpu(pod.mig))
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,28 +64,25 @@ class Ledger:
     ----------
     used : dict of tenant to int
         GPU milli held by reserved and running gangs.
-    edition : int
-        See `QueueConfig.edition`.
     guaranteed : dict of tenant to int
         The part of `used` that guaranteed gangs hold.
     """
 
     quotas: dict[str, queue_config.Quota]
     used: dict[str, int] = field(default_factory=dict)
-    edition: int = queue_config.EDITION
-    guaranteed: dict[str, int] = field(default_factory=dict)
+    guaranteed: dict[str, int] = field(default_factory=dict, kw_only=True)
 
     def copy(self) -> "Ledger":
         """Return a ledger of its own."""
-        return Ledger(dict(self.quotas), dict(self.used), self.edition, dict(self.guaranteed))
+        return Ledger(dict(self.quotas), dict(self.used), guaranteed=dict(self.guaranteed))
 
     def need(self, gang: gangs.Gang) -> int:
         """Return the GPU milli that all pods of a gang count."""
-        return gpu_milli(gang, self.edition)
+        return gpu_milli(gang)
 
     def least(self, gang: gangs.Gang) -> int:
-        """Return the GPU milli without which a gang can't start: those of its minimum, up to edition 4 those of all pods."""
-        elastic = self.edition > 4 and gang.minimum < gang.size
+        """Return the GPU milli without which a gang can't start: those of its minimum."""
+        elastic = gang.minimum < gang.size
         return self.need(gangs.first(gang, sum(refusals.smallest(gang))) if elastic else gang)
 
     def charge(self, gang: gangs.Gang, sign: int) -> None:
@@ -100,7 +96,7 @@ class Ledger:
 
         No eviction helps then, since these gangs do not leave. `need` is what it asks for, by default its minimum.
         """
-        if not (gang.guaranteed and self.quotas and self.edition > 13):
+        if not (gang.guaranteed and self.quotas):
             return 0
         need = self.least(gang) if need is None else need
         after = self.guaranteed.get(gang.tenant, 0) + need
@@ -114,7 +110,7 @@ class Ledger:
         own : bool
             Pods above the minimum stay within the tenant's nominal quota: others leave for the gang.
         """
-        if self.edition < 5 or not self.quotas or gang.minimum == gang.size:
+        if not self.quotas or gang.minimum == gang.size:
             return gang
         sizes = [size for size in map(sum, refusals.parts(gang)) if size >= gang.minimum]
 
@@ -172,22 +168,18 @@ class Ledger:
         used = self.used.get(gang.tenant, 0)
         ceiling = (quota.nominal + quota.borrow) * WHOLE
         least, whole, most = self.least(gang), self.need(gang), min(ceiling, self._pool())
-        permanent = (had is None or self.edition < 5) and least > most
-        missing = least - most if permanent and self.edition > 4 else self._excess(quota, used + need, need)
-        if not permanent and self.edition > 6:  # within its nominal quota a tenant starts whatever the others hold
+        permanent = had is None and least > most
+        missing = least - most if permanent else self._excess(quota, used + need, need)
+        if not permanent:  # within its nominal quota a tenant starts whatever the others hold
             missing = min(missing, used + need - quota.nominal * WHOLE)
         why = f" for its minimum of {reasons.counted(gang.minimum, 'pod')}" if had is None and least < whole else ""
         uses, more = f"uses {used / WHOLE:g} of {quota.nominal}+{quota.borrow} GPUs", f"{need / WHOLE:g} more{why}"
-        if self.edition > 18 and self._pool() < used + need <= ceiling:
+        if self._pool() < used + need <= ceiling:
             own = reasons.counted(self._pool() // WHOLE, "nominal GPU")
             detail = f"{uses} and asks for {more}; tenants lend only their own, and all of them together have {own}"
-        elif self.edition > 11:
-            detail = (
-                f"{uses} and asks for {more}{'' if used + need > ceiling else '; other tenants leave too little idle'}"
-            )
         else:
             detail = (
-                f"{uses}; {more} exceed {'its quota' if used + need > ceiling else 'what other tenants leave idle'}"
+                f"{uses} and asks for {more}{'' if used + need > ceiling else '; other tenants leave too little idle'}"
             )
         return _rejection(gang, missing, permanent, detail)
 

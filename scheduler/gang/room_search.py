@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Literal
 
 from scheduler.gang import effects, holdings, queue_config, quotas, shared_budgets
@@ -86,8 +86,6 @@ class Holders:
         Only gangs that hold their devices since then or earlier are moved.
     broken : Mapping of str to int
         Disruption budgets that evicting a gang would break; those that would break none may be missing.
-    edition : int
-        See `QueueConfig.edition`.
     now : float
         Up to when the work counts that a gang loses.
     shared : SharedBudgets
@@ -99,16 +97,15 @@ class Holders:
     ledger: quotas.Ledger
     before: float = math.inf
     broken: Mapping[str, int] = field(default_factory=dict)
-    edition: int = queue_config.EDITION
+    _: KW_ONLY
     now: float = 0.0
     shared: shared_budgets.SharedBudgets = field(default_factory=shared_budgets.SharedBudgets)
     held_back: gangs.Gang | None = None
 
     def running(self, gang: gangs.Gang, as_if: gangs.Gang | None = None) -> victim_search.Running:
         """Return a gang that holds devices as a possible victim; `as_if` has the priority by which it is eligible."""
-        lost = self.lost_gpu_s(gang.name)
         broken = 0 if self.held[gang.name].ending else self.broken.get(gang.name, 0)
-        cost = lost + broken * BUDGET_GPU_S if lost else -1
+        cost = self.lost_gpu_s(gang.name) + broken * BUDGET_GPU_S
         own = victim_search.Running(gang, self.held[gang.name].placement.grants, cost, broken, self._gives_back(gang))
         return own if as_if is None else replace(own, gang=as_if, cost=own.price)
 
@@ -116,7 +113,7 @@ class Holders:
         """Return the quota that a gang gives back to the one that is held back."""
         if self.held_back is None or gang.tenant != self.held_back.tenant:
             return 0
-        return self.ledger.need(self.held[gang.name].counted(self.edition))
+        return self.ledger.need(self.held[gang.name].counted())
 
     def elastic(self, victim: victim_search.Running) -> spare_pods.Elastic | None:
         """Return how a possible victim can run on with fewer pods, None if it can't.
@@ -141,7 +138,7 @@ class Holders:
 
         They give up nothing for a gang whose places depend on which pods stay.
         """
-        if self.edition <= 13 or gang.balances or gang.roles_apart or gang.label_rules:
+        if gang.balances or gang.roles_apart or gang.label_rules:
             return {}
         partly = (holding.gang for holding in self.held if holding.gang.protected_pods and not holding.hangs)
         able = (self.elastic(self.running(replace(other, preemptible=True))) for other in partly)
@@ -155,8 +152,8 @@ class Holders:
         return self.ledger.lacking(waits, own=any(victim.gang.tenant != waits.tenant for victim in weaker))
 
     def lost_gpu_s(self, name: str) -> int:
-        """Return what a gang loses that has to leave, at least 1; 0 in editions that did not ask."""
-        return max(1, self.held[name].unsaved_gpu_s(self.now)) if self.edition > 2 else 0
+        """Return what a gang loses that has to leave, at least 1."""
+        return max(1, self.held[name].unsaved_gpu_s(self.now))
 
 
 def victim_sets(
@@ -196,10 +193,7 @@ def victim_sets(
         ledger.used[gang.tenant] -= victim_search.quota(leaving)
     if not ledger.entitled(gang):
         return
-    newest = [holding.counted(holders.edition) for holding in sorted(held, key=lambda holding: -holding.decision)]
-    if holders.edition == 1:
-        yield from _borrowed_of_any_priority(gang, holders, newest)
-        return
+    newest = [holding.counted() for holding in sorted(held, key=lambda holding: -holding.decision)]
 
     def yields(other: gangs.Gang) -> bool:
         able = held[other.name].may_leave or other.name in spare
@@ -213,12 +207,12 @@ def victim_sets(
         return holders.running(other, replace(other, priority=priority))
 
     newest.sort(key=lambda other: other.priority)
-    if holders.edition > 6:  # what can't leave is within its tenant's own quota, and then what budgets protect
-        newest.sort(key=lambda other: (not yields(other), other.name in spare, bool(holders.broken.get(other.name))))
+    # What can't leave is within its tenant's own quota, and then what budgets protect.
+    newest.sort(key=lambda other: (not yields(other), other.name in spare, bool(holders.broken.get(other.name))))
     others = [other for other in ledger.borrowed(newest) if yields(other)]
     for priority in sorted({other.as_victim for other in others}):
         yield effects.Eviction.RECLAIMED, leaving + [running(other) for other in others if other.as_victim <= priority]
-    if widely and others and holders.edition > 6:
+    if widely and others:
         every = lower + [running(other) for other in newest if yields(other) and ledger.borrows(other.tenant)]
         if len(every) > len(leaving) + len(others):
             yield effects.Eviction.RECLAIMED, every
@@ -226,24 +220,11 @@ def victim_sets(
 
 def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders: Holders) -> bool:
     """Return whether other tenants lose only gangs without which they still borrow, and one more."""
-    if holders.edition < 7 or not holders.ledger.quotas:
+    if not holders.ledger.quotas:
         return True
-    counted = (holders.held[victim.gang.name].counted(holders.edition) for victim in victims)
+    counted = (holders.held[victim.gang.name].counted() for victim in victims)
     others = sorted((other for other in counted if other.tenant != gang.tenant), key=holders.ledger.need)
     return len(holders.ledger.borrowed(others)) == len(others)
-
-
-def _borrowed_of_any_priority(
-    gang: gangs.Gang, holders: Holders, newest: Sequence[gangs.Gang]
-) -> Iterator[tuple[Eviction, Sequence[victim_search.Running]]]:
-    """Yield the borrowers as release 0.1.0 chose them: the newest first, whatever their priority."""
-    borrowed = [
-        victim_search.Running(replace(other, priority=gang.priority - 1), holders.held[other.name].placement.grants)
-        for other in holders.ledger.borrowed(newest)
-        if other.tenant != gang.tenant and other.preemptible
-    ]
-    if borrowed:
-        yield effects.Eviction.RECLAIMED, borrowed
 
 
 def preempt(
@@ -259,12 +240,12 @@ def preempt(
     budgets first too.
     """
     free = [victim for victim in weaker if not victim.broken]
-    if holders.edition > 4 and 0 < len(free) < len(weaker):
+    if 0 < len(free) < len(weaker):
         plan = _least_important(search, gang, free, holders, trials)
         if not _excess(plan, holders.shared):
             return plan
     first = plan = _least_important(search, gang, weaker, holders, trials)
-    for _ in range(BUDGET_TRIES if holders.edition > 6 else 0):  # gangs that may each leave can break a budget together
+    for _ in range(BUDGET_TRIES):  # gangs that may each leave can break a budget together
         if isinstance(plan, reasons.Rejection) or not _excess(plan, holders.shared):
             break
         staying = holders.shared.breaking(victim.gang.name for victim in plan.victims)
@@ -284,7 +265,7 @@ def _least_important(
 ) -> preemption.Preemption | reasons.Rejection:
     """Choose among the gangs of the lowest priorities that suffice; budgets decide between equally important ones."""
     known = {victim.gang.name: victim for victim in weaker if victim.gang.preemptible}
-    if holders.edition < 3 or not known:
+    if not known:
         return preemption.preempt(search.snapshot, gang, search.score, weaker, search.tiers, trials)
     priority = {name: holders.held[name].importance for name in known}
     steps, quota = sorted(set(priority.values())), holders.lacking(weaker)
@@ -307,8 +288,7 @@ def _least_important(
         plan = preemption.with_quota(search, gang, able, plan, quota)
         if isinstance(plan, reasons.Rejection) or not plan.victims:
             return plan
-        improve = least_loss.least if holders.edition > 10 else least_loss.improve
-        plan = improve(search, gang, able, plan, min(trials, least_loss.TRIALS), quota)
+        plan = least_loss.least(search, gang, able, plan, min(trials, least_loss.TRIALS), quota)
         victims = tuple(known[victim.gang.name] for victim in plan.victims)
         return replace(plan, victims=victims, cost=sum(victim.price for victim in victims))
 
@@ -372,13 +352,13 @@ def borrowing(
 
     They were chosen so that the gang may take back what is its tenant's own. They would start again at once, on the same devices.
     """
-    if holders.edition <= 10 or holders.held_back is None or gang.balances or gang.roles_apart or gang.label_rules:
+    if holders.held_back is None or gang.balances or gang.roles_apart or gang.label_rules:
         return plan
     ledger, victims = holders.ledger.copy(), list(plan.victims)
     held = {victim.gang.name: holders.held[victim.gang.name] for victim in victims}
     for victim in victims:
         holding = held[victim.gang.name]
-        ledger.charge(holding.counted(holders.edition), -1)
+        ledger.charge(holding.counted(), -1)
         if keeps := len(holding.placement.grants) - len(victim.grants):
             ledger.charge(gangs.first(holding.gang, keeps), +1)
     need = ledger.need(gangs.first(gang, len(plan.placement.grants)))
@@ -474,7 +454,7 @@ def find_moves(search: searches.Search, gang: gangs.Gang, holders: Holders) -> d
     """
     staying = {*pool_replicas.warm(holders.held), *_guaranteed_against(gang, holders)}
     able = [
-        holders.running(holding.counted(holders.edition))  # elsewhere it has as many pods as here
+        holders.running(holding.counted())  # elsewhere it has as many pods as here
         for holding in holders.held
         if holding.gang.name not in staying
         and _is_movable(holding, gang)
@@ -487,10 +467,10 @@ def find_moves(search: searches.Search, gang: gangs.Gang, holders: Holders) -> d
 
 def _guaranteed_against(gang: gangs.Gang, holders: Holders) -> set[str]:
     """Return the gangs within the quotas of other tenants, if a gang has to borrow: a move costs them their unsaved work."""
-    if holders.edition < 16 or not holders.ledger.quotas or holders.ledger.entitled(gang):
+    if not holders.ledger.quotas or holders.ledger.entitled(gang):
         return set()
     newest = sorted(holders.held, key=lambda holding: -holding.decision)
-    others = [holding.counted(holders.edition) for holding in newest if holding.gang.tenant != gang.tenant]
+    others = [holding.counted() for holding in newest if holding.gang.tenant != gang.tenant]
     return {other.name for other in others} - {other.name for other in holders.ledger.borrowed(others)}
 
 

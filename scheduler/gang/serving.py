@@ -93,7 +93,7 @@ class Service:
             state.drain = None
             state.queue.unblock(state.snapshot.free_gpus)
             return True
-        return bool(served) or (refused and state.drain is None and state.config.edition > 13)
+        return bool(served) or (refused and state.drain is None)
 
     def _keep(self) -> None:
         """Keep quota and nodes: no nodes for those whose quota is kept for others, and quota for those who get nodes."""
@@ -112,17 +112,14 @@ class Service:
         if state.drain is not None:
             if state.drain.gang in state.queue.waiting and not kept_nodes.in_vain(state):
                 return
-            if state.config.edition > 4:
-                state.queue.unblock(state.snapshot.free_gpus)
+            state.queue.unblock(state.snapshot.free_gpus)
         state.drain = None
         for entry in state.in_turn(state.queue.in_order()) if patience else ():
             if kept_nodes.lacks_room(state, entry) and self.now - entry.since >= patience:
-                asked = state.ledger.startable(entry.gang)
-                asked = self._kept_for(entry) if state.config.edition > 4 else asked
+                asked = self._kept_for(entry)
                 allowed = replace(entry, gang=asked, key=state.standing(entry.gang, entry.key))
-                parted = separate_roles.parted if state.config.edition > 13 else None
                 state.drain = closed_domains.drain(
-                    self._search_to_keep(asked), allowed, state.held, state.hidden_grants(), parted
+                    self._search_to_keep(asked), allowed, state.held, state.hidden_grants(), separate_roles.parted
                 )
                 if state.drain is not None:
                     return
@@ -130,7 +127,7 @@ class Service:
     def _search_to_keep(self, gang: gangs.Gang) -> searches.Search:
         """Return where nodes are chosen to be kept: those of pods that end now get free first, and would go to later gangs."""
         state = self.state
-        if state.config.edition <= 13 or not state.foreign.ending:
+        if not state.foreign.ending:
             return state.search
         hidden = {holder for holders, _ in state.hidden_as.values() for holder in holders}  # they end with their gangs
         return state.search.on(state.open_soon(gang, but=hidden))
@@ -146,7 +143,6 @@ class Service:
         state.drain = None
         if first is not None:
             asked = self._kept_for(first)
-            asked = asked if state.config.edition > 13 else replace(asked, roles_apart=())
             first = replace(first, key=state.standing(first.gang, first.key))
             state.drain = kept_nodes.keep(state.search, first, asked, self._ends(), self.now)
 
@@ -154,7 +150,7 @@ class Service:
         """Return the pods for which nodes are kept: leaders do not start without room for their followers."""
         state = self.state
         asked = state.asked(state.ledger.startable(entry.gang))
-        whole = state.config.edition > 5 and entry.gang.minimum == entry.gang.size
+        whole = entry.gang.minimum == entry.gang.size
         return followed_gangs.with_followers(asked, state.scoring.topology) if whole else asked
 
     def _ends(self) -> Iterator[kept_nodes.End]:
@@ -261,7 +257,7 @@ class Service:
     def _may_regain_quota(self, entry: queues.Waiting) -> bool:
         """Return whether less important gangs of its tenant may leave for a gang that the quota holds back."""
         config = self.state.config
-        able = config.preempt and config.edition > 5 and not (entry.gone or self.state.ledger.allows(entry.gang))
+        able = config.preempt and not (entry.gone or self.state.ledger.allows(entry.gang))
         return able and not self._leaves_quota(entry)
 
     def _leaves_quota(self, entry: queues.Waiting) -> bool:
@@ -327,9 +323,7 @@ class Service:
         if better is None:
             return None
         self.search_again_at = min(self.search_again_at, better.until)
-        return reasons.Rejection(
-            entry.gang.name, reasons.Reason.SLOW, placement.level, detail=better.in_words(self.state.config.edition)
-        )
+        return reasons.Rejection(entry.gang.name, reasons.Reason.SLOW, placement.level, detail=better.in_words())
 
     def _candidate(
         self, entry: queues.Waiting, known: dict[tuple[int, int], backfill.Candidate]
@@ -375,16 +369,13 @@ class Service:
                 soon = not followed and self._is_free_soon(entry, plan)
                 contested = followed or (bool(state.foreign.short) and not soon)
                 names = self._clear(plan, reason, weaker, holders, gang)
-                if followed or (contested and state.config.edition > 2):
-                    state.queue.unblock(state.snapshot.free_gpus)
                 # Foreign pods may have had a right to what is free now, and followers take nothing yet.
                 if contested:
+                    state.queue.unblock(state.snapshot.free_gpus)
                     return self._try(entry, set(names))
                 self._start_soon(entry, gang, plan.placement)
                 return True
-        if state.config.edition > 13 and any(
-            each.gang.protected_pods and each.since >= self.now for each in state.held
-        ):
+        if any(each.gang.protected_pods and each.since >= self.now for each in state.held):
             self.search_again_at = min(self.search_again_at, self.now + room_search.SETTLED_S)
         if pressing or enough_ends:
             return False
@@ -405,7 +396,7 @@ class Service:
     ) -> bool:
         """Start a gang without the most important victims of a plan, if less important pods have the CPU that it lacks."""
         state, top = self.state, max((each.gang.as_victim for each in plan.victims), default=-math.inf)
-        if state.config.edition <= 23 or state.foreign.least >= top:
+        if state.foreign.least >= top:
             return False
         state.press(gang, everywhere=True)
         state.pressed &= state.foreign.pressed((node.name for node in state.scoring.topology.nodes), int(top))
@@ -431,7 +422,7 @@ class Service:
         state.pressed |= self._members.keys()
         started = bool(self._members) and self._make_room(entry, True)
         state.pressed -= self._members.keys()
-        if self._members and not started and state.config.edition > 23:
+        if self._members and not started:
             self._for_members = True
             started = self._make_room(entry, True)
             state.pressed -= self._members.keys()
@@ -503,10 +494,10 @@ class Service:
         run: the machine is not told of their pods that wait.
         """
         state = self.state
-        if state.config.edition <= 10 or not state.config.preempt:
+        if not state.config.preempt:
             return False
         waiting = (other.gang for other in state.queue.waiting.values())
-        elastic = (other.gang for other in state.held if other.gang.min_member) if state.config.edition > 13 else ()
+        elastic = (other.gang for other in state.held if other.gang.min_member)
         if not any(other.priority < gang.priority for other in itertools.chain(waiting, elastic)):
             return False
         answer = separate_roles.place(state.search.on(state.open_soon(gang)), gang, state.held)
@@ -529,7 +520,7 @@ class Service:
         """
         state, closed = self.state, set[str]()
         followed = state.asked_whole(entry).size > entry.gang.size
-        for _ in range(CONTESTED_SEARCHES if state.config.edition > 6 else 1):
+        for _ in range(CONTESTED_SEARCHES):
             with_members = self._with_members(gang, weaker, holders) if self._for_members else None
             search = state.search_for(gang) if followed else self._search_soon(gang)
             plan = room_search.preempt(search, gang, weaker, holders) if with_members is None else with_members
@@ -561,7 +552,7 @@ class Service:
         """Return where victims are looked for: if a gang lacks room, they give up only what pods that end now do not."""
         state = self.state
         search = state.search_for(gang)
-        if state.config.edition <= 9 or not state.foreign.ending:
+        if not state.foreign.ending:
             return search
         fits = engine.fits(search.snapshot, gang, state.scoring, state.tiers)
         return search if fits else search.on(state.open_soon(gang))
@@ -579,7 +570,7 @@ class Service:
         left = {
             each.gang.name: len(state.held[each.gang.name].placement.grants) - len(each.grants) for each in plan.victims
         }
-        rivals = room_search.in_the_way(state.snapshot.topology, gang, weaker) if state.config.edition > 12 else weaker
+        rivals = room_search.in_the_way(state.snapshot.topology, gang, weaker)
         why = {name: room_search.spared(name, left, rivals, holders) for name in left}
         for name, pods in left.items():
             holding = state.held[name]
@@ -593,7 +584,7 @@ class Service:
     def _is_free_soon(self, entry: queues.Waiting, plan: preemption.Preemption) -> bool:
         """Return whether a gang can have its places once pods are gone that end now, for which those that leave waited too."""
         state = self.state
-        if state.config.edition < 5 or not (state.foreign.short and state.foreign.ending):
+        if not (state.foreign.short and state.foreign.ending):
             return False
         return self._has_places_soon(entry.gang, plan)
 
@@ -609,7 +600,7 @@ class Service:
     def _stands(self, entry: queues.Waiting, plan: preemption.Preemption) -> bool:
         """Return whether a gang has room once others have left, also where foreign pods have a right to what they leave."""
         state = self.state
-        if state.config.edition < 3 or not state.foreign.short:
+        if not state.foreign.short:
             return True
         room = state.open_to(entry.gang, [grant for victim in plan.victims for grant in victim.grants])
         gang = state.asked_whole(entry, {victim.gang.name for victim in plan.victims})
@@ -624,8 +615,6 @@ class Service:
     ) -> preemption.Preemption | reasons.Rejection:
         """Return the better of a plan and one for nodes that are closed to the gang only until others leave."""
         state = self.state
-        if state.config.edition < 3:
-            return plan
         search = state.search_for(entry.gang)
         other = room_search.open_nodes(search, partial(state.asked_whole, entry), weaker, holders)
         if other is None:
@@ -697,12 +686,11 @@ def starts_soon(state: machine_state.MachineState, entry: queues.Waiting, but: S
     """
     if not state.foreign.ending:
         return False
-    whole = state.config.edition > 9
-    gang = state.asked_whole(entry) if whole else state.asked(entry.gang, entry.key)
+    gang = state.asked_whole(entry)
     room = state.open_soon(gang, but=but)
     if not engine.fits(room, gang, state.scoring, state.tiers):
         return False
-    if not (whole and (gang.roles_apart or gang.balances or gang.label_rules)):
+    if not (gang.roles_apart or gang.balances or gang.label_rules):
         return True
     return isinstance(separate_roles.place(state.search.on(room), gang, state.held), placements.Placement)
 

@@ -22,13 +22,7 @@ class Search:
     within : int
         Vertex of the domain to which the search is confined.
     thorough : bool
-        Whether roles change places to keep a rule over a label.
-    backtracks : bool
-        Whether pods of different sizes are also packed node by node.
-    reorders : bool
-        Whether a topology spread is also tried with those roles first that have the fewest domains.
-    rechecks : bool
-        Whether such a try counts only if all roles together are even.
+        Whether roles change places to keep a rule over a label. They do at the start of a gang, and not for replacements.
     """
 
     snapshot: snapshots.Snapshot
@@ -36,9 +30,6 @@ class Search:
     tiers: bandwidths.Tiers = bandwidths.DEFAULT
     within: int = ROOT
     thorough: bool = False
-    backtracks: bool = False
-    reorders: bool = False
-    rechecks: bool = False
 
     @property
     def tree(self) -> trees.CompiledTree:

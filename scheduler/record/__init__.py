@@ -1,1 +1,8 @@
-"""The audit log of decisions: every event with its effects, such that the same core decides the same again."""
+"""The decision log: every event with its effects.
+
+journals, lines, fleet_files -- write it
+logs -- open a log of any release
+ledger -- check its recorded effects against the invariants
+replays -- compare it with today's decisions, or repeat it to the byte
+gang_records -- find the history of one gang
+"""

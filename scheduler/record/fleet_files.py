@@ -8,7 +8,6 @@ import networkx as nx
 
 from scheduler.model import fabrics
 from scheduler.model.nodes import NodeTopology
-from scheduler.record import added_fields
 from scheduler.snapshot import topologies
 
 
@@ -27,7 +26,7 @@ class _Document:
 def dump(fleet: topologies.Topology) -> bytes:
     """Return a fleet as JSON; equal fleets give equal bytes."""
     tree = fleet.tree
-    return added_fields.encode(
+    return msgspec.json.encode(
         _Document(
             tree.levels,
             tree.names,

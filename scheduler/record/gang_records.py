@@ -19,12 +19,10 @@ import msgspec
 from scheduler.gang import effects, events
 from scheduler.model import gangs
 from scheduler.placement import placements
-from scheduler.record import journals
+from scheduler.record import journals, logs
 
 BLOCK_BYTES = 1 << 20
 """Read at a time; a search in it holds up no other thread for long."""
-
-EFFECTS: dict[str, type] = {kind.__name__: kind for kind in effects.Effect.__args__}
 
 ENDS = (events.GangFinished.__name__, events.GangCancelled.__name__)
 """After these the machine knows the gang no more."""
@@ -208,7 +206,7 @@ def _add(records: dict[str, GangRecord], key: str, content: dict[str, Any], cont
 
 def _effect(content: dict[str, Any], gang: gangs.Gang) -> effects.Effect:
     """Return an effect as it was decided."""
-    made: effects.Effect = _made(EFFECTS[content["kind"]], content, gang)
+    made: effects.Effect = _made(logs.EFFECTS[content["kind"]], content, gang)
     return made
 
 

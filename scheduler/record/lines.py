@@ -2,10 +2,12 @@
 
 import dataclasses
 import enum
+import functools
 import hashlib
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from importlib import metadata
 from typing import Any
 
 import msgspec
@@ -14,9 +16,14 @@ import numpy as np
 from scheduler.gang import decision_machine, effects, events, queue_config
 from scheduler.placement import bandwidths, placements, scoring_policies, scorings
 from scheduler.placement.pricing import targets
-from scheduler.record import added_fields, fleet_files
+from scheduler.record import fleet_files
 
-VERSION = 2
+VERSION = 3
+"""Of the format. Version 2 names no release and omits some fields that have their defaults."""
+
+FIRST_RELEASE = "0.1.0 (commit 119687d)"
+SECOND_RELEASE = "0.1.0 (commit f5088670)"
+"""The two releases that wrote version 2."""
 
 KINDS: dict[str, type] = {kind.__name__: kind for kind in events.Event.__args__}
 
@@ -35,13 +42,20 @@ class Scored:
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """First line: how the machine began."""
+    """First line: how the machine began, and which release wrote the log."""
 
     version: int
     scored: Scored
     config: queue_config.QueueConfig
     tiers: bandwidths.Tiers
     term: str = ""
+    release: str = ""
+
+
+@functools.cache
+def running_release() -> str:
+    """Return the release of this program."""
+    return metadata.version("muster-scheduler")
 
 
 def scored(scoring: scorings.Scoring, name: str) -> Scored:
@@ -57,24 +71,37 @@ def compiled(scored: Scored, load: LoadFleet) -> scorings.Scoring:
 
 def head(machine: decision_machine.Machine, name: str, term: str) -> bytes:
     """Return the first line of a log."""
-    return (
-        added_fields.encode(Head(VERSION, scored(machine.scoring, name), machine.config, machine.tiers, term)) + b"\n"
-    )
+    first = Head(VERSION, scored(machine.scoring, name), machine.config, machine.tiers, term, running_release())
+    return msgspec.json.encode(first) + b"\n"
 
 
-def begin(line: bytes, load: LoadFleet) -> decision_machine.Machine:
-    """Return the machine that a first line describes.
+def decode_head(line: bytes) -> Head:
+    """Return a first line of any release in today's form.
 
     Raises
     ------
     ValueError
-        Another version, or no first line.
+        An unknown version, or no first line.
     """
     first = msgspec.json.decode(line, type=Head)
+    if first.version == 2:  # only the second release numbered its rules
+        numbered = "edition" in msgspec.json.decode(line)["config"]
+        return replace(first, release=SECOND_RELEASE if numbered else FIRST_RELEASE)
     if first.version != VERSION:
-        raise ValueError(f"the log is of version {first.version}, this program reads {VERSION}")
-    config = first.config if b'"edition":' in line else replace(first.config, edition=1)
-    return decision_machine.Machine(compiled(first.scored, load), config, first.tiers)
+        raise ValueError(f"the log is of version {first.version}, this program reads 2 and {VERSION}")
+    return first
+
+
+def begin(line: bytes, load: LoadFleet) -> decision_machine.Machine:
+    """Return today's machine in the state that a first line describes.
+
+    Raises
+    ------
+    ValueError
+        As `decode_head`.
+    """
+    first = decode_head(line)
+    return decision_machine.Machine(compiled(first.scored, load), first.config, first.tiers)
 
 
 def encode(
@@ -103,7 +130,7 @@ def encode(
         "effects": [_effect(effect) for effect in done],
         "state": digest(machine) if done else "",
     }
-    return added_fields.encode(fields) + b"\n"
+    return msgspec.json.encode(fields) + b"\n"
 
 
 def decode(line: bytes, load: LoadFleet) -> tuple[int, float, events.Event]:
@@ -150,12 +177,11 @@ def digest(machine: decision_machine.Machine) -> str:
     hasher.update("\n".join(held.gang.name for held in machine.held).encode())
     hasher.update(b"\0")
     hasher.update("\n".join(entry.gang.name for entry in machine.queue.in_order()).encode())
-    if machine.config.edition > 1:  # the logs of release 0.1.0 have digests of the above alone
-        for name, amounts in sorted((*snapshot.accelerators_free.items(), *snapshot.resources_used.items())):
-            hasher.update(name.encode())
-            hasher.update(np.ascontiguousarray(amounts).data)
-        reserved = [(held.gang.name, held.expires) for held in machine.held if held.expires < math.inf]
-        hasher.update(msgspec.json.encode((reserved, machine.config.quotas)))
+    for name, amounts in sorted((*snapshot.accelerators_free.items(), *snapshot.resources_used.items())):
+        hasher.update(name.encode())
+        hasher.update(np.ascontiguousarray(amounts).data)
+    reserved = [(held.gang.name, held.expires) for held in machine.held if held.expires < math.inf]
+    hasher.update(msgspec.json.encode((reserved, machine.config.quotas)))
     return hasher.hexdigest()
 
 

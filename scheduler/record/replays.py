@@ -1,23 +1,20 @@
-"""Decide again from a log, and compare byte for byte."""
+"""Feeds the events of a decision log to today's machine, and reports where it decides otherwise."""
 
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
-import msgspec
+from scheduler.gang import decision_machine, effects
+from scheduler.record import lines, logs
+from scheduler.snapshot import snapshots, topologies
 
-from scheduler.gang import effects, events, queue_config
-from scheduler.record import journals, lines
-
-
-class LogError(ValueError):
-    """The folder holds no such log, or the log can't be read; the message names file and remedy."""
+LogError = logs.LogError
 
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """The first line that came out otherwise."""
+    """An event that was decided otherwise: both lines if the log is of this release, else both decisions in words."""
 
     number: int
     written: str
@@ -31,8 +28,11 @@ class Replayed:
     Attributes
     ----------
     events, starts, refusals, evictions : int
+        As the log has them.
     difference : Difference or None
-        None when every line came out as it was written.
+        The first one.
+    differences : tuple of Difference
+        All of them. The replay of a log of this release stops at the first.
     """
 
     term: str
@@ -41,12 +41,11 @@ class Replayed:
     refusals: int
     evictions: int
     difference: Difference | None = None
+    differences: tuple[Difference, ...] = ()
 
 
 def replay(folder: Path, term: str = "", step: Callable[[int], None] = lambda _: None) -> Replayed:
-    """Feed a log's events to a new machine and compare what it decides with what was written.
-
-    Every line has to come out to the byte; in logs of earlier editions refusals may have had other words.
+    """Repeat a log of this release to the byte, or compare the decisions in one of another release with today's.
 
     Parameters
     ----------
@@ -59,66 +58,62 @@ def replay(folder: Path, term: str = "", step: Callable[[int], None] = lambda _:
     ------
     LogError
     """
-    known = journals.terms(folder) if folder.is_dir() else []
-    if not known or (term and term not in known):
-        have = f"it has {', '.join(known)}" if known else "it has no decision log"
-        raise LogError(f"{folder}: {f'no log {term}; ' if term else ''}{have}; give the scheduler's --audit-folder")
-    chosen = term or known[-1]
-    log = journals.lines(folder, chosen)
-    counts = {effects.Start: 0, effects.Wait: 0, effects.Reject: 0, effects.Evict: 0}
+    log = logs.open_log(folder, term)
+    machine, repeats = log.machine(), log.is_of_this_release
+    counts: Counter[type] = Counter()
+    differences: list[Difference] = []
     number = 0
-
-    def load(name: str) -> bytes:
-        try:
-            return journals.read_fleet(folder, name)
-        except OSError as error:
-            raise LogError(f"{folder}: fleet {name} of log {chosen}: {error}") from error
-
-    def replayed(difference: Difference | None) -> Replayed:
-        refusals = counts[effects.Wait] + counts[effects.Reject]
-        return Replayed(chosen, number, counts[effects.Start], refusals, counts[effects.Evict], difference)
-
-    try:
-        core = lines.begin(next(log, b""), load)
-        for written in log:
-            number, now, event = lines.decode(written, load)
-            name = _fleet_name(written) if isinstance(event, events.TopologyChanged) else ""
-            done = core.handle(event, now)
-            decided = lines.encode(number, now, event, name, done, core)
-            for effect in done:
-                if type(effect) in counts:
-                    counts[type(effect)] += 1
-            if decided != written and not _decide_alike(written, decided, core.config.edition):
-                return replayed(Difference(number, written.decode().rstrip(), decided.decode().rstrip()))
-            step(number)
-    except (msgspec.MsgspecError, ValueError) as error:
-        raise LogError(f"{folder}: log {chosen}, line {number + 2}: {error}") from error
-    return replayed(None)
+    for entry in log.entries():
+        number = entry.number
+        counts.update(decision.kind for decision in entry.decisions)
+        if difference := (_repeat if repeats else _compare)(machine, entry):
+            differences.append(difference)
+            if repeats:
+                break
+        step(number)
+    totals = counts[effects.Start], counts[effects.Wait] + counts[effects.Reject], counts[effects.Evict]
+    return Replayed(log.term, number, *totals, next(iter(differences), None), tuple(differences))
 
 
-def _decide_alike(written: bytes, decided: bytes, edition: int) -> bool:
-    """Return whether two lines of an earlier edition differ in the words of refusals alone, which change between editions.
-
-    In edition 1 gangs were also told more often why they wait.
-    """
-
-    def decisions(line: bytes) -> dict[str, Any]:
-        content = msgspec.json.decode(line, type=dict[str, Any])
-        if edition > 1:
-            return content | {"effects": [_without_details(effect) for effect in content["effects"]]}
-        effects = [effect for effect in content["effects"] if effect["kind"] != "Wait"]
-        state = content["state"] if effects else ""  # a line without effects has no digest
-        return content | {"effects": [effect | {"rejection": None} for effect in effects], "state": state}
-
-    return edition < queue_config.EDITION and decisions(written) == decisions(decided)
+def _decide(machine: decision_machine.Machine, entry: logs.Entry) -> bytes:
+    """Return the line that today's machine writes for an event."""
+    done = machine.handle(entry.event, entry.now)
+    return lines.encode(entry.number, entry.now, entry.event, entry.fleet, done, machine)
 
 
-def _without_details(effect: dict[str, Any]) -> dict[str, Any]:
-    return (
-        effect | {"rejection": effect["rejection"] | {"detail": "", "missing": 0}} if "rejection" in effect else effect
+def _repeat(machine: decision_machine.Machine, entry: logs.Entry) -> Difference | None:
+    line = _decide(machine, entry)
+    if line == entry.line:
+        return None
+    return Difference(entry.number, entry.line.decode().rstrip(), line.decode().rstrip())
+
+
+def _compare(machine: decision_machine.Machine, entry: logs.Entry) -> Difference | None:
+    """Compare all but `Wait`, which decides nothing: when and how a gang is told its reason differs between releases."""
+    written, decided = (
+        [decision for decision in decisions if decision.kind is not effects.Wait]
+        for decisions in (entry.decisions, logs.decisions(_decide(machine, entry)))
     )
+    if written == decided:
+        return None
+    fleet = machine.scoring.topology
+    return Difference(entry.number, _describe(written, fleet), _describe(decided, fleet))
 
 
-def _fleet_name(written: bytes) -> str:
-    raw = msgspec.json.decode(written, type=dict[str, msgspec.Raw])
-    return msgspec.json.decode(raw["event"], type=dict[str, lines.Scored])["scoring"].fleet
+def _describe(decisions: Sequence[logs.Decision], fleet: topologies.Topology) -> str:
+    return "; ".join(" ".join(_words(decision, fleet)) for decision in decisions) or "nothing"
+
+
+def _words(decision: logs.Decision, fleet: topologies.Topology) -> Iterator[str]:
+    yield f"{decision.kind.__name__} {decision.gang}"
+    if decision.eviction:
+        yield f"({decision.eviction.value})"
+    if decision.grants:
+        yield "on"
+        yield from (_pod(grant, fleet) for grant in decision.grants)
+
+
+def _pod(grant: snapshots.Grant, fleet: topologies.Topology) -> str:
+    """Return a pod's node and GPUs; the row of a node that the fleet does not have, which the check reports."""
+    node = fleet.nodes[grant.node].name if 0 <= grant.node < len(fleet.nodes) else f"#{grant.node}"
+    return f"{node}[{','.join(map(str, grant.gpus))}]"

@@ -25,7 +25,7 @@ AUTO_JOBS = 100_000
     is_eager=True,
     expose_value=False,
     callback=lambda ctx, _, folder: folder and ctx.exit(audit.replay(folder)),
-    help="Decide again what a live scheduler's decision log holds, compare byte for byte, and end; no TRACE.",
+    help="Check a live scheduler's decision log, decide it again, list the differences, and end; no TRACE.",
 )
 @click.option("--policy", "name", default="muster", show_default=True, help="Built-in name or ScoringPolicy file.")
 @click.option("--seed", type=click.IntRange(0), default=0, show_default=True, help="Failures, ties, synthetic jobs.")

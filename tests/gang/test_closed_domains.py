@@ -234,24 +234,23 @@ def test_nodes_are_taken_in_the_order_of_many_weights() -> None:
         assert starts(machine.handle(events.GangSubmitted(asked), 1)) == {node: node}
 
 
-@pytest.mark.parametrize(("edition", "nodes"), [(13, 1), (14, 3)])
-def test_pods_that_join_a_gang_keep_off_its_nodes_if_they_wish_to(edition: int, nodes: int) -> None:
-    machine, rules = core(edition=edition), (gangs.Balance("node", "web", most=1, soft=True),)
+def test_pods_that_join_a_gang_keep_off_its_nodes_if_they_wish_to() -> None:
+    machine, rules = core(), (gangs.Balance("node", "web", most=1, soft=True),)
     machine.handle(events.GangSubmitted(gang("g", 1, 1, balances=rules)), 0)
     for size in (2, 3):
         machine.handle(events.GangChanged(gang("g", size, 1, balances=rules), (*range(size - 1), -1)), size)
-    assert len(set(machine.held["g"].placement.nodes)) == nodes
+    assert len(set(machine.held["g"].placement.nodes)) == 3
 
 
 @pytest.mark.parametrize("wish", [{"most": 1}, {"skew": 1}])
-@pytest.mark.parametrize(("edition", "size"), [(21, 4), (22, 4), (22, len(NAMES)), (22, 2 * len(NAMES))])
-def test_pods_that_join_a_gang_together_keep_off_each_other_if_they_wish_to(edition: int, size: int, wish) -> None:
-    machine, rules = core(edition=edition), (gangs.Balance("node", "web", soft=True, **wish),)
+@pytest.mark.parametrize("size", [4, len(NAMES), 2 * len(NAMES)])
+def test_pods_that_join_a_gang_together_keep_off_each_other_if_they_wish_to(size: int, wish) -> None:
+    machine, rules = core(), (gangs.Balance("node", "web", soft=True, **wish),)
     machine.handle(events.GangSubmitted(gang("g", 1, 1, balances=rules)), 0)
     machine.handle(events.GangChanged(gang("g", size, 1, balances=rules), (0, *[-1] * (size - 1))), 1)
     nodes = [grant.node for grant in machine.held["g"].placement.grants]
     assert len(nodes) == size
-    assert (max(map(nodes.count, nodes)) == -(-size // len(NAMES))) == (edition > 21)
+    assert max(map(nodes.count, nodes)) == -(-size // len(NAMES))
 
 
 def test_each_role_has_its_own_wishes() -> None:

@@ -117,7 +117,9 @@ def test_nodes_are_kept_for_the_followers_of_a_leader_that_has_waited_too_long(m
 def test_a_pass_ends_though_nodes_are_kept_in_vain_again_and_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each time all refusals are forgotten, and quota is kept anew for a gang that has no room."""
     quotas = queue_config.Quota("ml", 12), queue_config.Quota("web", 21), queue_config.Quota("ops", 2)
-    machine = core(patience_s=5, quotas=quotas, edition=5)  # which keeps nodes for the leader alone
+    machine = core(patience_s=5, quotas=quotas)
+    # Nodes for the leader without its followers are always reserved in vain.
+    monkeypatch.setattr(serving.Service, "_kept_for", lambda service, entry: service.state.asked(entry.gang))
     serve, turns = serving.Service._serve, iter(range(50))
 
     def counted(service: serving.Service) -> None:
@@ -135,19 +137,17 @@ def test_a_pass_ends_though_nodes_are_kept_in_vain_again_and_again(monkeypatch: 
     machine.check_invariants()
 
 
-@pytest.mark.parametrize(("edition", "kept"), [(7, False), (8, True)])
-def test_room_stays_kept_for_followers_when_their_leader_changes_in_place(edition: int, kept: bool) -> None:
-    machine = core(edition=edition)
+def test_room_stays_kept_for_followers_when_their_leader_changes_in_place() -> None:
+    machine = core()
     machine.handle(events.GangSubmitted(led("first", 1)), 0)
     machine.handle(events.GangChanged(led("first", 1, priority=1), (0,)), 1)
     machine.handle(events.GangSubmitted(gang("later", 4, 4)), 2)
-    assert ("later" not in machine.held) is kept
+    assert "later" not in machine.held
     machine.check_invariants()
 
 
-@pytest.mark.parametrize(("edition", "kept"), [(8, True), (9, False)])
-def test_no_nodes_stay_kept_for_followers_that_have_moved_to_their_new_leader(edition: int, kept: bool) -> None:
-    machine = core(edition=edition)
+def test_no_nodes_stay_kept_for_followers_that_have_moved_to_their_new_leader() -> None:
+    machine = core()
     leader = replace(led("first", 1), within="b0/r0")
     machine.handle(events.GangSubmitted(leader), 0)
     machine.handle(events.GangSubmitted(gang("first.0", 2, 4, within="b0/r0")), 1)
@@ -155,7 +155,7 @@ def test_no_nodes_stay_kept_for_followers_that_have_moved_to_their_new_leader(ed
     assert "first" in machine.followed
     machine.handle(events.GangChanged(gang("first.0", 2, 4, within="b0/r1"), (-1, -1)), 3)
     assert where(machine, "first.0", "rack") == {"r1": 2}
-    assert ("first" in machine.followed) is kept
+    assert "first" not in machine.followed
     machine.check_invariants()
 
 

@@ -370,9 +370,6 @@ def test_a_gang_that_loses_a_node_leaves_whole_only_if_it_fits_elsewhere() -> No
         refilled = only(machine.handle(lost, 4), effects.Refill)
         assert refilled.ranks == (1,) and nodes_of(refilled.placement, machine) == home
         machine.check_invariants()
-    before = core(edition=4)
-    before.handle(events.GangSubmitted(gang("g", 6)), 0)
-    assert isinstance(before.handle(fewer, 1)[0], effects.Evict)  # as its decision logs have it
 
 
 def test_an_elastic_gang_that_loses_a_node_runs_on_with_its_minimum() -> None:
@@ -415,23 +412,19 @@ def test_a_gang_that_fits_nowhere_else_keeps_its_place_and_gets_its_node_back() 
 
 def test_a_gang_that_runs_grows_only_within_the_quota_of_its_tenant() -> None:
     quota = queue_config.Quota("ml", 8)
-    for edition in (queue_config.EDITION, 3):
-        machine = core(quotas=(quota,), edition=edition)
-        only(machine.handle(events.GangSubmitted(gang("g", 1, tenant="ml")), 0), effects.Start)
-        larger = events.GangChanged(gang("g", 3, tenant="ml"), (0, -1, -1))
-        if edition == 3:
-            only(machine.handle(larger, 1), effects.Refill)  # as the decision logs of that edition have it
-            continue
-        refused = only(machine.handle(larger, 1), effects.Wait).rejection
-        assert (refused.reason, refused.missing) == (reasons.Reason.QUOTA, 4)
-        assert refused.detail == "uses 4 of 8+0 GPUs and asks for 8 more"
-        only(machine.handle(events.GangChanged(gang("g", 2, tenant="ml"), (0, -1)), 2), effects.Refill)
-        machine.handle(events.QuotasChanged((replace(quota, nominal=4),)), 3)
-        again = events.GangChanged(gang("g", 2, tenant="ml"), (0, -1))
-        only(machine.handle(again, 4), effects.Refill)  # a lost pod comes back also where the quota is smaller by now
-        machine.handle(events.QuotasChanged((replace(quota, nominal=12),)), 5)
-        only(machine.handle(replace(larger, stays=(0, 1, -1)), 6), effects.Refill)
-        machine.check_invariants()
+    machine = core(quotas=(quota,))
+    only(machine.handle(events.GangSubmitted(gang("g", 1, tenant="ml")), 0), effects.Start)
+    larger = events.GangChanged(gang("g", 3, tenant="ml"), (0, -1, -1))
+    refused = only(machine.handle(larger, 1), effects.Wait).rejection
+    assert (refused.reason, refused.missing) == (reasons.Reason.QUOTA, 4)
+    assert refused.detail == "uses 4 of 8+0 GPUs and asks for 8 more"
+    only(machine.handle(events.GangChanged(gang("g", 2, tenant="ml"), (0, -1)), 2), effects.Refill)
+    machine.handle(events.QuotasChanged((replace(quota, nominal=4),)), 3)
+    again = events.GangChanged(gang("g", 2, tenant="ml"), (0, -1))
+    only(machine.handle(again, 4), effects.Refill)  # a lost pod comes back also where the quota is smaller by now
+    machine.handle(events.QuotasChanged((replace(quota, nominal=12),)), 5)
+    only(machine.handle(replace(larger, stays=(0, 1, -1)), 6), effects.Refill)
+    machine.check_invariants()
 
 
 def elastic(name: str, pods: int, least: int = 1, tenant: str = "ml", **fields: Any) -> gangs.Gang:
@@ -457,8 +450,6 @@ def test_an_elastic_gang_starts_with_as_many_pods_as_its_quota_allows_and_counts
     only(machine.handle(events.GangChanged(elastic("g", 4), (0, 1, -1, -1)), 5), effects.Refill)
     assert machine.ledger.used == {"ml": 16000}
     machine.check_invariants()
-    before = core(quotas=(quota,), edition=4)
-    only(before.handle(events.GangSubmitted(elastic("g", 5)), 0), effects.Reject)  # as its decision logs have it
 
 
 def test_devices_that_are_kept_for_pods_to_come_are_kept_no_more_when_these_ask_for_more_than_the_quota() -> None:

@@ -22,7 +22,6 @@ def test_what_counts_are_gpus_and_parts_of_them() -> None:
     assert quotas.gpu_milli(gang("a", "ml", 3, gpus=2)) == 6000
     assert quotas.gpu_milli(gang("a", "ml", 3, gpu_milli=400)) == 1200
     assert quotas.gpu_milli(gang("a", "ml", 7, gpus=1, mig="1g.5gb")) == 1000
-    assert quotas.gpu_milli(gang("a", "ml", 2, gpus=1, mig="1g.5gb"), edition=1) == 2000, "as release 0.1.0 counted"
     assert quotas.gpu_milli(gang("a", "ml", 2, gpus=0)) == 0
 
 

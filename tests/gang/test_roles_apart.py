@@ -124,7 +124,6 @@ def test_roles_that_the_empty_fleet_cannot_keep_apart_are_rejected(asked: gangs.
     refusal = only(core().handle(events.GangSubmitted(asked), 0), effects.Reject).rejection
     words = "the fleet cannot hold gang mixed even when empty (its roles jobs and rest may not share one rack)"
     assert str(refusal) == f"SpreadLimit: {words}"
-    only(core(edition=13).handle(events.GangSubmitted(asked), 0), effects.Wait)
 
 
 def test_roles_wait_that_only_closed_domains_keep_from_being_apart() -> None:

@@ -194,13 +194,10 @@ def play(script: list[Any], preempts: bool) -> None:
         core.check_invariants()
 
 
-@pytest.mark.parametrize(
-    ("own", "others", "edition", "moves"),
-    [(8, 100, 16, True), (4, 100, 16, False), (4, 0, 16, True), (4, 100, 15, True)],
-)
-def test_work_within_its_quota_does_not_move_for_a_borrower(own: int, others: int, edition: int, moves: bool) -> None:
+@pytest.mark.parametrize(("own", "others", "moves"), [(8, 100, True), (4, 100, False), (4, 0, True)])
+def test_work_within_its_quota_does_not_move_for_a_borrower(own: int, others: int, moves: bool) -> None:
     shares = {"guest": own, test_machine_live.gang("any", 1).tenant: others, "idle": 100}
     quotas = tuple(queue_config.Quota(tenant, nominal, 100) for tenant, nominal in shares.items())
-    core = spread(defragment=True, quotas=quotas, edition=edition)
+    core = spread(defragment=True, quotas=quotas)
     answer = core.handle(events.GangSubmitted(test_machine_live.gang("big", 2, tenant="guest")), 1)
     assert any(isinstance(effect, effects.Evict) for effect in answer) == moves

@@ -59,9 +59,8 @@ def test_who_leaves_is_told_what_spared_those_that_would_lose_less(why: str) -> 
     assert (leaves.gang.name, leaves.spared) == ("b4" if why else "b5", why)
 
 
-@pytest.mark.parametrize("edition", [12, queue_config.EDITION])
-def test_who_leaves_hears_nothing_of_gangs_on_nodes_that_the_other_does_not_select(edition: int) -> None:
-    machine = core(preempt=True, edition=edition)
+def test_who_leaves_hears_nothing_of_gangs_on_nodes_that_the_other_does_not_select() -> None:
+    machine = core(preempt=True)
     for number in range(6):
         machine.handle(events.GangSubmitted(gang(f"b{number}", 1)), 100 * number)
     high, theirs = gang("high", 1, priority=5), tuple(nodes_of(machine.held["b5"].placement, machine))
@@ -69,7 +68,7 @@ def test_who_leaves_hears_nothing_of_gangs_on_nodes_that_the_other_does_not_sele
     elsewhere = node_admission.Admission((node_admission.Requirement(node_admission.NAME, "NotIn", theirs, True),))
     high = replace(high, roles=(replace(role, request=replace(role.request, nodes=elsewhere)),))
     [leaves] = [each for each in machine.handle(events.GangSubmitted(high), 700) if isinstance(each, effects.Evict)]
-    assert (leaves.gang.name, leaves.spared) == ("b4", "place" if edition == 12 else "")
+    assert (leaves.gang.name, leaves.spared) == ("b4", "")
 
 
 def test_a_resident_that_was_spared_is_named_beside_gangs_in_other_places() -> None:
@@ -134,12 +133,9 @@ def test_nobody_has_to_leave_for_a_gang_that_fits_when_pods_are_gone_that_end_no
     machine.check_invariants()
 
 
-@pytest.mark.parametrize(("edition", "leaving"), [(10, ["low"]), (11, [])])
-def test_a_less_important_gang_does_not_start_on_room_that_gets_free_bit_by_bit(
-    edition: int, leaving: list[str]
-) -> None:
+def test_a_less_important_gang_does_not_start_on_room_that_gets_free_bit_by_bit() -> None:
     """As for a new leader, which does not know for whom the pods were evicted."""
-    machine = core(preempt=True, edition=edition)
+    machine = core(preempt=True)
     for node in NAMES:
         machine.handle(events.Occupied(f"claim/{node}", node, test_machine_live.gpus(0b1111, pods=0)), 0)
     for node in NAMES[:2]:
@@ -149,14 +145,13 @@ def test_a_less_important_gang_does_not_start_on_room_that_gets_free_bit_by_bit(
         events.GangSubmitted(gang("low", 1)),
     ]
     follow += [events.Vacated(f"claim/{node}") for node in NAMES[:2]]
-    assert [name for event in follow for name in evicted(machine.handle(event, 1))] == leaving
+    assert [name for event in follow for name in evicted(machine.handle(event, 1))] == []
     assert [holding.gang.name for holding in machine.held] == ["high"]
     machine.check_invariants()
 
 
-@pytest.mark.parametrize("edition", [4, 5])
-def test_a_gang_that_waits_for_its_victims_gives_their_devices_to_a_more_important_one(edition: int) -> None:
-    machine = core(preempt=True, edition=edition)
+def test_a_gang_that_waits_for_its_victims_gives_their_devices_to_a_more_important_one() -> None:
+    machine = core(preempt=True)
     for number in range(6):
         machine.handle(events.GangSubmitted(gang(f"b{number}", 1, priority=7 * (number > 0))), 0)
     answer = machine.handle(events.GangSubmitted(gang("middle", 1, priority=5)), 1)
@@ -166,8 +161,8 @@ def test_a_gang_that_waits_for_its_victims_gives_their_devices_to_a_more_importa
     machine.handle(events.Ending("claim/b0"), 2)
     answer = machine.handle(events.GangSubmitted(gang("high", 1, priority=9)), 3)
     machine.check_invariants()
-    assert evicted(answer) == (["middle"] if edition > 4 else [])
-    assert evicted(machine.handle(events.Vacated("claim/b0"), 4)) == (["middle"] if edition == 4 else [])
+    assert evicted(answer) == ["middle"]
+    assert evicted(machine.handle(events.Vacated("claim/b0"), 4)) == []
     assert nodes_of(machine.held["high"].placement, machine) == [node]
     machine.check_invariants()
 
@@ -271,35 +266,30 @@ def test_a_quota_that_is_used_up_is_taken_from_less_important_gangs_of_the_tenan
     machine.check_invariants()
 
 
-@pytest.mark.parametrize("edition", [4, 5, 6])
-def test_quota_and_devices_get_free_together(edition: int) -> None:
+def test_quota_and_devices_get_free_together() -> None:
     """Of ours a gang leaves for its quota, and what others have borrowed goes back for the devices."""
     quotas = queue_config.Quota("ours", 16), queue_config.Quota("theirs", 8, 16)
-    machine = core(quotas=quotas, preempt=True, edition=edition)
+    machine = core(quotas=quotas, preempt=True)
     for name, tenant, number in (("mine", "ours", 2), ("first", "theirs", 2), ("borrows", "theirs", 2)):
         machine.handle(events.GangSubmitted(gang(name, number, tenant=tenant)), 0)
     assert len(machine.held) == 3
     answer = machine.handle(events.GangSubmitted(gang("high", 4, priority=5, tenant="ours")), 1)
     why = {each.gang.name: each.reason for each in answer if isinstance(each, effects.Evict)}
-    if edition < 6:
-        assert not why
-    else:
-        assert why.pop("mine") is effects.Eviction.PREEMPTED and list(why.values()) == [effects.Eviction.RECLAIMED]
-        assert "high" in machine.held
+    assert why.pop("mine") is effects.Eviction.PREEMPTED and list(why.values()) == [effects.Eviction.RECLAIMED]
+    assert "high" in machine.held
     machine.check_invariants()
 
 
-@pytest.mark.parametrize(("edition", "leaving"), [(10, {"mine", "borrows"}), (11, {"borrows"})])
-def test_a_gang_stays_that_would_borrow_its_own_devices_at_once(edition: int, leaving: set[str]) -> None:
+def test_a_gang_stays_that_would_borrow_its_own_devices_at_once() -> None:
     """The owner is within its quota only without its less important gang, but the borrower leaves enough for both."""
     quotas = queue_config.Quota("ours", 12, 12), queue_config.Quota("theirs", 12, 12)
     for preempt in (False, True):
-        machine = core(quotas=quotas, preempt=preempt, offers=("preempt",), edition=edition)
+        machine = core(quotas=quotas, preempt=preempt, offers=("preempt",))
         for name, tenant, number in (("mine", "ours", 1), ("first", "theirs", 2), ("borrows", "theirs", 3)):
             machine.handle(events.GangSubmitted(gang(name, number, tenant=tenant)), 0)
         gone = evicted(machine.handle(events.GangSubmitted(gang("high", 3, priority=5, tenant="ours")), 1))
         offer = machine.offer("high", 1)
-        assert {*gone, *(holding.gang.name for holding in (offer.gone if offer else ()))} == leaving
+        assert {*gone, *(holding.gang.name for holding in (offer.gone if offer else ()))} == {"borrows"}
         machine.check_invariants()
     assert {holding.gang.name for holding in machine.held} == {"mine", "first", "high"}
 
@@ -362,11 +352,6 @@ def test_who_would_have_to_leave_is_offered() -> None:
     only(machine.handle(events.GangSubmitted(kept_off(there)), 1), effects.Wait)
     offer = machine.offer("high", 1)
     assert offer is not None and [holding.gang.name for holding in offer.gone] == ["b0"]
-
-
-def test_earlier_editions_decide_as_they_did() -> None:
-    machine, there = crowded(ALONE, preempt=True, edition=2)
-    only(machine.handle(events.GangSubmitted(kept_off(there)), 1), effects.Wait)
 
 
 @pytest.mark.parametrize(("pods", "starts"), [(2, "job"), (len(NAMES) + 1, "waits")])

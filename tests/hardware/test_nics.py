@@ -15,7 +15,6 @@ from scheduler.model import nodes, requests
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
 from scheduler.placement import bandwidths, device_choice
-from scheduler.record import added_fields
 from scheduler.snapshot import demands, shapes, snapshots
 from tests.hardware import hosts
 from tests.model import api_limits
@@ -184,14 +183,13 @@ async def test_a_nic_that_a_release_published_stays_while_a_prepared_claim_has_i
     assert [(nic.name, nic.device_name) for nic in inventory.published.nics] == [("mlx5_0", "nic-1")]
 
 
-def test_nodes_of_released_drivers_are_planned_and_logged_as_before(node: hosts.Host) -> None:
+def test_nodes_of_released_drivers_are_planned_as_before(node: hosts.Host) -> None:
     slices = node_slices.encode(hosts.azure(node).discover().topology)
     for device in slices[0]["spec"]["devices"]:
         device["attributes"] = {key: value for key, value in device["attributes"].items() if key[:4] != "link"}
     machine = node_slices.decode(slices)
     assert [machine.nearest_nic(gpu) for gpu in range(8)] == [0, 5, 6, 7, 1, 2, 3, 4]
     assert [planned(machine, 1 << gpu) for gpu in range(8)] == [["ib4"]] * 4 + [["ib0"]] * 4
-    assert b"link_" not in added_fields.encode(machine)
 
 
 def test_machines_that_pair_differently_have_different_shapes(node: hosts.Host) -> None:

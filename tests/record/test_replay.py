@@ -3,6 +3,7 @@
 import random
 import zlib
 from dataclasses import replace
+from importlib import metadata
 from pathlib import Path
 
 import msgspec
@@ -12,7 +13,7 @@ from scheduler.gang import events, queue_config
 from scheduler.model import gangs, node_admission, requests
 from scheduler.model.machine_models import catalog
 from scheduler.placement import scorings
-from scheduler.record import fleet_files, journals, lines, replays
+from scheduler.record import fleet_files, journals, ledger, lines, logs, replays
 from scheduler.snapshot import snapshots
 from tests.gang import test_machine_live
 from tests.placement import fleets
@@ -111,6 +112,7 @@ def test_any_log_replays(tmp_path: Path, seed: int) -> None:
     assert replayed.difference is None
     assert (replayed.events, replayed.starts > 0) == (120, True)
     assert written.machine.decisions >= replayed.starts
+    assert not list(ledger.check(logs.open_log(tmp_path)))
 
 
 def test_a_changed_line_is_found(tmp_path: Path) -> None:
@@ -124,21 +126,41 @@ def test_a_changed_line_is_found(tmp_path: Path) -> None:
     assert difference is not None and difference.number == place
 
 
-@pytest.mark.parametrize("edition", [queue_config.EDITION - 1, queue_config.EDITION])
-def test_only_the_words_of_refusals_may_differ_and_only_in_logs_of_earlier_editions(
-    tmp_path: Path, edition: int
-) -> None:
-    journal = journals.Journal(test_machine_live.core(edition=edition), tmp_path, "t1")
+def test_a_log_of_this_release_has_to_repeat_the_words_of_refusals_too(tmp_path: Path) -> None:
+    journal = journals.Journal(test_machine_live.core(), tmp_path, "t1")
     for name in "ab":
         journal.handle(events.GangSubmitted(test_machine_live.gang(name, 6)), 1)
     journal.close()
     path = journals.parts(tmp_path, "t1")[0]
-    log, passing = path.read_bytes(), b'"permanent":false,"detail":"'
-    assert passing in log
-    path.write_bytes(log.replace(passing, passing + b"as it was said once"))
-    assert (replays.replay(tmp_path).difference is None) == (edition < queue_config.EDITION)
-    path.write_bytes(log.replace(passing, b'"permanent":true,"detail":"'))
+    assert logs.open_log(tmp_path).head.release == metadata.version("muster-scheduler")
+    log = path.read_bytes().replace(b'"detail":"', b'"detail":"in other words')
+    path.write_bytes(log)
     assert replays.replay(tmp_path).difference is not None
+    path.write_bytes(log.replace(b'"release":"', b'"release":"before '))
+    assert replays.replay(tmp_path).difference is None
+
+
+def test_a_log_with_a_gap_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(journals, "PART_BYTES", 2000)
+    run(tmp_path, 3)
+    journals.parts(tmp_path, "t1")[2].unlink()
+    with pytest.raises(replays.LogError, match=r"event \d+ follows event \d+; copy every part"):
+        replays.replay(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "said"),
+    [
+        (b'{"version":3', b'{"version":4', "line 1: the log is of version 4"),
+        (b'"kind":"Wait"', b'"kind":"Wail"', "effect 'Wail' is unknown"),
+    ],
+)
+def test_what_this_release_does_not_know_is_refused(tmp_path: Path, before: bytes, after: bytes, said: str) -> None:
+    run(tmp_path, 1)
+    path = journals.parts(tmp_path, "t1")[0]
+    path.write_bytes(path.read_bytes().replace(before, after, 1))
+    with pytest.raises(replays.LogError, match=said):
+        replays.replay(tmp_path)
 
 
 def test_a_line_cut_by_a_crash_is_left_out(tmp_path: Path) -> None:

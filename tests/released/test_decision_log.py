@@ -1,41 +1,62 @@
-"""The decision log of a release comes out of today's decision machine as it was written."""
+"""The decision logs of the releases open whole, keep the invariants, and are compared with today's decisions."""
 
 import json
-import typing
+import shutil
+import zlib
+from pathlib import Path
 
 import pytest
 
-from scheduler.gang import effects, events
-from scheduler.record import journals, replays
+from scheduler.gang import effects
+from scheduler.record import gang_records, journals, ledger, lines, logs, replays
 from tests.released import stored
 
-LOG = stored.RELEASE / "decisions"
-SECOND = stored.RELEASE.with_name("f5088670") / "decisions"
+FIRST, SECOND = (release / "decisions" for release in stored.RELEASES[:2])
+WRITERS = {FIRST: lines.FIRST_RELEASE, SECOND: lines.SECOND_RELEASE}
+LOGS = [pytest.param(folder, term, id=term) for folder in WRITERS for term in journals.terms(folder)]
 
 
-def test_the_log_has_every_event_and_every_effect_of_its_release() -> None:
-    lines = [json.loads(line) for path in LOG.glob("decisions-*") for line in path.read_text().splitlines()[1:]]
-    kinds = {line["kind"] for line in lines} | {effect["kind"] for line in lines for effect in line["effects"]}
-    assert len(kinds) == 25
-    assert all(hasattr(events, kind) or hasattr(effects, kind) for kind in kinds)
+@pytest.mark.parametrize(("folder", "kinds"), [(FIRST, (18, 7)), (SECOND, (29, 7))])
+def test_the_logs_have_every_event_and_every_effect_of_their_release(folder: Path, kinds: tuple[int, int]) -> None:
+    entries = [entry for term in journals.terms(folder) for entry in logs.open_log(folder, term).entries()]
+    decided = {decision.kind for entry in entries for decision in entry.decisions}
+    assert (len({type(entry.event) for entry in entries}), len(decided)) == kinds
 
 
-def test_every_decision_comes_out_again() -> None:
-    replayed = replays.replay(LOG)
-    assert replayed.difference is None
-    assert (replayed.events, replayed.starts, replayed.refusals, replayed.evictions) == (220, 42, 12, 6)
-
-
-def test_the_logs_of_the_second_release_have_every_event_effect_and_eviction() -> None:
-    lines = [json.loads(line) for path in SECOND.glob("decisions-*") for line in path.read_text().splitlines()[1:]]
-    done = [effect for line in lines for effect in line["effects"]]
-    assert len({line["kind"] for line in lines}) == 29
-    assert {line["kind"] for line in lines} <= {kind.__name__ for kind in typing.get_args(events.Event)}
-    assert len({effect["kind"] for effect in done}) == 7
-    assert len({effect["reason"] for effect in done if effect["kind"] == "Evict"}) == 7
+@pytest.mark.parametrize(("folder", "term"), LOGS)
+def test_a_log_opens_whole_and_keeps_the_invariants(folder: Path, term: str) -> None:
+    log = logs.open_log(folder, term)
+    head, *written = map(json.loads, journals.lines(folder, term))
+    assert log.head.release == WRITERS[folder] and not log.is_of_this_release
+    head["config"].pop("edition", None)
+    assert not list(stored.differences(log.head, head))
+    for entry, line in zip(log.entries(), written, strict=True):
+        assert entry.fleet or not list(stored.differences(entry.event, line["event"]))
+        assert [(each.kind.__name__, each.gang) for each in entry.decisions] == [
+            (each["kind"], each["gang"]) for each in line["effects"]
+        ]
+    assert not list(ledger.check(log))
 
 
 @pytest.mark.parametrize("term", journals.terms(SECOND))
-def test_every_decision_of_the_second_release_comes_out_again(term: str) -> None:
+def test_the_second_release_started_and_evicted_as_today_s_rules_do(term: str) -> None:
     replayed = replays.replay(SECOND, term)
-    assert replayed.difference is None and replayed.starts > 0
+    assert replayed.starts > 0 and not replayed.differences
+
+
+def test_the_first_release_decided_otherwise_where_rules_were_corrected_since() -> None:
+    replayed = replays.replay(FIRST)
+    assert (replayed.events, replayed.starts, replayed.refusals, replayed.evictions) == (220, 42, 12, 6)
+    assert replayed.differences and replayed.difference == replayed.differences[0]
+
+
+def test_the_history_of_a_gang_is_found_among_packed_fleets(tmp_path: Path) -> None:
+    """The second release packed its fleets. They are stored as text here."""
+    for path in SECOND.glob("*-test*"):
+        shutil.copy(path, tmp_path)
+    for path in SECOND.glob("fleet-*.json"):
+        (tmp_path / f"{path.name}.zlib").write_bytes(zlib.compress(path.read_bytes(), 1))
+    assert not replays.replay(tmp_path).differences
+    record = gang_records.find(tmp_path, "default", ['[^"]*low[^"]*'], 60)
+    assert record is not None and len(gang_records.node_devices(tmp_path, record.fleet)) == 3
+    assert {effects.Start, effects.Evict} <= {type(effect) for step in record.steps for effect in step.follows}

@@ -7,10 +7,10 @@ nothing tells how long a gang runs, it starts at once.
 
 from dataclasses import dataclass
 
-from scheduler.gang import machine_state, queue_config, queues
+from scheduler.gang import machine_state, queues
 from scheduler.gang.forecasts import due_times, run_times
 from scheduler.gang.node_choice import separate_roles
-from scheduler.placement import engine, placements
+from scheduler.placement import placements
 from scheduler.snapshot import bulk
 
 COMMUNICATION = 0.3
@@ -34,15 +34,13 @@ class Better:
     wanted_mb_s: int
     free_mb_s: int
 
-    def in_words(self, edition: int = queue_config.EDITION) -> str:
-        """Say what the gang waits for, as an edition does: a log is decided again to the same bytes.
+    def in_words(self) -> str:
+        """Say what the gang waits for.
 
         >>> Better(0, 2400, 384_000, 12_000).in_words()
         'waits up to 40 min for 384 GB/s; 12 GB/s is free now'
         """
         wait, wanted, free = run_times.span(self.until - self.since), self.wanted_mb_s / 1000, self.free_mb_s / 1000
-        if edition < 3:
-            return f"{free:.0f} GB/s is free now, {wanted:.0f} GB/s on another place; it waits for that up to {wait}"
         return f"waits up to {wait} for {wanted:.0f} GB/s; {free:.0f} GB/s is free now"
 
 
@@ -59,17 +57,15 @@ def wait_for(
     if placement.bandwidth_mb_s * 100 >= best * config.least_bandwidth:
         return None
     expected_s = state.runs.expected_s(gang)
-    until = due_times.due(entry.since, gang, expected_s, config)
-    if config.edition > 2:
-        if expected_s is None:
-            return None
-        until = min(until, entry.since + _longer_s(expected_s, best, placement.bandwidth_mb_s))
+    if expected_s is None:
+        return None
+    due = due_times.due(entry.since, gang, expected_s, config)
+    until = min(due, entry.since + _longer_s(expected_s, best, placement.bandwidth_mb_s))
     if until <= state.now:
         return None
-    if config.edition > 2:
-        best = _bandwidth_at(state, entry, until)
-        if best * config.least_bandwidth <= placement.bandwidth_mb_s * 100:
-            return None
+    best = _bandwidth_at(state, entry, until)
+    if best * config.least_bandwidth <= placement.bandwidth_mb_s * 100:
+        return None
     return Better(entry.since, until, best, placement.bandwidth_mb_s)
 
 
@@ -84,9 +80,7 @@ def _bandwidth_at(state: machine_state.MachineState, entry: queues.Waiting, time
     soon = (holding for holding in state.held if state.expected_end(holding) <= time)
     ended = {holding.gang.name: holding for holding in soon if state.runs.expected_s(holding.gang) is not None}
     bulk.release_all(room, [grant for holding in ended.values() for grant in holding.placement.grants])
-    if state.config.edition > 9:  # the engine alone knows nothing of local disks, spreads and roles that keep apart
-        staying = (holding for holding in state.held if holding.gang.name not in ended)
-        answer = separate_roles.place(state.search.on(room), state.asked(entry.gang, entry.key, gone=ended), staying)
-    else:
-        answer = engine.place(room, state.asked(entry.gang, entry.key), state.scoring, state.tiers)
+    # The engine alone knows nothing of local disks, spreads and roles that keep apart.
+    staying = (holding for holding in state.held if holding.gang.name not in ended)
+    answer = separate_roles.place(state.search.on(room), state.asked(entry.gang, entry.key, gone=ended), staying)
     return answer.bandwidth_mb_s if isinstance(answer, placements.Placement) else 0

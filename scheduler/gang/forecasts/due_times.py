@@ -38,9 +38,6 @@ BOUNDS = Bounds(8.0, 168 * 3600.0)
 week, and nobody who ends soon goes first any more: gangs of 8 GPUs then wait longer than where all may overtake.
 """
 
-EARLIER_BOUNDS = Bounds(4.0, 48 * 3600.0)
-"""Of the editions before 3."""
-
 
 def left_s(expected_s: float | None, ran_s: float) -> float:
     """Return for how much longer a gang is taken to run; a running gang never ends at once."""
@@ -61,15 +58,12 @@ def due(
 
 def bounds_of(config: queue_config.QueueConfig) -> Bounds:
     """Return how long gangs may be overtaken in a queue."""
-    if config.edition < 3:
-        return EARLIER_BOUNDS
     return replace(BOUNDS, longest_s=config.patience_s) if config.mode == "quick" and config.patience_s else BOUNDS
 
 
 def earlier(gang: gangs.Gang, config: queue_config.QueueConfig) -> float:
-    """Return how many times earlier a gang is due than one of a single GPU that runs as long."""
-    root = math.sqrt(max(1, quotas.gpu_milli(gang)) / quotas.WHOLE)
-    return math.sqrt(root) if config.edition > 2 else root
+    """Return how many times earlier a gang is due than one of a single GPU that runs as long; the same in every queue."""
+    return math.sqrt(math.sqrt(max(1, quotas.gpu_milli(gang)) / quotas.WHOLE))
 
 
 def step_s(expected_s: float | None) -> int:

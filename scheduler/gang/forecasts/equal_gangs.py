@@ -55,7 +55,7 @@ def find(machine: decision_machine.Machine, gang: gangs.Gang) -> "Copies | None"
         One that the empty fleet could hold.
     """
     config, expected_s = machine.config, machine.runs.expected_s(gang)
-    patient = config.least_bandwidth and gang.gpus > 1 and (expected_s is not None or config.edition < 3)
+    patient = config.least_bandwidth and gang.gpus > 1 and expected_s is not None
     if patient or not is_plain(gang) or not _rests(machine):
         return None
     if any(kept.concerns(gang) for kept in machine.kept_quotas.values()):

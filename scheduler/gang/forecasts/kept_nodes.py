@@ -77,7 +77,7 @@ def in_vain(state: machine_state.MachineState) -> bool:
     One of them takes nothing new, or all are empty and the gang was refused even so: a device failed, or other pods are there.
     """
     kept, fleet = state.drain, state.scoring.topology
-    if kept is None or not kept.nodes or state.config.edition < 5:
+    if kept is None or not kept.nodes:
         return False
     rows = [fleet.row.get(name) for name in kept.nodes]
     if any(row is None or not state.snapshot.up[row] for row in rows):

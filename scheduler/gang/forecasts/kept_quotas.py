@@ -15,7 +15,7 @@ def of(state: machine_state.MachineState) -> dict[str, quotas.Kept]:
     For each tenant that is the first one that its quota holds back, and the first one before it that only lacks room.
     """
     due: dict[str, list[queues.Waiting]] = {}
-    if state.config.edition < 5 or not state.ledger.quotas:
+    if not state.ledger.quotas:
         return {}
     for shape in state.queue.shapes.values():
         entry = shape.head()
@@ -79,7 +79,7 @@ def _kept(state: machine_state.MachineState, entry: queues.Waiting) -> quotas.Ke
 def _free_at(state: machine_state.MachineState, entry: queues.Waiting) -> float:
     """Return when enough gangs are expected to have ended, of its tenant and of those that borrow."""
     gang, trial = entry.gang, state.ledger.copy()
-    counted = [(holding, holding.counted(state.config.edition)) for holding in state.held]
+    counted = [(holding, holding.counted()) for holding in state.held]
     ends = [
         (state.expected_end(holding), holding.decision, own)
         for holding, own in counted

@@ -44,7 +44,7 @@ def place(
 def _packed(search: searches.Search, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
     """Ask the engine, and where it can't tell whether there is room, have it check the nodes that a packing names."""
     answer = engine.place(search.snapshot, gang, search.score, search.tiers)
-    if search.backtracks and isinstance(answer, reasons.Rejection) and answer.reason is reasons.Reason.SEARCH_LIMIT:
+    if isinstance(answer, reasons.Rejection) and answer.reason is reasons.Reason.SEARCH_LIMIT:
         for bound in itertools.islice(exact_packs.ways(search, gang), engine.TRIES):
             packed = engine.place(search.snapshot, bound, search.score, search.tiers)
             if isinstance(packed, placements.Placement):
@@ -166,7 +166,7 @@ def _bound_in_each(search: searches.Search, gang: gangs.Gang, rules: Counted, si
     """Yield the first pods of a gang bound to domains, for each domain of its required level that can have them all."""
     for domain in _domains(search, gang.constraint.required):
         inside = search.inside(domain)
-        orders = (False, True) if search.reorders and len(gang.roles) > 1 else (False,)
+        orders = (False, True) if len(gang.roles) > 1 else (False,)
         ways = (
             _bound(inside, gang, rules, size, shared, narrowest_first)
             for narrowest_first in orders
@@ -230,7 +230,7 @@ def _bound(
         bound[role.name] = replace(part, places=places)
         if role is not needed[-1] and not _take(work, gang, bound[role.name]):
             return None
-    if narrowest_first and search.rechecks and _has_grown_uneven(before, rules):
+    if narrowest_first and _has_grown_uneven(before, rules):
         return None
     return replace(gang, roles=tuple(bound[role.name] for role in gang.roles if role.name in bound), min_member=0)
 

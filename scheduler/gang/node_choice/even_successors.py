@@ -107,29 +107,6 @@ def _shared_out(
         yield replace(gang, roles=tuple(whole), min_member=0)
 
 
-def evened(
-    fill: Fill,
-    room: snapshots.Snapshot,
-    gang: gangs.Gang,
-    kept: replacements.Kept,
-    first: placements.Placement,
-    held: Sequence[holdings.Holding],
-) -> placements.Placement:
-    """Do as `even` did in edition 19: close one domain after the other, and keep the placement where that fails."""
-    answer, narrow = first, gang
-    for _ in range(MOVES + 1):
-        surplus = _surplus(room.topology, gang, kept, answer, held)
-        if surplus is None:
-            return answer
-        rank, role, domain = surplus
-        narrow = gangs.closed_to(narrow, {domain}, role)
-        other = _moved(fill, room, narrow, kept, answer, (rank,))
-        if isinstance(other, reasons.Rejection):
-            break
-        answer = other
-    return first
-
-
 def is_as_even(
     fleet: topologies.Topology,
     kept: replacements.Kept,

@@ -4,7 +4,7 @@ import bisect
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.gang import effects, machine_state, replacements, room_search
+from scheduler.gang import effects, machine_state, room_search
 from scheduler.model import gangs
 from scheduler.placement import placements
 from scheduler.placement.evictions import spare_pods, victim_search
@@ -51,7 +51,7 @@ class Growth:
         if state.quota_kept_before(self.gang):
             return []
         ledger = state.ledger.copy()
-        ledger.charge(state.held[whole.name].counted(state.config.edition), -1)
+        ledger.charge(state.held[whole.name].counted(), -1)
         if state.beyond_quota(whole) is not None and ledger.beyond_guarantee(whole):
             return []
         held_back = None if state.beyond_quota(whole) is None else whole
@@ -119,10 +119,7 @@ class Growth:
     def _fill(self, room: snapshots.Snapshot, gone: Collection[str] = ()) -> placements.Placement | None:
         state = self.state
         asked = state.asked(self.gang, gone=gone)
-        if state.config.edition > 19:
-            answer = state.fill(room, asked, self._kept(), gone=gone)
-        else:
-            answer = replacements.fill(room, asked, self._kept(), state.scoring, state.tiers)
+        answer = state.fill(room, asked, self._kept(), gone=gone)
         return answer if isinstance(answer, placements.Placement) else None
 
 

@@ -20,9 +20,6 @@ from scheduler.placement import placements, searches
 from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import admissions, snapshots, topologies
 
-MOST_GRADES = 3
-"""Sums of weights by which nodes are told apart up to edition 13: the highest ones."""
-
 MOST_EXCESSES = 8
 """Sums of weights, or numbers of pods too many, that tell nodes apart; each costs a search where better nodes are full."""
 
@@ -38,27 +35,26 @@ def granted(
     wishing: gangs.Gang,
     answer: placements.Placement,
     held: Iterable[holdings.Holding],
-    edition: int,
 ) -> Placed:
     """Return a placement of as many pods that comes nearest to a gang's wishes; `wishing` as in `kept_off`."""
     fleet, best, missed = search.snapshot.topology, (gang, answer), []
-    for wished in kept_off(gang, wishing, held, fleet, edition):
+    for wished in kept_off(gang, wishing, held, fleet):
         if better := _as_many(search, wished, answer, held):
             best = better
             break
         missed.append(wished)
-    if edition < 17 or len(answer.grants) < 2:
+    if len(answer.grants) < 2:
         return best
     if not any(rule.soft for rule in gang.balances):
-        for wished in dict.fromkeys(missed[-1:] + missed[:1]) if edition > 17 else ():
+        for wished in dict.fromkeys(missed[-1:] + missed[:1]):
             best = _partly(search, wished, best, held)
         return best
     narrowed, best = best[0] != gang, parted(search, *best, held)
-    if edition < 18 or not narrowed or not any(crowding := _crowding(fleet, gang, best[1], held)):
+    if not narrowed or not any(crowding := _crowding(fleet, gang, best[1], held)):
         return best
     # The emptiest domains may be too few: then the pods are further apart with those that have some of their like.
     plain = replace(wishing, balances=())
-    ways = (_as_many(search, wished, answer, held) for wished in kept_off(gang, plain, held, fleet, edition))
+    ways = (_as_many(search, wished, answer, held) for wished in kept_off(gang, plain, held, fleet))
     wider = parted(search, *next(filter(None, ways), (gang, answer)), held)
     return wider if _crowding(fleet, gang, wider[1], held) < crowding else best
 
@@ -139,7 +135,7 @@ def _crowding(
 
 
 def kept_off(
-    gang: gangs.Gang, wishing: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology, edition: int
+    gang: gangs.Gang, wishing: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology
 ) -> Iterator[gangs.Gang]:
     """Yield a gang with the nodes closed that its pods had better keep off, the most demanding first.
 
@@ -147,14 +143,8 @@ def kept_off(
     ----------
     wishing : Gang
         Whose wishes count, role by role.
-    edition : int
-        Up to 3, the wishes of the first role count for all. Up to 11, a wish for a balance counts only where it is met.
-        Up to 13, nodes below the highest sums of weights are all alike.
     """
-    if edition < 4:
-        yield from (gangs.closed_to(gang, names) for names in disliked(wishing, held, fleet))
-        return
-    for names in _by_role(wishing, wishing.roles, held, fleet, edition):
+    for names in _by_role(wishing, held, fleet):
         closed = gang
         for role, its_names in names.items():
             closed = gangs.closed_to(closed, its_names, role)
@@ -246,43 +236,31 @@ def beside_own(
     return gangs.Gang(gang.name, tuple(roles), balances=tuple(map(counting, wishes)))
 
 
-def disliked(gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology) -> Iterator[Names]:
-    """Yield sets of domains that the first role of a gang had better keep off, the most demanding first."""
-    for names in _by_role(gang, gang.roles[:1], held, fleet):
-        yield names[gang.roles[0].name]
-
-
 def _by_role(
     gang: gangs.Gang,
-    roles: Sequence[gangs.Role],
     held: Iterable[holdings.Holding],
     fleet: topologies.Topology,
-    edition: int = 1,
 ) -> Iterator[Mapping[str, Names]]:
-    """Yield for each of some roles the domains that its pods had better keep off, the most demanding first."""
+    """Yield for each role the domains that its pods had better keep off, the most demanding first."""
     tiers = {
-        role.name: _avoided(fleet, role.request.nodes.tolerations, _spread_levels(gang, role, edition))
-        for role in roles
+        role.name: _avoided(fleet, role.request.nodes.tolerations, _spread_levels(gang, role)) for role in gang.roles
     }
-    for tier in range(max(map(len, tiers.values())) if edition > 17 else 1):
-        yield from _beside(gang, roles, {name: _step(own, tier) for name, own in tiers.items()}, held, fleet, edition)
+    for tier in range(max(map(len, tiers.values()))):
+        yield from _beside(gang, {name: _step(own, tier) for name, own in tiers.items()}, held, fleet)
 
 
-def _spread_levels(gang: gangs.Gang, role: gangs.Role, edition: int) -> tuple[str, ...]:
-    wishes = gang.balances if edition > 17 else ()
-    return tuple(rule.level for rule in wishes if rule.soft and rule.skew and rule.is_for(role.name))
+def _spread_levels(gang: gangs.Gang, role: gangs.Role) -> tuple[str, ...]:
+    return tuple(rule.level for rule in gang.balances if rule.soft and rule.skew and rule.is_for(role.name))
 
 
 def _beside(
     gang: gangs.Gang,
-    roles: Sequence[gangs.Role],
     avoided: dict[str, Names],
     held: Iterable[holdings.Holding],
     fleet: topologies.Topology,
-    edition: int,
 ) -> Iterator[Mapping[str, Names]]:
     """Yield the same while each role keeps off some nodes in any case."""
-    wishes = {role.name: list(_worse(fleet, role.request, edition)) for role in roles}
+    wishes = {role.name: list(_worse(fleet, role.request)) for role in gang.roles}
     if not (gang.balances or any(avoided.values()) or any(wishes.values())):
         return
     excess = list(closed_domains.excess(gang, held, fleet, soft=True))
@@ -296,7 +274,7 @@ def _beside(
     eased = (
         {name: names | fuller for name, names in each.items()}
         for each in (*less, avoided)
-        for fuller in (*_fuller(fleet, excess if edition > 11 else ()), frozenset())
+        for fuller in (*_fuller(fleet, excess), frozenset())
     )
     said: list[Mapping[str, Names]] = []
     for each in itertools.chain(sets, eased):
@@ -327,7 +305,7 @@ def _step(worse: Sequence[Names], step: int) -> Names:
     return worse[min(step, len(worse) - 1)] if worse else frozenset()
 
 
-def _worse(fleet: topologies.Topology, pod: requests.PodRequest, edition: int) -> Iterator[Names]:
+def _worse(fleet: topologies.Topology, pod: requests.PodRequest) -> Iterator[Names]:
     """Yield the nodes with less than the highest sum of weights, then those with less than the next."""
     if not pod.nodes.preferred:
         return
@@ -337,7 +315,7 @@ def _worse(fleet: topologies.Topology, pod: requests.PodRequest, edition: int) -
         grades += weight * admissions.admitted(fleet, fulfilled).selected
     able = admissions.admitted(fleet, pod.nodes).both
     best = np.unique(grades[able])[:0:-1]
-    for grade in _some(best) if edition > 13 else best[:MOST_GRADES]:
+    for grade in _some(best):
         yield _names(fleet, grades < grade)
 
 

@@ -171,7 +171,7 @@ def _borrowers(machine: decision_machine.Machine, gang: gangs.Gang, refusal: rea
     def stays(other: gangs.Gang) -> bool:
         return other.as_victim > gang.priority or not other.preemptible
 
-    others = (each.counted(machine.config.edition) for each in sorted(machine.held, key=lambda each: -each.decision))
+    others = (each.counted() for each in sorted(machine.held, key=lambda each: -each.decision))
     # As where victims are chosen, the gangs that stay are the first to count for their tenant's own quota.
     borrowed = machine.ledger.borrowed(sorted(others, key=lambda other: (stays(other), other.priority)))
     names = {other.name for other in borrowed if stays(other) and not machine.held[other.name].ending}

@@ -7,7 +7,7 @@ from functools import partial
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.model import devices, gangs, requests
+from scheduler.model import gangs
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import cheapest_places, node_rooms, preemption, victim_search
 from scheduler.placement.feasibility import domain_capacity, node_capacity, refusals
@@ -24,36 +24,6 @@ TRIALS = 100
 """Sets for which the engine is asked."""
 
 
-def improve(
-    search: searches.Search,
-    gang: gangs.Gang,
-    weaker: Sequence[victim_search.Running],
-    plan: preemption.Preemption,
-    trials: int = TRIALS,
-    quota: int = 0,
-) -> preemption.Preemption:
-    """Return a plan whose victims lose less than those of another one, or that one where there is none.
-
-    Parameters
-    ----------
-    weaker : sequence of Running
-        Gangs that may leave, the victims of `plan` among them. If there are more than `MOST`, the victims are compared with
-        those that lose least for what they hold.
-    trials : int
-        The engine is asked so many times at most.
-    quota : int
-        As in `preemption.with_quota`.
-
-    Notes
-    -----
-    Only whole GPUs are counted, as up to edition 10 of the queue's rules. `least` counts everything.
-    """
-    movable = _considered(weaker, plan)
-    could_fit = partial(_could_fit, search, gang, movable)
-    sets = _cheaper(movable, _burden(plan), quota, None if quota and _fits(search, gang) else could_fit)
-    return _first(search, gang, itertools.islice(sets, trials), plan)
-
-
 def least(
     search: searches.Search,
     gang: gangs.Gang,
@@ -64,7 +34,17 @@ def least(
 ) -> preemption.Preemption:
     """Return the plan whose victims lose least, whatever the gang lacks: GPUs, shares, partitions, CPU or memory.
 
-    The parameters are those of `improve`. For a gang of one role it is the best of all plans if at most `MOST` gangs may leave.
+    For a gang of one role it is the best of all plans if at most `MOST` gangs may leave.
+
+    Parameters
+    ----------
+    weaker : sequence of Running
+        Gangs that may leave, the victims of `plan` among them. If there are more than `MOST`, the victims are compared with
+        those that lose least for what they hold.
+    trials : int
+        The engine is asked so many times at most.
+    quota : int
+        As in `preemption.with_quota`.
     """
     if len(weaker) > MOST and (victims := cheapest_places.find(search, gang, weaker, plan, trials)):
         other = preemption.with_quota(search, gang, weaker, _first(search, gang, iter([victims]), plan), quota)
@@ -77,10 +57,6 @@ def least(
 
 def _burden(plan: preemption.Preemption) -> int:
     return sum(victim.burden for victim in plan.victims)
-
-
-def _fits(search: searches.Search, gang: gangs.Gang) -> bool:
-    return engine.fits(search.snapshot, gang, search.score, search.tiers)
 
 
 def _first(
@@ -118,7 +94,7 @@ def _cheaper(
     movable: Sequence[victim_search.Running],
     ceiling: int,
     quota: int,
-    could_fit: Callable[[Ints], NDArray[np.bool_]] | None,
+    could_fit: Callable[[Ints], NDArray[np.bool_]],
 ) -> Iterator[tuple[victim_search.Running, ...]]:
     """Yield the sets that lose less than the ceiling and could make room, those first that lose least."""
     sets = node_rooms.every_set(len(movable))[1:]
@@ -128,7 +104,7 @@ def _cheaper(
     cheap = np.flatnonzero((price < most) | ((price == most) & (broken < ceiling % victim_search.BUDGETS)))
     if quota:
         cheap = cheap[sets[cheap] @ np.array([victim.quota for victim in movable], dtype=np.int64) >= quota]
-    if could_fit is not None and len(cheap):
+    if len(cheap):
         cheap = cheap[could_fit(sets[cheap])]
     for row in cheap[np.lexsort((cheap, sets[cheap].sum(axis=1), broken[cheap], price[cheap]))]:
         yield tuple(movable[turn] for turn in np.flatnonzero(sets[row]).tolist())
@@ -157,32 +133,3 @@ def _roles_could_fit(
             gains[domain] = gains.get(domain, 0) + table[sets[:, room.turns] @ (1 << np.arange(len(room.turns)))]
         able &= np.any([held[domain] + gain >= count for domain, gain in gains.items()], axis=0)
     return able
-
-
-def _could_fit(
-    search: searches.Search, gang: gangs.Gang, movable: Sequence[victim_search.Running], sets: Ints
-) -> NDArray[np.bool_]:
-    """Return for which sets the GPUs that they leave may suffice; true where counts say nothing."""
-    counts = refusals.smallest(gang)
-    filled = [row for row, count in enumerate(counts) if count]
-    pod = gang.roles[filled[0]].request
-    if len(filled) > 1 or pod.alternatives or pod.kind is not requests.RequestKind.WHOLE:
-        return np.ones(len(sets), dtype=np.bool_)
-    role, tree, snapshot = gang.roles[filled[0]], search.tree, search.snapshot
-    wanted = search.score.demand(pod)
-    rows = sorted({grant.node for victim in movable for grant in victim.grants})
-    column = {row: turn for turn, row in enumerate(rows)}
-    held = np.zeros((len(movable), len(rows)), dtype=np.int64)
-    for turn, victim in enumerate(movable):
-        for grant in victim.grants:
-            held[turn, column[grant.node]] += grant.gpu_milli
-    now = node_capacity.pods_that_fit(snapshot, wanted).astype(np.int64)
-    most = node_capacity.pods_that_fit(victim_search.without(snapshot, movable), wanted)[rows]
-    free = snapshot.gpu_free[rows].sum(axis=1, dtype=np.int64) + sets @ held
-    pods = np.minimum(free // (pod.gpus * devices.WHOLE_GPU_MILLI), most)
-    above = tree.ancestor[domain_capacity.bounds(tree, gang.constraint, role).required]
-    domains = np.unique(above[rows])
-    now[rows] = 0
-    beside = np.array([now[above == domain].sum() for domain in domains])
-    together = pods @ (above[rows][:, None] == domains) + beside
-    return np.asarray((together[:, domains >= 0] >= counts[filled[0]]).any(axis=1))

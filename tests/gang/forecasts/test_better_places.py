@@ -45,11 +45,10 @@ def test_it_waits_for_a_better_place_and_says_so(mode: str) -> None:
     assert isinstance(start, effects.Start) and start.placement.level == "rack"
 
 
-@pytest.mark.parametrize(("edition", "effect"), [(queue_config.EDITION, effects.Start), (9, effects.Wait)])
-def test_it_does_not_wait_for_a_place_that_its_own_rules_forbid(edition: int, effect: type) -> None:
+def test_it_does_not_wait_for_a_place_that_its_own_rules_forbid() -> None:
     apart = replace(PAIR, balances=(gangs.Balance("rack", "pair", most=1),))
-    [answer] = scattered(edition=edition).handle(events.GangSubmitted(apart), 1)
-    assert isinstance(answer, effect)
+    [answer] = scattered().handle(events.GangSubmitted(apart), 1)
+    assert isinstance(answer, effects.Start)
 
 
 def test_it_starts_anywhere_once_it_is_due() -> None:
@@ -72,8 +71,6 @@ def test_its_reason_stays_true_when_others_take_what_it_does_not_need() -> None:
 def test_it_starts_at_once_where_no_better_place_should_get_free_until_it_is_due() -> None:
     machine = scattered(neighbours_s=10 * LASTS_S)
     assert isinstance(machine.handle(events.GangSubmitted(PAIR), 1)[0], effects.Start)
-    earlier = scattered(neighbours_s=10 * LASTS_S, edition=2)
-    assert isinstance(earlier.handle(events.GangSubmitted(PAIR), 1)[0], effects.Wait), "as logs of this edition have it"
 
 
 @pytest.mark.parametrize(("own_s", "neighbours_s"), [(0.0, LASTS_S), (10 * LASTS_S, 0.0)], ids=["own", "neighbours"])

@@ -135,8 +135,6 @@ def test_a_gang_is_due_later_the_longer_it_runs_and_within_a_week():
     assert due_times.due(100, gang("g", 4, 4), 50) == 300
     assert due_times.due(7, gang("g", 1, 1), 1e9) == due_times.due(7, gang("g", 64, 4), 1e9) == 7 + week
     assert due_times.due(0, gang("g", 4, 4), None) == 4 * HOUR
-    before = queue_config.QueueConfig("quick", edition=2)
-    assert due_times.due(0, gang("g", 4, 4), 50, before) == 50, "decision logs of earlier editions come out the same"
 
 
 QUOTAS = queue_config.Quota("a", 12, 12), queue_config.Quota("b", 12, 12)

@@ -127,9 +127,8 @@ def test_the_room_of_a_value_goes_to_the_role_that_has_no_other_place() -> None:
         gangs.Role("large", 1, requests.PodRequest(gpus=GPUS)),
     )
     rule = gangs.LabelRule("pool", "even", ("small", "large"), 1, (("a", 0), ("b", 0), ("c", 0)))
-    for edition, wanted in ((17, False), (18, True)):
-        machine = core(edition=edition)
-        for name, free in zip(NAMES, (2, GPUS, 1, 0, 1, 0), strict=True):
-            machine.handle(events.Occupied(name, name, gpus((1 << GPUS - free) - 1)), 0)
-        machine.handle(events.GangSubmitted(gangs.Gang("g", roles, label_rules=(rule,))), 0)
-        assert ("g" in machine.held) == wanted
+    machine = core()
+    for name, free in zip(NAMES, (2, GPUS, 1, 0, 1, 0), strict=True):
+        machine.handle(events.Occupied(name, name, gpus((1 << GPUS - free) - 1)), 0)
+    machine.handle(events.GangSubmitted(gangs.Gang("g", roles, label_rules=(rule,))), 0)
+    assert "g" in machine.held

@@ -111,15 +111,14 @@ def test_a_gang_is_not_evicted_for_a_place_that_its_spread_forbids() -> None:
     assert [type(effect) for effect in done] == [effects.Wait]
 
 
-@pytest.mark.parametrize("edition", [18, queue_config.EDITION])
-def test_a_gang_that_chooses_again_goes_before_one_that_is_due_sooner(edition: int) -> None:
+def test_a_gang_that_chooses_again_goes_before_one_that_is_due_sooner() -> None:
     core = machine(r0n0="hgx-h100")
-    core = decision_machine.Machine(core.scoring, queue_config.QueueConfig(mode="quick", edition=edition))
+    core = decision_machine.Machine(core.scoring, queue_config.QueueConfig(mode="quick"))
     for name, gpus, lasts_s in (("big", 8, 86400.0), ("small", 2, 60.0)):
         gang = gangs.Gang(name, (gangs.Role("w", 1, requests.PodRequest(gpus=gpus)),), expected_s=lasts_s)
         core.handle(events.GangSubmitted(gang), 0)
     core.handle(events.Reconsidered("big"), 10)
-    assert [holding.gang.name for holding in core.held] == ["big" if edition > 18 else "small"]
+    assert [holding.gang.name for holding in core.held] == ["big"]
 
 
 def test_a_successor_passes_several_full_nodes_over() -> None:

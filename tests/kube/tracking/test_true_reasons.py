@@ -481,8 +481,10 @@ def _role(name: str, gpus: int, hosts: slice, cpu_milli: int = 1, count: int = 1
 def test_roles_that_fit_one_by_one_are_summed_over_the_nodes_that_they_may_use(
     roles: list[gangs.Role], reason: str, lacks: str
 ) -> None:
-    machine, ray = core(edition=9), replace(gang("ray", 1), roles=tuple(roles), min_member=0)
-    reported = true_reasons.of_effect(machine, machine.handle(events.GangSubmitted(ray), 0)[-1])
+    machine, ray = core(), replace(gang("ray", 1), roles=tuple(roles), min_member=0)
+    with pytest.MonkeyPatch.context() as patched:  # it waits, as if its nodes were only in use
+        patched.setattr("scheduler.placement.feasibility.role_pools.never", lambda *_: None)
+        reported = true_reasons.of_effect(machine, machine.handle(events.GangSubmitted(ray), 0)[-1])
     assert isinstance(reported, effects.Wait)
     assert str(reported.rejection).startswith(reason) and lacks in str(reported.rejection)
     assert node_demand.would_end(reported.rejection, machine.scoring.topology.tree)
@@ -555,7 +557,7 @@ def test_roles_tolerate_a_device_taint_however_each_says_so() -> None:
     wide, narrow = node_admission.Toleration("xid", "Exists"), node_admission.Toleration("xid", value="79")
     asked = (requests.PodRequest(gpus=1, device_tolerations=(each,)) for each in (wide, narrow))
     both = gangs.Gang("g", tuple(gangs.Role(name, 1, each) for name, each in zip("ab", asked, strict=True)))
-    assert (machine_state.tolerated_by_all(both), machine_state.tolerated_by_all(both, edition=9)) == ((narrow,), ())
+    assert machine_state.tolerated_by_all(both) == (narrow,)
 
 
 def _either(name: str, count: int, first: gangs.Role, second: gangs.Role) -> gangs.Role:

@@ -1,14 +1,10 @@
 """A gang keeps its place in the queue through evictions and restarts of the scheduler, in either order."""
 
 import asyncio
-import json
 from pathlib import Path
 
 import pytest
 
-from scheduler.gang import events
-from scheduler.model import gangs, requests
-from scheduler.record import added_fields
 from tests.kube.days import clocks, days, towns, truths
 from tests.kube.days.towns import Gang
 
@@ -43,9 +39,3 @@ async def test_an_evicted_gang_stays_before_a_later_one(
         town.end("vip")
         await asyncio.sleep(30)
         assert _runs(town) == {"later" if restart == "as other work" else "old"}
-
-
-def test_a_short_wait_is_logged_whole() -> None:
-    """Its digits begin as those of the default do, which is left out."""
-    event = events.GangSubmitted(gangs.Gang("g", (gangs.Role("worker", 1, requests.PodRequest()),)), 0.05)
-    assert json.loads(added_fields.encode(event))["waited_s"] == 0.05

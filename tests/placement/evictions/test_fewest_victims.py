@@ -17,11 +17,11 @@ STARTS = {"1g.10gb": (1, range(7)), "2g.20gb": (2, (0, 2, 4)), "3g.40gb": (4, (0
 """Memory slices of a partition of an A100, and where they may begin."""
 
 
-def fleet(kind: str, nodes: int, gpus: int, edition: int = queue_config.EDITION) -> decision_machine.Machine:
+def fleet(kind: str, nodes: int, gpus: int) -> decision_machine.Machine:
     made = fleets.mig_node if kind == "mig" else fleets.machine
     built = {f"n{row}": replace(made(f"n{row}", gpus), cpu_milli=32_000) for row in range(nodes)}
     paths = {name: ("b0", f"r{row % 2}") for row, name in enumerate(built)}
-    config = queue_config.QueueConfig(preempt=True, edition=edition)
+    config = queue_config.QueueConfig(preempt=True)
     return decision_machine.Machine(fleets.compiled(fleets.fleet(paths, built)), config)
 
 
@@ -117,13 +117,13 @@ def test_of_many_gangs_none_leaves_that_could_stay_and_hardly_more_is_lost_than_
         assert best is None or case.loss(gone) <= 1.1 * best, seed
 
 
-@pytest.mark.parametrize(("nodes", "edition", "victims"), [(16, 10, 4), (16, 11, 3), (100, 11, 3)])
-def test_the_one_share_leaves_that_keeps_a_pod_off_a_gpu(nodes: int, edition: int, victims: int) -> None:
-    machine = fleet("shares", nodes, 1, edition)
+@pytest.mark.parametrize("nodes", [16, 100])
+def test_the_one_share_leaves_that_keeps_a_pod_off_a_gpu(nodes: int) -> None:
+    machine = fleet("shares", nodes, 1)
     for row, turn in itertools.product(range(nodes), range(2)):
         stays = (row, turn) == (nodes - 1, 1)
         pod = requests.PodRequest(gpus=1, gpu_milli=400 if stays else 500)
         gang = gangs.Gang(f"g{row:02}-{turn}", (gangs.Role("worker", 1, pod),), priority=9 * stays)
         machine.handle(events.Adopted(gang, (snapshots.Grant(row, 1, pod.gpu_milli),)), 0)
     role = gangs.Role("worker", 2, requests.PodRequest(gpus=1, gpu_milli=600))
-    assert len(evicted(machine, gangs.Gang("high", (role,), priority=5))) == victims
+    assert len(evicted(machine, gangs.Gang("high", (role,), priority=5))) == 3

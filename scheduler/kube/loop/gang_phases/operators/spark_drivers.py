@@ -42,7 +42,7 @@ def awaited(
     of_tenant = [other for other in others if other.gang.tenant == asked.tenant]
 
     def in_quota(milli: int) -> bool:
-        return quotas.Ledger(machine.ledger.quotas, edition=machine.ledger.edition).allows_more(asked.tenant, milli)
+        return quotas.Ledger(machine.ledger.quotas).allows_more(asked.tenant, milli)
 
     def in_fleet(milli: int) -> bool:
         return milli <= int(machine.scoring.topology.gpus.sum()) * quotas.WHOLE
@@ -76,7 +76,7 @@ def _application(core: decisions.Decisions, workload: observed_gangs.ObservedGan
     if not whole or workload.gang is None:
         return None
     name = workload.gang.name
-    counted = machine.held[name].counted(machine.config.edition) if name in machine.held else workload.gang
+    counted = machine.held[name].counted() if name in machine.held else workload.gang
     has = machine.ledger.need(counted)
     nodes = next(member.pod.nodes for member in workload.members if member.pod.labels.get(marks.SPARK_ROLE) == "driver")
     elsewhere = any(member.pod.nodes != nodes for member in workload.members)

@@ -1,0 +1,75 @@
+"""Names by which release f5088670 chose earlier editions of the queue's rules. All of them follow today's rules."""
+
+import warnings
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+
+import msgspec
+
+from scheduler.gang import holdings, replacements
+from scheduler.gang.forecasts import due_times
+from scheduler.gang.node_choice import even_successors, wished_nodes
+from scheduler.model import gangs
+from scheduler.placement import placements
+from scheduler.snapshot import snapshots, topologies
+
+EDITION = 24
+MOST_GRADES = 3
+EARLIER_BOUNDS = due_times.Bounds(4.0, 48 * 3600.0)
+
+ADDED: dict[type, tuple[str, ...]] = {}
+"""Fields that the decision log omits where they have their defaults: none."""
+
+
+def encode(value: object) -> bytes:
+    """Return a value as the decision log has it."""
+    return msgspec.json.encode(value)
+
+
+def _fixed(value: object) -> property:
+    """Return an attribute that always has one value."""
+
+    def read(owner: object, _: object = None) -> object:
+        warnings.warn(f"{type(owner).__name__} has today's rules only", DeprecationWarning, stacklevel=3)
+        return value
+
+    return property(read, read)  # type: ignore[arg-type]
+
+
+edition = _fixed(EDITION)
+enabled = _fixed(True)
+
+
+def disliked(
+    gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology
+) -> Iterator[wished_nodes.Names]:
+    """Yield the sets of domains that `wished_nodes.kept_off` closes to the first role of a gang."""
+    first = gang.roles[0]
+    for names in wished_nodes._by_role(replace(gang, roles=(first,), min_member=0), held, fleet):
+        yield names[first.name]
+
+
+def evened(
+    fill: even_successors.Fill,
+    room: snapshots.Snapshot,
+    gang: gangs.Gang,
+    kept: replacements.Kept,
+    first: placements.Placement,
+    held: Sequence[holdings.Holding],
+) -> placements.Placement:
+    """Move new pods out of domains with too many, one domain after the other; return `first` where that fails.
+
+    `even_successors.even` has replaced it, but needs a scoring, which this call does not have.
+    """
+    answer, narrow = first, gang
+    for _ in range(even_successors.MOVES + 1):
+        surplus = even_successors._surplus(room.topology, gang, kept, answer, held)
+        if surplus is None:
+            return answer
+        rank, role, domain = surplus
+        narrow = gangs.closed_to(narrow, {domain}, role)
+        other = even_successors._moved(fill, room, narrow, kept, answer, (rank,))
+        if not isinstance(other, placements.Placement):
+            break
+        answer = other
+    return first

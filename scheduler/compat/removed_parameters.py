@@ -1,0 +1,38 @@
+"""Serves the rows ``function(old, ...) -> ignored``: parameters that are accepted, warn, and have no effect.
+
+They stood after today's positional parameters. Those that followed them have to be keyword-only today, so that a call by
+position has one meaning.
+"""
+
+import functools
+import inspect
+import warnings
+from collections.abc import Callable, Sequence
+from typing import Any
+
+IGNORED = "ignored"
+
+
+def accept(function: Callable[..., Any], removed: Sequence[str]) -> Callable[..., Any]:
+    """Return a function that also takes some removed parameters, by name or in their former positions."""
+    signature = inspect.signature(function)
+    today = list(signature.parameters.values())
+    named = [each for each in today if each.kind is each.KEYWORD_ONLY]
+    first, later, gone = len(today) - len(named), [*removed, *(each.name for each in named)], frozenset(removed)
+
+    @functools.wraps(function)
+    def call(*args: Any, **kwargs: Any) -> Any:
+        if len(args) <= first and gone.isdisjoint(kwargs):
+            return function(*args, **kwargs)
+        given = former.bind(*args, **kwargs).arguments
+        for name in gone & given.keys():
+            owner = function.__qualname__.removesuffix(".__init__")
+            warnings.warn(f"{owner} ignores {name} and follows today's rules", DeprecationWarning, stacklevel=2)
+        kwargs |= dict(zip(later, args[first:], strict=False))
+        return function(*args[:first], **{name: value for name, value in kwargs.items() if name not in gone})
+
+    kind = inspect.Parameter.POSITIONAL_OR_KEYWORD
+    between = [inspect.Parameter(name, kind, default=None) for name in removed]
+    former = signature.replace(parameters=[*today[:first], *between, *(each.replace(kind=kind) for each in named)])
+    call.__signature__ = former  # type: ignore[attr-defined]
+    return call

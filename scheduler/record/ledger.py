@@ -1,0 +1,238 @@
+"""Checks the recorded effects of a decision log: no device twice (S1), whole gangs (S3), quotas (S5).
+
+The ledger adds up what the log says and decides nothing, so it needs no rules of the release that wrote the log. Where a log
+leaves a fact open, the ledger assumes the case that keeps the invariants. Pods of other schedulers are not counted: the
+machine may give their devices to a gang that waits for them to terminate.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+
+from scheduler.gang import effects, events, queue_config, quotas
+from scheduler.model import gangs, nodes, reasons
+from scheduler.record import lines, logs
+from scheduler.snapshot import snapshots, topologies
+
+
+@dataclass(frozen=True, slots=True)
+class Violation:
+    """An invariant of docs/architecture.md that the decisions about one event break."""
+
+    number: int
+    invariant: str
+    detail: str
+
+
+def check(log: logs.Log) -> Iterator[Violation]:
+    """Yield the violations of a log in order.
+
+    Raises
+    ------
+    LogError
+    """
+    ledger = _Ledger(log.fleet(), log.head.config.quotas, log.head.release == lines.FIRST_RELEASE)
+    for entry in log.entries():
+        yield from (Violation(entry.number, *broken) for broken in ledger.apply(entry))
+
+
+_Broken = Iterator[tuple[str, str]]
+
+
+@dataclass(frozen=True, slots=True)
+class _Use:
+    """A device or a part of it, by name, since positions change with the fleet. `slices` is the mask of a partition."""
+
+    device: str
+    milli: int = 0
+    slices: int = 0
+
+
+@dataclass(slots=True)
+class _Account:
+    """One gang.
+
+    Attributes
+    ----------
+    asked, placed : tuple of Gang
+        The gang as it was last asked for, and as it last got devices. Effects name a gang without saying which of these
+        it is: one whose change was refused is queued again as it was.
+    milli : int
+        What it counted against its quota when it last got devices.
+    nodes : tuple of str
+        Where it holds devices now.
+    """
+
+    asked: tuple[gangs.Gang, ...]
+    placed: tuple[gangs.Gang, ...] = ()
+    milli: int = 0
+    nodes: tuple[str, ...] = ()
+
+
+@dataclass(slots=True)
+class _Ledger:
+    """Who holds which devices.
+
+    Attributes
+    ----------
+    first_release : bool
+        That release applied quotas only to starts, and ignored an `Adopted` for a gang that held devices.
+    """
+
+    fleet: topologies.Topology
+    limits: tuple[queue_config.Quota, ...]
+    first_release: bool
+    accounts: dict[str, _Account] = field(default_factory=dict)
+    hidden: set[str] = field(default_factory=set)
+    uses: defaultdict[str, dict[str, list[_Use]]] = field(default_factory=lambda: defaultdict(dict))
+    used: Counter[str] = field(default_factory=Counter)
+
+    def apply(self, entry: logs.Entry) -> _Broken:
+        """Book an event and its decisions."""
+        for decision in entry.decisions:
+            if decision.kind is effects.Expire:  # the machine expires reservations before it reads the event
+                self._release(decision.gang)
+        placed = {decision.gang for decision in entry.decisions if decision.grants}
+        yield from self._note(entry)
+        moved = {decision.gang for decision in entry.decisions if decision.eviction is effects.Eviction.MOVED}
+        for decision in entry.decisions:
+            if decision.kind in (effects.Start, effects.Refill):
+                yield from self._place(decision, entry.event, decision.gang in moved)
+            elif decision.kind is effects.Evict:
+                self._release(decision.gang)
+            elif decision.kind in (effects.Reject, effects.Conflict):
+                self._forget(decision.gang)
+        if isinstance(entry.event, events.Adopted):
+            placed.add(entry.event.gang.name)
+        # Only now: after a change of the fleet, one gang may get a device before the log says that another has lost it.
+        yield from self._overcommitted(placed & self.accounts.keys())
+
+    def _note(self, entry: logs.Entry) -> _Broken:
+        match entry.event:
+            case events.GangSubmitted(gang, instead_of=instead_of):
+                self._release(instead_of)
+                account = self.accounts.setdefault(gang.name, _Account(()))
+                account.asked = tuple(dict.fromkeys((*account.asked, gang)))
+            case events.GangChanged(gang, stays) if gang.name in self.accounts:
+                self.accounts[gang.name].asked = (gang,)
+                if max(stays, default=-1) < 0:  # no pod stays, and the machine may queue the gang without an effect
+                    self._release(gang.name)
+            case events.GangFinished(name) | events.GangCancelled(name):
+                if name in self.hidden:
+                    self.hidden.remove(name)
+                else:
+                    self._forget(name)
+            case events.BindFailed(name) | events.Reconsidered(name):
+                self._release(name)
+            case events.GangHidden(gang):
+                self.hidden.add(gang.name)
+            case events.Adopted(gang, grants):
+                self.hidden.discard(gang.name)
+                account = self.accounts.setdefault(gang.name, _Account(()))
+                if not (self.first_release and account.nodes):
+                    self._release(gang.name)
+                    account.asked = (gang,)
+                    yield from self._hold(gang.name, (gang,), grants)
+            case events.TopologyChanged(scoring):
+                self.fleet = scoring.topology
+            case events.QuotasChanged(limits):
+                self.limits = limits
+
+    def _place(self, decision: logs.Decision, event: events.Event, is_moved: bool) -> _Broken:
+        name, pods = decision.gang, len(decision.grants)
+        account = self.accounts.get(name)
+        if account is None:
+            yield "S3", f"gang {name} gets devices, but it has ended or was never submitted"
+            return
+        versions = self._versions(account, decision, event)
+        whole = tuple(gang for gang in versions if gang.minimum <= pods <= gang.size)
+        if not whole:
+            needs = f"needs at least {versions[0].minimum} and has {versions[0].size}"
+            yield "S3", f"gang {name} gets devices for {reasons.counted(pods, 'pod')}, but {needs}"
+        starts = decision.kind is effects.Start
+        if starts and account.nodes:
+            yield "S3", f"gang {name} starts while it holds devices"
+        had = 0 if starts and not is_moved else account.milli
+        self._release(name)
+        yield from self._hold(name, whole or versions, decision.grants)
+        if account.milli > had and (starts or not self.first_release):
+            yield from self._beyond_quota(name, account.placed[0].tenant)
+
+    def _versions(self, account: _Account, decision: logs.Decision, event: events.Event) -> tuple[gangs.Gang, ...]:
+        """Return the gangs that a decision may be about."""
+        if decision.kind is effects.Start or not account.placed:
+            return tuple(dict.fromkeys((*account.asked, *account.placed)))
+        if decision.keeps and decision.eviction is None:  # it runs on without the pods of a node that is gone
+            return tuple(gangs.left(gang, decision.keeps) for gang in account.placed)
+        changed = isinstance(event, events.GangChanged) and event.gang.name == decision.gang
+        return account.asked if changed and not decision.keeps else account.placed
+
+    def _hold(self, name: str, versions: tuple[gangs.Gang, ...], grants: Sequence[snapshots.Grant]) -> _Broken:
+        held: dict[str, list[_Use]] = defaultdict(list)
+        for grant in grants:
+            try:
+                node = self.fleet.nodes[grant.node]
+                held[node.name] += _uses(node, grant)
+            except IndexError:
+                yield "S1", f"gang {name} gets a node or a device that the fleet does not have"
+        account = self.accounts[name]
+        account.placed, account.nodes = versions, tuple(held)
+        account.milli = min(quotas.gpu_milli(gangs.first(gang, max(1, len(grants)))) for gang in versions)
+        if held:
+            self.used[versions[0].tenant] += account.milli
+        for host, uses in held.items():
+            self.uses[host][name] = uses
+
+    def _release(self, name: str) -> None:
+        account = self.accounts.get(name)
+        if account is not None and account.nodes:
+            self.used[account.placed[0].tenant] -= account.milli
+            for node in account.nodes:
+                del self.uses[node][name]
+            account.nodes = ()
+
+    def _forget(self, name: str) -> None:
+        self._release(name)
+        self.accounts.pop(name, None)
+
+    def _beyond_quota(self, name: str, tenant: str) -> _Broken:
+        quota = next((quota for quota in self.limits if quota.tenant == tenant), queue_config.Quota(tenant, 0))
+        used, total = self.used[tenant] / quotas.WHOLE, self.used.total() / quotas.WHOLE
+        if not self.limits or used <= quota.nominal:
+            return
+        pool = sum(quota.nominal for quota in self.limits)
+        if used > quota.nominal + quota.borrow:
+            yield "S5", f"with gang {name}, tenant {tenant} holds {used:g} of {quota.nominal}+{quota.borrow} GPUs"
+        elif total > pool:
+            yield "S5", f"gang {name} borrows, but all tenants together then hold {total:g} of {pool} GPUs"
+
+    def _overcommitted(self, placed: set[str]) -> _Broken:
+        for node in sorted({node for name in placed for node in self.accounts[name].nodes}):
+            users: dict[str, list[tuple[str, _Use]]] = defaultdict(list)
+            for name, uses in self.uses[node].items():
+                for use in uses:
+                    users[use.device].append((name, use))
+            for device, each in users.items():
+                names = [name for name, _ in each]
+                if not placed.isdisjoint(names) and not _fit_together([use for _, use in each]):
+                    yield "S1", f"{device} of node {node} is allocated more than once: {', '.join(names)}"
+
+
+def _uses(node: nodes.NodeTopology, grant: snapshots.Grant) -> list[_Use]:
+    uses = [_Use(f"GPU {node.gpus[gpu].name}", slices=slices) for gpu, slices in grant.partitions]
+    uses += [_Use(f"GPU {node.gpus[gpu].name}", grant.milli) for gpu in _bits(grant.mask) if grant.milli]
+    return uses + [_Use(f"NIC {node.nics[nic].device_name}", snapshots.FULL) for nic in _bits(grant.nic_mask)]
+
+
+def _bits(mask: int) -> Iterator[int]:
+    return (bit for bit in range(mask.bit_length()) if mask >> bit & 1)
+
+
+def _fit_together(uses: Sequence[_Use]) -> bool:
+    """Return whether one device can serve all uses: shares up to the whole, or partitions without a common slice."""
+    milli, slices = sum(use.milli for use in uses), 0
+    for use in uses:
+        if slices & use.slices:
+            return False
+        slices |= use.slices
+    return milli <= (0 if slices else snapshots.FULL)

@@ -1,0 +1,170 @@
+"""Opens a decision log of any release, without deciding anything.
+
+A field that an earlier release did not write gets its default, so every new field of an event needs one.
+"""
+
+import typing
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+
+from scheduler.gang import decision_machine, effects, events
+from scheduler.record import fleet_files, journals, lines
+from scheduler.snapshot import snapshots, topologies
+
+EFFECTS: dict[str, type] = {kind.__name__: kind for kind in typing.get_args(effects.Effect)}
+
+
+class LogError(ValueError):
+    """The folder holds no such log, or the log can't be read; the message names file and remedy."""
+
+
+@dataclass(frozen=True, slots=True)
+class Decision:
+    """An effect without its explanations: scores, sentences and estimates, which any release may change.
+
+    Attributes
+    ----------
+    kind : type
+        The class of the effect.
+    gang : str
+        Its name; the gang itself is in an earlier event.
+    grants : tuple of Grant
+        The devices of the whole gang after a `Start` or `Refill`.
+    eviction : Eviction or None
+        Why the gang, or some of its pods, were evicted.
+    keeps : tuple of int
+        As in `effects.Refill`.
+    """
+
+    kind: type
+    gang: str
+    grants: tuple[snapshots.Grant, ...] = ()
+    eviction: effects.Eviction | None = None
+    keeps: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """One event of a log with what was decided.
+
+    Attributes
+    ----------
+    fleet : str
+        Digest of the new fleet for `TopologyChanged`, "" for other events.
+    line : bytes
+        As it was written.
+    """
+
+    number: int
+    now: float
+    event: events.Event
+    decisions: tuple[Decision, ...]
+    fleet: str
+    line: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Log:
+    """The log of one term. Its lines are read on demand, since it may take gigabytes."""
+
+    folder: Path
+    term: str
+    head: lines.Head
+
+    @property
+    def is_of_this_release(self) -> bool:
+        """Return whether the running release wrote the log, and can therefore repeat it to the byte."""
+        return self.head.release == lines.running_release()
+
+    def fleet(self) -> topologies.Topology:
+        """Return the fleet with which the log begins."""
+        return fleet_files.load(self._load(self.head.scored.fleet))
+
+    def machine(self) -> decision_machine.Machine:
+        """Return today's machine in the state in which the log begins."""
+        try:
+            return lines.begin(next(journals.lines(self.folder, self.term)), self._load)
+        except (msgspec.MsgspecError, ValueError) as error:
+            raise LogError(f"{self.folder}: log {self.term}, line 1: {error}") from error
+
+    def entries(self) -> Iterator[Entry]:
+        """Yield every event in order.
+
+        Raises
+        ------
+        LogError
+            A line can't be decoded, or one is missing.
+        """
+        rows = journals.lines(self.folder, self.term)
+        next(rows)
+        for expected, line in enumerate(rows, 1):
+            try:
+                entry = self._entry(line)
+                if entry.number != expected:
+                    raise ValueError(f"event {entry.number} follows event {expected - 1}; copy every part of the log")
+            except (msgspec.MsgspecError, ValueError) as error:
+                raise LogError(f"{self.folder}: log {self.term}, line {expected + 1}: {error}") from error
+            yield entry
+
+    def _entry(self, line: bytes) -> Entry:
+        number, now, event = lines.decode(line, self._load)
+        changed = isinstance(event, events.TopologyChanged)
+        fleet = msgspec.json.decode(line)["event"]["scoring"]["fleet"] if changed else ""
+        return Entry(number, now, event, decisions(line), fleet, line)
+
+    def _load(self, name: str) -> bytes:
+        try:
+            return journals.read_fleet(self.folder, name)
+        except OSError as error:
+            raise LogError(f"fleet {name} of log {self.term}: {error}") from error
+
+
+def open_log(folder: Path, term: str = "") -> Log:
+    """Open a log of a folder, the newest unless `term` names one.
+
+    Raises
+    ------
+    LogError
+    """
+    known = journals.terms(folder) if folder.is_dir() else []
+    if not known or (term and term not in known):
+        have = f"it has {', '.join(known)}" if known else "it has no decision log"
+        raise LogError(f"{folder}: {f'no log {term}; ' if term else ''}{have}; give the scheduler's --audit-folder")
+    term = term or known[-1]
+    try:
+        return Log(folder, term, lines.decode_head(next(journals.lines(folder, term), b"")))
+    except (msgspec.MsgspecError, ValueError) as error:
+        raise LogError(f"{folder}: log {term}, line 1: {error}") from error
+
+
+def decisions(line: bytes) -> tuple[Decision, ...]:
+    """Return what the line of an event says was decided."""
+    return tuple(map(_decision, msgspec.json.decode(line, type=_Line).effects))
+
+
+class _Placement(msgspec.Struct):
+    grants: tuple[snapshots.Grant, ...] = ()
+
+
+class _Effect(msgspec.Struct):
+    kind: str
+    gang: str
+    placement: _Placement = msgspec.field(default_factory=_Placement)
+    reason: effects.Eviction | None = None
+    shrunk: effects.Eviction | None = None
+    keeps: tuple[int, ...] = ()
+
+
+class _Line(msgspec.Struct):
+    effects: list[_Effect]
+
+
+def _decision(effect: _Effect) -> Decision:
+    if effect.kind not in EFFECTS:
+        raise ValueError(f"effect {effect.kind!r} is unknown")
+    kind = EFFECTS[effect.kind]
+    grants = effect.placement.grants if kind in (effects.Start, effects.Refill) else ()
+    return Decision(kind, effect.gang, grants, effect.reason or effect.shrunk, effect.keeps)
