@@ -625,6 +625,8 @@ class Machine(machine_state.MachineState):
 
     def _fits_elsewhere(self, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant]) -> bool:
         """Return whether a gang has room as a whole when it gives back what it keeps."""
+        if engine.never(gang, self.scoring):  # `engine.fits` raises for a level that the fleet lacks
+            return False
         room, asked = self.open_to(gang).copy(), self.asked(gang)
         bulk.release_all(room, tuple(kept.values()))
         asked = followed_gangs.beside_leaders(asked, self.scoring.topology)

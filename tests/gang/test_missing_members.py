@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from scheduler.gang import effects, events
-from tests.gang.test_machine_live import core, gang
+from tests.gang.test_machine_live import NAMES, core, gang, only
 
 
 @pytest.mark.parametrize(("priority", "leaves"), [(0, True), (9, False)])
@@ -53,4 +53,14 @@ def test_a_gang_that_waits_in_place_leaves_for_no_other_that_lacks_pods(at_start
     assert set(machine.short) == {"first", "later"} and "later" in machine.held
     machine.handle(events.GangChanged(later, (-1, 1, 2)), 3)
     assert "later" in machine.queue.waiting
+    machine.check_invariants()
+
+
+def test_a_gang_that_requires_a_level_which_the_fleet_lacks_waits_for_a_lost_pod() -> None:
+    machine = core()
+    machine.handle(events.GangSubmitted(gang("g", 2)), 0)
+    for node in NAMES:
+        machine.handle(events.NodeCordoned(node), 0)
+    waits = only(machine.handle(events.GangChanged(gang("g", 2, required="row"), (0, -1)), 1), effects.Wait)
+    assert waits.gang.name == "g" and "g" in machine.held
     machine.check_invariants()
