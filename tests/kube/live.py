@@ -128,6 +128,12 @@ class Cluster:
         for item in items:
             await self.api.create(paths.of(item["apiVersion"], plurals[item["kind"]], space), item)
 
+    async def manage(self, space: str = "default") -> None:
+        """Hand a namespace to Muster, for its pods without the gate."""
+        await self.api.patch(
+            paths.of("v1", "namespaces", name=space), {"metadata": {"labels": {names.MANAGED: "true"}}}
+        )
+
     async def own(self, driver: str = "gpu.muster.dev", node: str = "") -> None:
         """Give the ownership taint to the devices of a driver, on one node or on all."""
         selector = {"driver": driver} | ({"pool": node} if node else {})

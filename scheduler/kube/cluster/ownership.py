@@ -82,7 +82,7 @@ def _is_adopted(pod: pods.Pod, known: world.World) -> bool:
     gang = known.gangs.gang_of((pod.namespace, pod.name))
     if gang is not None:
         known.gangs.by_node.add(gang.key)  # the answer changes when a node changes hands
-    wanted = [request for _, request in _requests(pod, known) if not request.admin]
+    wanted = planned_requests(pod, known)
     nodes = _candidates((request for request in wanted if not any(map(_tolerates, request.tolerations))), known)
     if pod.node:  # no scheduler looks at such a pod, and no other node can serve it
         return nodes.owned and pod.node not in nodes.unowned
@@ -137,9 +137,10 @@ def asks_for_owned(spec: claims.Spec, known: world.World) -> bool:
 
 def requirements(pod: pods.Pod, known: world.World) -> tuple[node_admission.Requirement, ...]:
     """Return what keeps a pod of an unmanaged namespace off the nodes whose devices another allocator can take."""
-    if not pod.claims or pod.node or pod.released or is_given(pod, known):
+    is_template = not pod.uid  # its pods may yet get the gate
+    if not pod.claims or is_template or pod.node or pod.released or is_given(pod, known):
         return ()
-    unowned = _candidates((request for _, request in _requests(pod, known) if not request.admin), known).unowned
+    unowned = _candidates(planned_requests(pod, known), known).unowned
     if not unowned:
         return ()
     why = f"nodes whose devices are left to kube-scheduler outside namespaces with the label {names.MANAGED}=true"
@@ -208,6 +209,11 @@ def watched(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Req
     Such a request takes no device away: kube-scheduler allocates it.
     """
     return ((claim, request) for claim, request in _requests(pod, known) if request.admin)
+
+
+def planned_requests(pod: pods.Pod, known: world.World) -> list[claims.Request]:
+    """Return the requests of a pod that take devices which Muster plans, alternatives one by one."""
+    return [request for _, request in _requests(pod, known) if not request.admin]
 
 
 def _requests(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Request]]:

@@ -184,7 +184,9 @@ class GangView:
             other = next((pod.scheduler for pod in members if pod.scheduler in ownership.OTHER_SCHEDULERS), "")
             why = f"{other} places these pods itself" if other else "no pod asks for a device that Muster plans"
             remedy = "remove it, and use pod affinity or Kueue's topology-aware scheduling"
-            if not all(ownership.wants_other_devices(pod, self.known) for pod in members):
+            if unmanaged := [pod for pod in members if not ownership.wants_other_devices(pod, self.known)]:
+                if not any(ownership.planned_requests(pod, self.known) for pod in unmanaged):
+                    return  # their claims are not known yet
                 why = f"Muster does not manage namespace {identity.namespace}, so kube-scheduler places these pods"
                 remedy = f"label the namespace {names.MANAGED}=true and recreate them"
             problem = f"{identity.where}: metadata.annotations[{wish}]: has no effect, since {why}; {remedy}"

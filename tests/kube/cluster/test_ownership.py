@@ -99,9 +99,7 @@ async def test_without_the_taint_muster_s_own_devices_are_left_to_kube_scheduler
 
 
 async def test_a_managed_namespace_is_planned_on_untainted_devices(home):
-    await home.api.patch(
-        paths.of("v1", "namespaces", name="default"), {"metadata": {"labels": {names.MANAGED: "true"}}}
-    )
+    await home.manage()
     await home.create(theirs("a"), theirs("b"))
     assert sorted(await allocated(home, "a", "b")) == ["nv-0", "nv-1"]
 

@@ -236,6 +236,7 @@ async def test_a_pod_that_names_its_node_gets_no_devices_before_its_volume(home:
     """Only kube-scheduler tells a storage driver the node, and it does not look at such a pod."""
     making = {"provisioner": "ebs.csi.aws.com", "volumeBindingMode": "WaitForFirstConsumer"}
     await home.api.create(paths.of("storage.k8s.io/v1", "storageclasses"), storage("StorageClass", "disks", **making))
+    await home.manage()
     pod, node = await with_disk(home, live.pod("w", claim="one", gated=False)), (await nodes(home))[2]
     await home.api.patch(
         paths.of("v1", "nodes", name=node), {"metadata": {"labels": {HOSTNAME: "short"}}}, client.MERGE
@@ -251,6 +252,7 @@ async def test_a_pod_that_names_its_node_gets_no_devices_before_its_volume(home:
 async def test_a_pod_that_names_its_node_waits_for_a_claim_that_names_a_volume_and_is_not_bound(
     home: live.Cluster,
 ) -> None:
+    await home.manage()
     pod = await with_disk(home, live.pod("w", claim="one", gated=False))
     claim = paths.of("v1", "persistentvolumeclaims", "default", "w-data")
     await home.api.patch(claim, {"spec": {"volumeName": "mistyped"}}, client.MERGE)
@@ -264,6 +266,7 @@ async def test_a_pod_that_names_its_node_waits_for_a_claim_that_names_a_volume_a
 
 async def test_a_pod_that_names_its_node_waits_for_no_volume_that_no_container_uses(home: live.Cluster) -> None:
     """The kubelet skips such a volume."""
+    await home.manage()
     pod = await with_disk(home, live.pod("w", claim="one", gated=False), claim="absent")
     pod["spec"]["nodeName"] = (await nodes(home))[2]
     await home.start()

@@ -154,6 +154,7 @@ async def test_pods_with_alternatives_start_on_their_assigned_hosts(home: live.C
 @pytest.mark.parametrize("claim", ["either", "third"])
 async def test_a_pod_that_is_made_with_a_node_waits_for_what_suits_it_there(home: live.Cluster, claim: str) -> None:
     """Other nodes have room for its second choice, and its own node has other GPUs than the one that it selects."""
+    await home.manage()
     await home.create(either(), third(), live.pod("other", claim=claim))
     await home.start()
     pod = live.pod("fixed", claim=claim, gated=False)

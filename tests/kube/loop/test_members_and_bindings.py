@@ -484,6 +484,7 @@ async def test_no_gate_keeps_the_released_pods_of_its_group_from_their_nodes(
 @pytest.mark.parametrize("gang", ["", "pair"])
 async def test_pods_that_were_made_with_a_node_get_their_devices_there(home: live.Cluster, gang: str) -> None:
     """No scheduler sees such pods, so nobody else allocates their claims."""
+    await home.manage()
     await home.start()
     chosen = (await nodes(home))[-2:]
     made = [live.pod(f"fixed-{i}", gang, 2, claim="two", gated=False) for i in range(2)]

@@ -100,6 +100,7 @@ async def cpu(home: live.Cluster, closed: list[str], others: list[str]) -> Item:
 
 
 async def gpus(home: live.Cluster, closed: list[str], others: list[str]) -> Item:
+    await home.manage()
     for name in closed:
         pod = live.pod(f"holder-{name}", gated=False)
         pod["spec"]["nodeName"] = name
