@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 import pytest
-from hypothesis import given, settings, strategies
+from hypothesis import example, given, settings, strategies
 
 from scheduler.gang import decision_machine, effects, events, queue_config
 from scheduler.gang.forecasts import due_times, futures
@@ -204,6 +204,7 @@ ARRIVALS = strategies.lists(
 @pytest.mark.parametrize("mode", ["fifo", "skip", "easy", "quick"])
 @settings(max_examples=40, deadline=None)
 @given(arrivals=ARRIVALS)
+@example(arrivals=[(0, 1, 43), (18, 2, 28), (24, 2, 16), (13, 1, 6), (0, 1, 48), (27, 1, 42), (28, 1, 2)])
 def test_nobody_uses_up_the_quota_for_which_a_gang_of_its_tenant_is_due(
     mode: str, arrivals: list[tuple[int, int, int]]
 ):
@@ -212,7 +213,8 @@ def test_nobody_uses_up_the_quota_for_which_a_gang_of_its_tenant_is_due(
     machine, now, coming = core(mode=mode, quotas=OWN, patience_s=patience_s), 0.0, []
     for number, (gap, pods, lasts_s) in enumerate(arrivals):
         now += gap
-        coming.append((now, gang(f"g{number}", pods, tenant="ml", expected_s=float(lasts_s))))
+        # No two gangs end in the same instant: the machine would hear of one first, and take the other for overdue.
+        coming.append((now, gang(f"g{number}", pods, tenant="ml", expected_s=lasts_s + 2.0 ** -(number + 1))))
     known = {each.name: (time, each) for time, each in coming}
     submit(machine, 0, gang("first", 2, tenant="ml", expected_s=5.0))
     running = {"first": (5.0, 2)}
