@@ -39,10 +39,11 @@ spec:
       expression: >-
         object.status.allocation.devices.?results.orValue([]).filter(d,
         (d.driver in variables.owned || d.driver + '/' + d.pool in variables.owned)
-        && !object.spec.devices.requests.exists(r, has(r.exactly)
-        ? r.name == d.request && r.exactly.?tolerations.orValue([]).exists(t, t.?key.orValue('') in ['', 'muster.dev/owned'])
-        : r.firstAvailable.exists(s, r.name + '/' + s.name == d.request
-        && s.?tolerations.orValue([]).exists(t, t.?key.orValue('') in ['', 'muster.dev/owned']))))
+        && !object.spec.devices.requests.exists(r,
+        (has(r.exactly) ? (r.name == d.request ? [dyn(r.exactly)] : [])
+        : r.firstAvailable.map(s, r.name + '/' + s.name == d.request, dyn(s)))
+        .exists(way, way.?tolerations.orValue([]).exists(t, t.?key.orValue('') in ['', 'muster.dev/owned']
+        && t.?effect.orValue('') in ['', 'NoSchedule'] && t.?value.orValue('') == ''))))
   validations:
     # Whoever may write Muster's plans is Muster, under whichever account it runs, or an administrator.
     - expression: >-

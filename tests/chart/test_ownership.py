@@ -11,6 +11,7 @@ from scheduler.model import claims, names
 from tests import patience
 from tests.chart import manifests
 from tests.chart.releases import SPACE, helm
+from tests.kube.cluster.test_ownership import TOLERATIONS
 from tests.testbed import clusters, fixtures
 
 NVIDIA = "gpu.nvidia.com"
@@ -62,9 +63,9 @@ async def test_only_muster_allocates_owned_devices_unless_a_request_tolerates_th
     home.kubectl("apply", "-f", "-", stdin=yaml.safe_dump_all([common | role, common | binding]))
     muster = f"system:serviceaccount:{SPACE}:muster-scheduler"
 
-    async def refusal(user, driver, pool, tolerated="", alternative=False):
+    async def refusal(user, driver, pool, alternative=False, **toleration):
         """Allocate a new claim as a user, and return why that was refused; "" if it was not."""
-        way = {"deviceClassName": driver, "tolerations": [{"key": tolerated, "operator": "Exists"}] * bool(tolerated)}
+        way = {"deviceClassName": driver, "tolerations": [toleration] if toleration else []}
         request = {"name": "gpu"} | ({"firstAvailable": [{"name": "any", **way}]} if alternative else {"exactly": way})
         metadata = {"generateName": "c-", "finalizers": [names.CLAIM_FINALIZER]}
         async with await client.Client.connect(home.kubeconfig) as api:
@@ -83,9 +84,10 @@ async def test_only_muster_allocates_owned_devices_unless_a_request_tolerates_th
 
     await patience.until(is_in_force)
     assert "only Muster allocates" in await refusal("volcano", claims.DRIVER, "n")
-    assert "only Muster allocates" in await refusal("volcano", claims.DRIVER, "n", "example.org/other")
+    for toleration, tolerates in TOLERATIONS:
+        for alternative in (False, True):
+            said = await refusal("volcano", claims.DRIVER, "n", alternative, **toleration)
+            assert said == "" if tolerates else "only Muster allocates" in said, toleration
     assert "only Muster allocates" in await refusal("volcano", claims.DRIVER, "n", alternative=True)
     assert await refusal("volcano", NVIDIA, "b") == await refusal("volcano", "gpu.amd.com", "a") == ""
-    assert await refusal("volcano", claims.DRIVER, "n", names.OWNED) == ""
-    assert await refusal("volcano", claims.DRIVER, "n", names.OWNED, alternative=True) == ""
     assert await refusal(muster, claims.DRIVER, "n") == await refusal(muster, NVIDIA, "a") == ""

@@ -4,7 +4,6 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import cast
 
-from scheduler.apiserver.json_objects import JsonObject
 from scheduler.kube.cluster import ownership_rules, world
 from scheduler.kube.device_requests import claim_drivers, device_catalog, needs, passthrough_requests
 from scheduler.kube.objects import claims, device_classes, pods
@@ -83,7 +82,7 @@ def _is_adopted(pod: pods.Pod, known: world.World) -> bool:
     if gang is not None:
         known.gangs.by_node.add(gang.key)  # the answer changes when a node changes hands
     wanted = planned_requests(pod, known)
-    nodes = _candidates((request for request in wanted if not any(map(_tolerates, request.tolerations))), known)
+    nodes = _candidates((request for request in wanted if not ownership_rules.tolerates(request)), known)
     if pod.node:  # no scheduler looks at such a pod, and no other node can serve it
         return nodes.owned and pod.node not in nodes.unowned
     return ownership_rules.adopts(nodes, bool(pod.unbound) and _is_all_unschedulable(pod, known))
@@ -238,7 +237,7 @@ def barred(pod: pods.Pod, known: world.World) -> str:
         return ""
     for claim, request in _requests(pod, known):
         elsewhere = pod.scheduler in OTHER_SCHEDULERS
-        if not (request.admin or elsewhere) or any(map(_tolerates, request.tolerations)):
+        if not (request.admin or elsewhere) or ownership_rules.tolerates(request):
             continue
         if not _candidates((request,), known).only_owned:
             continue
@@ -319,11 +318,7 @@ def left_alone(pod: pods.Pod, known: world.World) -> bool:
     if names.GATE in pod.gates or not specs or len(specs) < len(pod.claims):
         return False
     asked = [exact for spec in specs for request in spec.requests for exact in (request.alternatives or (request,))]
-    return all(any(_tolerates(item) for item in request.tolerations) for request in asked)
-
-
-def _tolerates(item: JsonObject) -> bool:
-    return item.get("operator") == "Exists" and item.get("key", names.OWNED) == names.OWNED
+    return all(map(ownership_rules.tolerates, asked))
 
 
 TAINT = f"{names.OWNED}:NoSchedule"

@@ -7,7 +7,8 @@ import enum
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from scheduler.kube.objects import resource_slices, taint_rules
+from scheduler.kube.objects import node_selection, resource_slices, taint_rules
+from scheduler.kube.objects.claims import Request
 from scheduler.model import claims, names, other_owners
 from scheduler.model.resource_slices import nvidia_reader
 
@@ -68,6 +69,12 @@ def unowned_devices(part: resource_slices.ResourceSlice, rules: Sequence[taint_r
 
 
 # Pods.
+
+
+def tolerates(request: Request) -> bool:
+    """Return whether kube-scheduler may give a request owned devices."""
+    tolerations = node_selection.device_tolerations(request.tolerations)
+    return any(each.tolerates((names.OWNED, "", "NoSchedule")) for each in tolerations)
 
 
 @dataclass(frozen=True, slots=True)

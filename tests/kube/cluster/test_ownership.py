@@ -24,6 +24,16 @@ pytestmark = pytest.mark.usefixtures("virtual_time")
 NVIDIA = "gpu.nvidia.com"
 RULES = paths.of(paths.RESOURCE, "devicetaintrules")
 TOLERATION = {"key": names.OWNED, "operator": "Exists"}
+TOLERATIONS = [
+    (TOLERATION, True),
+    ({"key": names.OWNED}, True),
+    ({"operator": "Exists"}, True),
+    ({"key": names.OWNED, "operator": "Equal", "effect": "NoSchedule"}, True),
+    ({"key": names.OWNED, "value": "yes"}, False),
+    ({"operator": "Exists", "effect": "NoExecute"}, False),
+    ({"key": "example.org/other", "operator": "Exists"}, False),
+]
+"""Whether each lets kube-scheduler allocate owned devices."""
 
 
 @pytest.fixture
@@ -96,6 +106,12 @@ async def test_without_the_taint_muster_s_own_devices_are_left_to_kube_scheduler
     await settled(home)
     await home.create(live.pod("plain", claim="one", gated=False))
     await untouched(home, live.pod("plain", gated=False))
+
+
+@pytest.mark.parametrize(("toleration", "tolerates"), TOLERATIONS)
+async def test_a_pod_has_one_allocator_however_it_spells_its_toleration(home, toleration, tolerates):
+    await home.create(live.template("asked", 1, tolerations=[toleration]), theirs("p", "asked"))
+    await (untouched(home, theirs("p")) if tolerates else allocated(home, "p"))
 
 
 async def test_a_managed_namespace_is_planned_on_untainted_devices(home):
