@@ -81,7 +81,7 @@ def other_devices(
         if planned and managed:
             race = (
                 f"Muster allocates them for {findings.some(managed)} and kube-scheduler for other namespaces, "
-                "so a GPU can be given out twice"
+                "so gangs wait while pods of those do, and in rare cases a GPU is given out twice"
             )
             remedy = "label every namespace that uses them as managed"
             remedy += ", or hand their nodes over by the chart value ownedNodes" if rules.version else ""

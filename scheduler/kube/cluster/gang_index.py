@@ -56,6 +56,10 @@ class GangIndex:
         Gangs whose places depend on volumes, and so on the pods that have any.
     by_node : set of key
         Gangs that ask for what each node has another number of: all devices of a node, or those of other drivers.
+    yielding : set of key
+        Gangs that keep off devices while pods of other allocators wait for them.
+    competition : int
+        Goes up whenever there may be other such pods.
     objects : callable
         Finds the objects of `GROUPS`.
     tiers : Counter of (int, str)
@@ -72,6 +76,8 @@ class GangIndex:
     levels: frozenset[str] = frozenset()
     starting: dict[str, dict[str, pods.Pod]] = field(default_factory=dict)
     mounting: set[str] = field(default_factory=set, kw_only=True)
+    yielding: set[str] = field(default_factory=set, kw_only=True)
+    competition: int = field(default=0, kw_only=True)
     _grouped: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _sharing: dict[mirror.Key, Counter[str]] = field(default_factory=dict)
     _linking: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
@@ -92,13 +98,17 @@ class GangIndex:
         match change.kind:
             case "pods":
                 self._pod(change.key, change.before, change.after)
+                if competes(change.before) != competes(change.after):
+                    self._mark_yielding()
             case "claims" if not _alike(change.before, change.after, "version", "finalizers"):
                 self._claim(change)
             case "templates":
                 self._mark(self._of_template(*change.key))
+                self._mark_yielding()
             case "namespaces" if change.before != change.after:
                 self._mark(self._heeded_in(change.key[1]))
                 self.mark_sensitive()  # terms of pods elsewhere may select it by its labels
+                self._mark_yielding()
             case "inferencepools" if _policy(change.before) != _policy(change.after):
                 self._mark(self._heeded_in(change.key[0]))
             case kueue.WORKLOADS:
@@ -225,7 +235,13 @@ class GangIndex:
         new_kinds : bool
             Otherwise only the gangs `by_node` are.
         """
-        gangs = list(self._heeded) if new_kinds else sorted(self.by_node)
+        self._mark_unbound(list(self._heeded) if new_kinds else sorted(self.by_node))
+
+    def _mark_yielding(self) -> None:
+        self.competition += 1
+        self._mark_unbound(sorted(self.yielding))
+
+    def _mark_unbound(self, gangs: list[str]) -> None:
         self._mark(gang for gang in gangs if any(not pod.node for pod in self._members.get(gang, {}).values()))
 
     def for_question(self) -> "GangIndex":
@@ -237,6 +253,7 @@ class GangIndex:
             sensitive=set(),
             mounting=set(),
             by_node=set(),
+            yielding=set(),
             _identity=identity,
             _members=members,
             _terms={},
@@ -420,6 +437,7 @@ class GangIndex:
             self._heeded.pop(gang.key, None)
             self.settle(gang.key)
             self.by_node.discard(gang.key)
+            self.yielding.discard(gang.key)
             self.starting.pop(gang.key, None)
             _discard(self._named, (gang.namespace, gang.owner), gang.key)
             for group in _links(gang):
@@ -433,6 +451,13 @@ class GangIndex:
             identity = self._identity.get(user)
             if identity is not None:
                 self.dirty[identity.key] = identity
+
+
+def competes(pod: pods.Pod | None) -> bool:
+    """Return whether a pod waits for a node, and a scheduler other than Muster may allocate devices for it."""
+    if pod is None or not (pod.claims or pod.extended):
+        return False
+    return not (pod.node or pod.gone or pod.gates or pod.released)
 
 
 def _is_bystander(pod: pods.Pod | None) -> bool:

@@ -1,12 +1,14 @@
 """Applies `ownership_rules` to the pods and claims of a cluster: which are Muster's, and what keeps others from its devices."""
 
+import functools
+import operator
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import cast
 
-from scheduler.kube.cluster import ownership_rules, world
+from scheduler.kube.cluster import gang_index, ownership_rules, world
 from scheduler.kube.device_requests import claim_drivers, device_catalog, needs, passthrough_requests
-from scheduler.kube.objects import claims, device_classes, pods
+from scheduler.kube.objects import claims, device_classes, node_selection, pods
 from scheduler.model import names, node_admission
 from scheduler.model.claims import DRIVER
 from scheduler.model.resource_slices import extended_resources
@@ -84,7 +86,9 @@ def _is_adopted(pod: pods.Pod, known: world.World) -> bool:
     wanted = planned_requests(pod, known)
     nodes = _candidates((request for request in wanted if not ownership_rules.tolerates(request)), known)
     if pod.node:  # no scheduler looks at such a pod, and no other node can serve it
-        return nodes.owned and pod.node not in nodes.unowned
+        return pod.node in nodes.owned
+    if nodes.owned and nodes.unowned:
+        nodes = ownership_rules.Candidates(_selected(nodes.owned, pod, known), _selected(nodes.unowned, pod, known))
     return ownership_rules.adopts(nodes, bool(pod.unbound) and _is_all_unschedulable(pod, known))
 
 
@@ -104,16 +108,24 @@ def _is_all_unschedulable(pod: pods.Pod, known: world.World) -> bool:
 def _candidates(wanted: Iterable[claims.Request], known: world.World) -> ownership_rules.Candidates:
     """Return the nodes with devices that suit any of some requests."""
     unowned, catalog = known.live.unowned(), known.live.catalog()
-    nodes = ownership_rules.Candidates()
+    each = []
     for request in wanted:
         if device_class := known.store["classes"].get(("", request.device_class)):
             selectors = device_classes.selectors_of(request, {device_class.name: device_class})
             if (key := ("candidates", selectors)) not in catalog.supplies:
                 suiting = _suiting_nodes(selectors, catalog)
                 others = frozenset(node for node in suiting if node in unowned)
-                catalog.supplies[key] = ownership_rules.Candidates(len(others) < len(suiting), others)
-            nodes |= cast(ownership_rules.Candidates, catalog.supplies[key])
-    return nodes
+                catalog.supplies[key] = ownership_rules.Candidates(frozenset(suiting) - others, others)
+            each.append(cast(ownership_rules.Candidates, catalog.supplies[key]))
+    return functools.reduce(operator.or_, each) if each else ownership_rules.Candidates()
+
+
+def _selected(nodes: frozenset[str], pod: pods.Pod, known: world.World) -> frozenset[str]:
+    """Return those of some nodes that the node selector and affinity of a pod admit."""
+    if not (terms := node_selection.asked_by(pod.nodes)):
+        return nodes
+    present = filter(None, map(known.live.node, nodes))
+    return frozenset(node.name for node in present if node_selection.selects(terms, node.name, dict(node.labels)))
 
 
 def _suiting_nodes(selectors: tuple[str, ...], catalog: device_catalog.Catalog) -> list[str]:
@@ -131,19 +143,50 @@ def asks_for_owned(spec: claims.Spec, known: world.World) -> bool:
     wanted = [way for request in spec.requests for way in request.alternatives or (request,) if not way.admin]
     nodes = _candidates(wanted, known)
     machines = map(known.live.machine, nodes.unowned)
-    return nodes.owned or any(machine is not None and machine.driver == DRIVER for machine in machines)
+    return bool(nodes.owned) or any(machine is not None and machine.driver == DRIVER for machine in machines)
 
 
 def requirements(pod: pods.Pod, known: world.World) -> tuple[node_admission.Requirement, ...]:
-    """Return what keeps a pod of an unmanaged namespace off the nodes whose devices another allocator can take."""
+    """Return what keeps a waiting pod off the nodes where Muster would compete with another allocator."""
     is_template = not pod.uid  # its pods may yet get the gate
-    if not pod.claims or is_template or pod.node or pod.released or is_given(pod, known):
+    if not known.live.unowned() or not pod.claims or is_template or pod.node or pod.released:
         return ()
-    unowned = _candidates(planned_requests(pod, known), known).unowned
-    if not unowned:
-        return ()
+    nodes = _candidates(planned_requests(pod, known), known).unowned
     why = f"nodes whose devices are left to kube-scheduler outside namespaces with the label {names.MANAGED}=true"
-    return (node_admission.Requirement(node_admission.NAME, "NotIn", tuple(sorted(unowned)), field=True, passing=why),)
+    if is_given(pod, known):
+        shared, awaited = _shared_nodes(known)
+        if not nodes.isdisjoint(shared) and (gang := known.gangs.gang_of((pod.namespace, pod.name))):
+            known.gangs.yielding.add(gang.key)
+            known.gangs.by_node.add(gang.key)
+        nodes &= awaited
+        why = (
+            "nodes whose devices pods of unmanaged namespaces wait for, so that kube-scheduler goes first "
+            "(the chart value ownedNodes hands nodes to Muster)"
+        )
+    excluded = node_admission.Requirement(node_admission.NAME, "NotIn", tuple(sorted(nodes)), field=True, passing=why)
+    return (excluded,) if nodes else ()
+
+
+def _shared_nodes(known: world.World) -> tuple[frozenset[str], frozenset[str]]:
+    """Return the nodes on which Muster yields to other allocators, and those of them that a pod of these waits for."""
+    kept, key = known.live.catalog().supplies, ("shared nodes",)
+    last = cast(tuple[int, frozenset[str], frozenset[str]] | None, kept.get(key))
+    if last is None or last[0] != known.gangs.competition:
+        machines = filter(None, map(known.live.machine, known.live.unowned()))
+        shared = frozenset(machine.topology.name for machine in machines if ownership_rules.yields(machine.driver))
+        waiting = known.indexed.of(known.indexed.waiting) if shared else ()
+        others = (pod for pod in waiting if gang_index.competes(pod) and not is_given(pod, known))
+        distinct = {(_wanted_nodes(pod, known) & shared, pod.nodes): pod for pod in others}
+        awaited = frozenset().union(*(_selected(nodes, pod, known) for (nodes, _), pod in distinct.items()))
+        last = kept[key] = known.gangs.competition, shared, awaited
+    return last[1], last[2]
+
+
+def _wanted_nodes(pod: pods.Pod, known: world.World) -> frozenset[str]:
+    """Return the nodes with unowned devices that suit a pod's claims, or the extended resources that a class stands for."""
+    classes = (device_classes.of_resource(known.store["classes"].values(), resource) for resource, _ in pod.extended)
+    by_limit = [claims.Request(own.name, own.name) for own in classes if own is not None]
+    return _candidates((*planned_requests(pod, known), *by_limit), known).unowned
 
 
 def backed(pod: pods.Pod, known: world.World) -> tuple[str, device_classes.DeviceClass] | None:

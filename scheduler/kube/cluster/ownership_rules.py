@@ -38,8 +38,8 @@ def other_owners_of(
     if any(count and other_owners.is_gpu_resource(resource) for resource, count in offered):
         owners.append(OtherOwner.DEVICE_PLUGIN)
     # Muster's driver yields to any other; its slices may outlast that decision, or come from a release that did not yield.
-    yields = driver == claims.DRIVER and any(map(other_owners.is_other_gpu_driver, publishing))
-    if yields or any(other != driver for other in allocated):
+    stands_by = driver == claims.DRIVER and any(map(other_owners.is_other_gpu_driver, publishing))
+    if stands_by or any(other != driver for other in allocated):
         owners.append(OtherOwner.DRIVER)
     return owners
 
@@ -83,22 +83,22 @@ class Candidates:
 
     Attributes
     ----------
-    owned : bool
-        Whether all devices of one of them have the ownership taint.
+    owned : frozenset of str
+        Those whose devices all have the ownership taint.
     unowned : frozenset of str
         Those with devices that another allocator can take.
     """
 
-    owned: bool = False
+    owned: frozenset[str] = frozenset()
     unowned: frozenset[str] = frozenset()
 
     def __or__(self, other: "Candidates") -> "Candidates":
-        return Candidates(self.owned or other.owned, self.unowned | other.unowned)
+        return Candidates(self.owned | other.owned, self.unowned | other.unowned)
 
     @property
     def only_owned(self) -> bool:
         """Return whether no allocator but Muster can serve the request."""
-        return self.owned and not self.unowned
+        return bool(self.owned) and not self.unowned
 
 
 def adopts(candidates: Candidates, unschedulable: bool) -> bool:
@@ -106,4 +106,12 @@ def adopts(candidates: Candidates, unschedulable: bool) -> bool:
 
     kube-scheduler goes first wherever it can serve the pod: `unschedulable` says that it has tried every pod of the gang.
     """
-    return candidates.only_owned or (candidates.owned and unschedulable)
+    return candidates.only_owned or (bool(candidates.owned) and unschedulable)
+
+
+def yields(driver: str) -> bool:
+    """Return whether Muster keeps off a driver's unowned devices while a pod that is not its own waits for them.
+
+    Both allocators would take the next free device. The devices of Muster's driver are its own even without the taint.
+    """
+    return driver != claims.DRIVER

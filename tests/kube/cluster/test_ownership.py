@@ -47,6 +47,7 @@ async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
         await cluster.api.create(paths.of(paths.RESOURCE, "deviceclasses"), live.device_class(NVIDIA) | {"spec": spec})
         for name in ("nv-0", "nv-1"):
             await test_existing_manifests.publish(cluster, name, NVIDIA)
+            await cluster.api.patch(paths.of("v1", "nodes", name=name), {"metadata": {"labels": {"name": name}}})
         await cluster.create(live.template("nvidia", 8, NVIDIA))
         await cluster.own()
         await cluster.start()
@@ -57,6 +58,11 @@ def theirs(name, claim="nvidia", gang="", size=0):
     """Return an ungated pod that the embedded scheduler does not look at."""
     pod = live.pod(name, gang, size, claim, gated=False)
     pod["spec"]["schedulerName"] = "played-by-the-test"
+    return pod
+
+
+def selecting(pod, node):
+    pod["spec"]["nodeSelector"] = {"name": node}
     return pod
 
 
@@ -118,6 +124,30 @@ async def test_a_managed_namespace_is_planned_on_untainted_devices(home):
     await home.manage()
     await home.create(theirs("a"), theirs("b"))
     assert sorted(await allocated(home, "a", "b")) == ["nv-0", "nv-1"]
+
+
+@pytest.mark.parametrize("by_limit", [False, True])
+async def test_a_managed_pod_keeps_off_untainted_devices_while_kube_scheduler_has_a_pod_for_them(home, by_limit):
+    bystander = bare("bystander", gated=False, **{"nvidia.com/gpu": "1"}) if by_limit else theirs("bystander")
+    await home.create(bystander, live.pod("ours", claim="nvidia"))
+    [text] = await home.until(lambda: told(home, "ours"))
+    assert "pods of unmanaged namespaces wait for" in text and "ownedNodes" in text and not await home.claims()
+    await home.api.delete(paths.of("v1", "pods", "default", "bystander"), grace_s=0)
+    await home.bound("ours")
+
+
+@pytest.mark.parametrize("theirs_only", ["nv-0", "nv-1"])
+async def test_it_takes_a_node_that_no_such_pod_selects(home, theirs_only):
+    await home.create(selecting(theirs("bystander"), theirs_only), live.pod("ours", claim="nvidia"))
+    assert {(await home.bound("ours"))["ours"], theirs_only} == {"nv-0", "nv-1"}
+
+
+async def test_the_nodes_that_a_pod_selects_decide_who_allocates_for_it(home):
+    await home.own(NVIDIA, "nv-1")
+    await home.create(selecting(theirs("stays"), "nv-0"), selecting(theirs("adopted"), "nv-1"))
+    await home.refuse("stays")
+    assert await allocated(home, "adopted") == ["nv-1"]
+    await untouched(home, theirs("stays"))
 
 
 @pytest.mark.parametrize("owned", ["nv-0", "nv-1"])
