@@ -97,16 +97,22 @@ def doctor(kubeconfig: str, namespace: str, lease: str, service: str, certificat
     "--keep-ownership",
     envvar="MUSTER_KEEP_OWNERSHIP",
     is_flag=True,
-    help="Leave the devices tainted. Use it if the driver is removed too, so that no waiting pod gets one of its devices.",
+    help="Leave the ownership rules to whoever deletes the installation's objects.",
 )
-def leave(kubeconfig: str, service: str, namespace: str = "muster-system", keep_ownership: bool = False) -> None:
+@click.option(
+    "--remove-driver",
+    envvar="MUSTER_REMOVE_DRIVER",
+    is_flag=True,
+    help="Delete the driver's DaemonSet and its ResourceSlices first, so that no waiting pod gets one of its devices.",
+)
+def leave(kubeconfig: str, service: str, **options: Any) -> None:
     """Stop the scheduler and release all pods, queues and devices before Muster is uninstalled.
 
     Pods that run keep their devices. Pods that wait are left to kube-scheduler.
     """
 
     async def go(api: client.Client) -> None:
-        await removal.leave(api, service, click.echo, namespace, keep_ownership)
+        await removal.leave(api, service, click.echo, removal.Options(**options))
 
     _asked(kubeconfig, go)
     click.echo("nothing waits for Muster any more")

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any
 
 from scheduler.apiserver import client, errors, paths
@@ -35,26 +36,46 @@ ADMISSION = (
 
 BINDINGS = "mutatingadmissionpolicybindings", "validatingadmissionpolicybindings"
 
+DRIVER = "muster-dra-driver"
+"""Name of the DaemonSet, and the label `app.kubernetes.io/name` of its pods."""
+
+AT_ONCE = 32
+"""Slices that are deleted side by side."""
+
 STOP_S = 45.0
-"""Longer than the grace period of the scheduler's pods. One that is there after that is on a node which does not answer."""
+"""Longer than the grace period of Muster's pods. One that is there after that is on a node which does not answer."""
 
 Report = Callable[[str], None]
 
 
-async def leave(
-    api: client.Client, service: str, report: Report, namespace: str = "muster-system", keep_ownership: bool = False
-) -> None:
-    """Take back everything; doing it twice does no harm.
+@dataclass(frozen=True, slots=True)
+class Options:
+    """Where Muster runs, and how much of it goes.
 
-    With `keep_ownership` the devices stay tainted, for a caller that removes the rules after the device classes.
+    Attributes
+    ----------
+    keep_ownership : bool
+        The ownership rules stay, for a caller that removes them itself.
+    remove_driver : bool
+        The driver goes first, so that no waiting pod gets a device that nobody could prepare or take back.
     """
+
+    namespace: str = "muster-system"
+    keep_ownership: bool = False
+    remove_driver: bool = False
+
+
+async def leave(api: client.Client, service: str, report: Report, options: Options = Options()) -> None:
+    """Take back everything; doing it twice does no harm."""
     await _delete(api, paths.of(paths.ADMISSION, "mutatingwebhookconfigurations", name=service), report)
     await _unbind(api, report)
     for plural, name in ADMISSION:
         await _delete(api, paths.of(paths.ADMISSION, plural, name=name), report)
     await _free_queues(api, report)
-    await _stop_scheduler(api, namespace, service, report)
-    if not keep_ownership:
+    await _stop_scheduler(api, options.namespace, service, report)
+    if options.remove_driver:
+        await _remove_driver(api, options.namespace, report)
+    if not options.keep_ownership:
         await _disown(api, report)
     await _free_pods(api, report)
     await _name_users(api, report)
@@ -68,14 +89,39 @@ async def _stop_scheduler(api: client.Client, namespace: str, name: str, report:
         if not error.missing:
             raise
         return
+    report(f"scaled deployment/{name} to 0")
+    await _until_gone(api, namespace, name, report)
+
+
+async def _remove_driver(api: client.Client, namespace: str, report: Report) -> None:
+    """Delete the driver's DaemonSet, then the slices of its pods: kubelets would leave those for another 30 seconds."""
+    nodes = {pod["spec"].get("nodeName") for pod in await _pods(api, namespace, DRIVER)}
+    await _delete(api, paths.of("apps/v1", "daemonsets", namespace, DRIVER), report)
+    await _until_gone(api, namespace, DRIVER, report)
+    path = paths.of(paths.RESOURCE, "resourceslices")
+    slices, _ = await api.projected(
+        path,
+        lambda item: item["metadata"]["name"] if item["spec"].get("nodeName") in nodes else None,
+        fieldSelector=f"spec.driver={claims.DRIVER}",
+    )
+    for first in range(0, len(slices), AT_ONCE):
+        await asyncio.gather(*(_delete(api, f"{path}/{name}", lambda _: None) for name in slices[first:][:AT_ONCE]))
+    if slices:
+        report(f"deleted {reasons.counted(len(slices), 'ResourceSlice')} of {claims.DRIVER}")
+
+
+async def _pods(api: client.Client, namespace: str, name: str) -> list[dict[str, Any]]:
     selectors = {"labelSelector": f"app.kubernetes.io/name={name}", "fieldSelector": node_owners.NOT_FINISHED}
+    return (await api.list(paths.of("v1", "pods", namespace), **selectors))[0]
+
+
+async def _until_gone(api: client.Client, namespace: str, name: str, report: Report) -> None:
     end = time.monotonic() + STOP_S
-    while pods := (await api.list(paths.of("v1", "pods", namespace), **selectors))[0]:
+    while pods := await _pods(api, namespace, name):
         if time.monotonic() >= end:
             report(f"pod {namespace}/{pods[0]['metadata']['name']} has not ended within {STOP_S:.0f} s; going on")
             return
         await asyncio.sleep(0.5)
-    report(f"scaled deployment/{name} to 0")
 
 
 async def _delete(api: client.Client, path: str, report: Report) -> None:

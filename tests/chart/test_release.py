@@ -91,7 +91,8 @@ async def test_a_release_from_its_installation_to_its_end(home: clusters.Cluster
     leaving = [item for item in hooks if item["metadata"]["name"] == "muster-leave" and item["kind"] != "Job"]
     home.kubectl("apply", "-f", "-", stdin=yaml.safe_dump_all(leaving))
     async with await account(home, "muster-leave") as api:
-        await removal.leave(api, NAME, print, SPACE, keep_ownership=True)
+        await removal.leave(api, NAME, print, removal.Options(SPACE, keep_ownership=True, remove_driver=True))
+    assert not home.kubectl("-n", SPACE, "get", "daemonsets", "-o", "name")
     assert home.kubectl("-n", SPACE, "get", "deployment", NAME, "-o", "jsonpath={.spec.replicas}") == "0"
     pod = json.loads(home.kubectl("get", "pod", "waits", "-o", "json"))
     assert not pod["spec"].get("schedulingGates")

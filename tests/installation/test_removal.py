@@ -60,7 +60,7 @@ async def test_only_our_webhook_and_our_rule_go(api):
 async def test_the_taint_stays_on_request(api):
     await api.create(RULES, rule("muster-owned", names.OWNED))
     await api.create(PODS, pod("ours", names.GATE))
-    await removal.leave(api, "muster-scheduler", lambda _: None, keep_ownership=True)
+    await removal.leave(api, "muster-scheduler", lambda _: None, removal.Options(keep_ownership=True))
     assert len((await api.list(RULES))[0]) == 1 and await gates(api, "ours") == []
 
 
@@ -97,9 +97,26 @@ async def test_no_pod_is_left_to_kube_scheduler_before_the_scheduler_has_stopped
 
     monkeypatch.setattr(client.Client, "patch", scale)
     monkeypatch.setattr(client.Client, "list", end_late)
-    await removal.leave(api, "muster-scheduler", lambda _: None, "default")
+    await removal.leave(api, "muster-scheduler", lambda _: None, removal.Options("default"))
     assert seen == [{"spec": {"replicas": 0}}, ([names.GATE], 1)]
     assert await gates(api, "ours") == [] and not (await api.list(RULES))[0]
+
+
+async def test_the_driver_s_slices_go_before_any_pod_is_left_to_kube_scheduler(api, monkeypatch):
+    monkeypatch.setattr(removal, "STOP_S", 0)
+    await api.create(PODS, pod("ours", names.GATE))
+    await clusters_in_use.pod(api, "driver", on="ours", labels={"app.kubernetes.io/name": removal.DRIVER})
+    await clusters_in_use.publish(api, "ours")
+    await clusters_in_use.publish(api, "ours", "net.example.org")
+    await clusters_in_use.publish(api, "of-another-daemonset")
+    said = []
+    await removal.leave(api, "muster-scheduler", said.append, removal.Options("default", remove_driver=True))
+    assert said[-2:] == ["deleted 1 ResourceSlice of gpu.muster.dev", "let 1 waiting pods go"]
+    left, _ = await api.list(paths.of(paths.RESOURCE, "resourceslices"))
+    assert {item["metadata"]["name"] for item in left} == {
+        "ours-net.example.org",
+        "of-another-daemonset-gpu.muster.dev",
+    }
 
 
 async def test_pods_that_cannot_end_without_the_driver_are_named(api):

@@ -54,6 +54,7 @@ containers:
       - {name: MUSTER_NAMESPACE, value: {{ $top.Release.Namespace }}}
       {{- if eq (index . 1) "leave" }}
       - {name: MUSTER_KEEP_OWNERSHIP, value: "true"}
+      - {name: MUSTER_REMOVE_DRIVER, value: {{ $top.Values.driver.enabled | quote }}}
       {{- end }}
       {{- if $asks }}
       - {name: MUSTER_EXTENDER_CERTIFICATES, value: /etc/muster}

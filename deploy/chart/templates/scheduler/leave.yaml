@@ -1,7 +1,7 @@
 {{- if .Values.scheduler.enabled }}
 {{- $hook := dict "helm.sh/hook" "pre-delete" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
-# Before Muster is uninstalled: the scheduler stops, and no pod or queue waits for it afterwards. The ownership rules stay until
-# Helm deletes them, after the device classes, so that no waiting pod gets a device of a driver that is about to go.
+# Before Muster is uninstalled: scheduler and driver stop, and no pod or queue waits for them afterwards. The ownership rules
+# are Helm's to delete.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -27,6 +27,11 @@ rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingadmissionpolicybindings, validatingadmissionpolicybindings]
     verbs: [list, delete]
+  {{- if .Values.driver.enabled }}
+  - apiGroups: [resource.k8s.io]
+    resources: [resourceslices]
+    verbs: [list, delete]
+  {{- end }}
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims]
     verbs: [list]
@@ -64,6 +69,10 @@ rules:
     resources: [deployments/scale]
     resourceNames: [muster-scheduler]
     verbs: [patch]
+  - apiGroups: [apps]
+    resources: [daemonsets]
+    resourceNames: [muster-dra-driver]
+    verbs: [delete]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
