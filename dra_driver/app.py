@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import logging
 import signal
 import sys
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 import orjson
 import structlog
 
-from dra_driver import config, offers, ownership_observer, threads
+from dra_driver import config, hardware_access, offers, ownership, ownership_observer, threads
 from dra_driver.claim_lifecycle import claim_owner, claims_api, node_events
 from dra_driver.claims import checkpoints, locks
 from dra_driver.containers import cdi_files, contents, device_metadata, host_files
@@ -43,8 +44,8 @@ class Node:
         Run beside the plugin until it ends: publishing, discovery, health, metrics.
     add_stream_listener : function
         Takes what is to be called when the health changed.
-    observer : Observer or None
-        Says who owns the node, and is run with the services; without one the node is Muster's.
+    decision : function or None
+        Returns who owns the node; without one the node is Muster's.
     offering : Offers or None
         Is run with the services, and told of foreign MIG instances.
     """
@@ -58,7 +59,7 @@ class Node:
     hooks: instances.Hooks = instances.Hooks()
     add_stream_listener: Callable[[Callable[[], None]], None] = lambda changed: None
     work: work.WorkMetrics = field(default_factory=work.WorkMetrics)
-    observer: ownership_observer.Observer | None = None
+    decision: Callable[[], Awaitable[ownership.Ownership]] | None = None
     offering: offers.Offers | None = None
 
 
@@ -85,7 +86,7 @@ def parts(config: config.Config, node: Node, claims: claim_owner.Claims) -> clai
         config.dynamic_mig,
         users.Kubelet(config.pod_resources, config.driver).claims,
     )
-    return made if node.observer is None else replace(made, decision=node.observer.decision)
+    return made if node.decision is None else replace(made, decision=node.decision)
 
 
 async def serve(
@@ -127,8 +128,6 @@ async def serve(
     with _signals() as stopped:
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(work()) for work in (status.run, node.events.run, *node.services)]
-            if node.observer is not None:
-                tasks.append(group.create_task(node.observer.run()))
             if node.offering is not None:
                 tasks.append(group.create_task(node.offering.run(running.state.foreign_instances)))
             if await _started(running, stopped):
@@ -168,15 +167,26 @@ def _forget(status: claims_api.StatusWriter, store: checkpoints.Store) -> None:
 
 
 async def run(config: config.Config, probe: probes.Probe) -> None:
-    """Discover the node and serve until a signal."""
+    """Serve until a signal; the hardware is not touched before the node is known to be Muster's or to have its claims."""
     reading = threads.Threads(nodes.MAX_GPUS + 2, "reading")  # each GPU's calls, the events, and discovery
     try:
         with contextlib.suppress(OSError):  # the instance records it and tries again
             config.folder.mkdir(parents=True, exist_ok=True)
         store = checkpoints.Store(config.folder)
         names = known_devices.File(config.folder, lambda: known_devices.held(store))
-        inventory = await inventories.Inventory.begin(probe, config.node_name, names, reading)
-        async with await client.Client.connect(config.kubeconfig, user_agent="muster-dra-driver") as api:
+        cdi = cdi_files.CdiFolder(config.cdi, config.driver)
+        has_claims = functools.partial(hardware_access.may_have_claims, checkpoints.Store(config.folder), cdi)
+        async with contextlib.AsyncExitStack() as stack:
+            api = await client.Client.connect(config.kubeconfig, user_agent="muster-dra-driver")
+            await stack.enter_async_context(api)
+            events = node_events.NodeEvents(api, config.driver, config.node_name)
+            observer = ownership_observer.Observer(api, config.node_name, config.driver, events.note)
+            observing = await stack.enter_async_context(_started_early(observer.run))
+            is_open = has_claims() or not (await observer.decision()).stands_by
+            if is_open:
+                inventory = await inventories.Inventory.begin(probe, config.node_name, names, reading)
+            else:
+                inventory = inventories.Inventory.undiscovered(probe, config.node_name, names, reading)
             measured = work.WorkMetrics()
             publishing = work.Publisher(
                 api,
@@ -188,9 +198,8 @@ async def run(config: config.Config, probe: probes.Probe) -> None:
                 lock=publish_locks.PublishLock(config.folder),
             )
             watching = _watcher(config, probe, inventory.published, reading)
-            events = node_events.NodeEvents(api, config.driver, config.node_name)
-            observer = ownership_observer.Observer(api, config.node_name, config.driver, events.note)
-            offering = offers.Offers(publishing.want, lambda: observer.current, events.warn, config.discover_s)
+            access = hardware_access.HardwareAccess(inventory, watching, observer, has_claims, reading, is_open=is_open)
+            offering = offers.Offers(publishing.want, access.current, events.warn, config.discover_s)
             observer.add_listener(offering.refresh)
             # Devices reach the publisher through the watcher, which adds the taints: no slice goes out without them.
             watching.add_listener(offering.update)
@@ -201,7 +210,8 @@ async def run(config: config.Config, probe: probes.Probe) -> None:
             await watching.start()
             metrics = driver_metrics.Service(config, api, inventory, watching, publishing, measured)
             metrics.follow_ownership(lambda: observer.current)
-            services = (lambda: inventory.run(config.discover_s), watching.run, publishing.run, *metrics.services)
+            using: Service = functools.partial(access.run, config.discover_s, offering.refresh)
+            services = (observing, using, publishing.run, *metrics.services)
             node = Node(
                 inventory,
                 probe,
@@ -212,7 +222,7 @@ async def run(config: config.Config, probe: probes.Probe) -> None:
                 instances.Hooks(registered=metrics.registration, note=lambda *_: offering.refresh()),
                 watching.add_stream_listener,
                 measured,
-                observer,
+                access.decision,
                 offering,
             )
             # As the kubelet would stop it: claims under way end, and the pod's next container opens the library anew.
@@ -222,6 +232,21 @@ async def run(config: config.Config, probe: probes.Probe) -> None:
                 raise probes.SessionEnded(watching.ended)
     finally:
         await _let_go(probe, reading)
+
+
+@contextlib.asynccontextmanager
+async def _started_early(service: Service) -> AsyncIterator[Service]:
+    """Run a service from now on, and yield one that stands for it among the others, so that its errors end the driver."""
+    task = asyncio.create_task(service())
+
+    async def joined() -> None:
+        await task
+
+    try:
+        yield joined
+    finally:
+        task.cancel()
+        await asyncio.wait((task,))
 
 
 async def _let_go(probe: probes.Probe, reading: threads.Threads) -> None:

@@ -256,6 +256,8 @@ class ClaimOwner:
                 async with parts.locks.devices(entry.locks):
                     await self._release(entry)
                 entry = None
+            if entry is None and not rebuilt and (decision := await parts.decision()).stands_by:
+                raise StandingByError(decision.message)  # the devices may not even be known
             machine = parts.machine.current()
             if entry is not None and wanted is not None and preparation.is_replaced(entry, machine):
                 log.warning("a GPU of the claim was replaced; its pods get the new one", claim=str(reference))

@@ -110,7 +110,7 @@ class Recovery:
 
     async def _restore(self) -> None:
         """Make the claims that are recorded as prepared so again; those that fail are tried again with the next call."""
-        if not self._hardware():
+        if not await self._hardware():
             return
         checkpoint = self.state.parts.store.read()
         files = self.state.parts.container.files
@@ -136,15 +136,22 @@ class Recovery:
         before, self._missing = self._missing, set(checkpoint.claims) - self.state.parts.cdi.claims()
         return before & self._missing
 
-    def _hardware(self) -> bool:
-        """Return whether the devices of the node are known."""
-        try:
-            self.state.parts.machine.current()
-        except mig_instances.HardwareError as error:
+    async def _hardware(self) -> bool:
+        """Return whether the devices of the node are known; that they are not is a failure only on Muster's own node."""
+        if self._hardware_problem() is not None and (await self.state.parts.decision()).stands_by:
+            return False
+        if (error := self._hardware_problem()) is not None:  # the decision waits for the discovery after a takeover
             self.troubles.begin("hardware", "HardwareFailed", str(error))
             return False
         self.troubles.end("hardware")
         return True
+
+    def _hardware_problem(self) -> mig_instances.HardwareError | None:
+        try:
+            self.state.parts.machine.current()
+        except mig_instances.HardwareError as error:
+            return error
+        return None
 
     async def _restored(self, uid: ClaimUid) -> bool:
         async def restore() -> None:
@@ -207,7 +214,7 @@ class Recovery:
             return  # claims that are not known yet may have what seems to be left over
         await self._part("sweep of files", self._sweep_files)
         await self._part("sweep of MPS control daemons", self._sweep_daemons)
-        if self._hardware():
+        if await self._hardware():
             parts = self.state.parts
             unfinished = parts.unfinished.gpus()
             for gpu in parts.machine.current().gpus:

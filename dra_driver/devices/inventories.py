@@ -28,6 +28,8 @@ MISSING = (
     "{} ({}) was here before and does not answer; repair it, or if it was taken out for good, delete devices.json in the"
     " driver's folder and start the driver again"
 )
+NO_ANSWER = "discovery: no answer for {:g} s; look whether nvidia-smi answers on the node"
+NOT_DISCOVERED = "the devices are not discovered yet: the driver does that when it takes the node over"
 
 
 class Inventory:
@@ -124,9 +126,7 @@ class Inventory:
         done = asking.done()
         try:
             if not done:
-                raise mig_instances.HardwareError(
-                    f"discovery: no answer for {first_s:g} s; look whether nvidia-smi answers on the node"
-                )
+                raise mig_instances.HardwareError(NO_ANSWER.format(first_s))
             made = await cls._first(probe, asking.result(), file)
         except (mig_instances.HardwareError, OSError, ValueError) as error:
             log.error("the devices of the node are not known; discovery is tried again", error=str(error))
@@ -134,6 +134,29 @@ class Inventory:
         made._threads = threads
         made._asking = None if done else asking
         return made
+
+    @classmethod
+    def undiscovered(
+        cls, probe: probes.Probe, node_name: str, file: known_devices.File, threads: futures.Executor
+    ) -> Self:
+        """Return one that has no devices, and does not use the probe before `resume`."""
+        made = cls(probe, probes.Discovered(nodes.NodeTopology(node_name)), file, NOT_DISCOVERED)
+        made._threads = threads
+        return made
+
+    def forget(self) -> None:
+        """Have no devices until `resume`; listeners are not told, because no device is lost."""
+        self.published = nodes.NodeTopology(self.published.name)
+        self._raw = self.discovered = probes.Discovered(self.published)
+        self.problem, self._asking = NOT_DISCOVERED, None
+
+    async def resume(self) -> None:
+        """Discover as `begin` does; `run` goes on waiting for a discovery that hangs."""
+        self._asking = await _first_discovery(self.probe, self._threads, FIRST_S)
+        if self._asking.done():
+            await self.refresh()
+        else:
+            self.problem = NO_ANSWER.format(FIRST_S)
 
     def current(self) -> nodes.NodeTopology:
         """Return the devices that can be prepared.

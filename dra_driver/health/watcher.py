@@ -125,6 +125,13 @@ class HealthWatcher:
             old = self.known.get(uuid) or model.Health(uuid, {})
             self.known[uuid] = model.event(old, probes.Event(uuid, "unavailable"), time.time())
 
+    def forget_devices(self) -> None:
+        """Have no devices until `update_devices`, and take none for lost; faults are kept as over a restart."""
+        self._machine, self._apart = nodes.NodeTopology(self._machine.name), frozenset()
+        for by_uuid in (self.gone, self.readings, self.before, self.read_at, self.instances):
+            by_uuid.clear()
+        self._notify_stream()
+
     async def start(self) -> None:
         """Poll once, so that the first slices have their taints."""
         await self.poll()

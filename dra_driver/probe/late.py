@@ -9,9 +9,10 @@ started again and again, with ever longer pauses, in which nothing is given back
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import probes
@@ -28,6 +29,39 @@ class LateProbe:
         self._opening, self._misfit_s, self._lock = opening, misfit_s, threading.Lock()
         self._misfit_since: float | None = None
         self._probe: probes.Probe | None = None
+        self._suspended, self._calls = False, 0
+        self._counting = threading.Lock()  # never held during a call, which may hang
+        self._waiting = threading.Lock()  # a wait from before `suspend` may outlast `resume`
+
+    def suspend(self) -> None:
+        """Refuse new calls; the last one that is under way closes the hardware, or else `close_if_suspended`."""
+        self._suspended = True
+
+    def resume(self) -> None:
+        """Let the next call open the hardware again."""
+        self._suspended, self._misfit_since = False, None
+
+    def close_if_suspended(self) -> None:
+        """Close the hardware after `suspend`, unless a call still uses it."""
+        with self._counting:
+            if not self._suspended or self._calls:
+                return
+            probe, self._probe = self._probe, None
+        if probe is not None:
+            probe.close()
+
+    @contextlib.contextmanager
+    def _using(self) -> Iterator[probes.Probe]:
+        with self._counting:
+            if self._suspended:
+                raise mig_instances.HardwareError("the GPUs are closed while the driver stands by")
+            self._calls += 1
+        try:
+            yield self._open()
+        finally:
+            with self._counting:
+                self._calls -= 1
+            self.close_if_suspended()
 
     def _open(self) -> probes.Probe:
         with self._lock:
@@ -50,41 +84,50 @@ class LateProbe:
             raise
 
     def discover(self) -> probes.Discovered:
-        return self._open().discover()
+        with self._using() as probe:
+            return probe.discover()
 
     def reading(self, gpu_uuid: str) -> probes.Reading:
-        return self._open().reading(gpu_uuid)
+        with self._using() as probe:
+            return probe.reading(gpu_uuid)
 
     def detach(self, gpu_uuids: Collection[str]) -> None:
         """Pass it on to hardware that was reached; there is nothing to release before."""
-        if isinstance(self._probe, probes.Detachable):
-            self._probe.detach(gpu_uuids)
+        if isinstance(probe := self._probe, probes.Detachable):
+            probe.detach(gpu_uuids)
 
     def remember(self, bus_ids: Collection[str]) -> None:
         """Pass it on to hardware that was reached: without it there was no discovery."""
-        if isinstance(self._probe, probes.Remembering):
-            self._probe.remember(bus_ids)
+        if isinstance(probe := self._probe, probes.Remembering):
+            probe.remember(bus_ids)
 
     def wait(self, timeout_s: float) -> Sequence[probes.Event]:
-        return self._open().wait(timeout_s)
+        with self._waiting, self._using() as probe:
+            return probe.wait(timeout_s)
 
     def is_usable(self, gpu_uuid: str) -> bool:
-        return self._open().is_usable(gpu_uuid)
+        with self._using() as probe:
+            return probe.is_usable(gpu_uuid)
 
     def instances(self, gpu_uuid: str) -> Sequence[mig_instances.Instance]:
-        return self._open().instances(gpu_uuid)
+        with self._using() as probe:
+            return probe.instances(gpu_uuid)
 
     def create_gpu_instance(self, gpu_uuid: str, profile_id: int, start: int) -> mig_instances.Instance:
-        return self._open().create_gpu_instance(gpu_uuid, profile_id, start)
+        with self._using() as probe:
+            return probe.create_gpu_instance(gpu_uuid, profile_id, start)
 
     def create_compute_instance(self, instance: mig_instances.Instance) -> mig_instances.Instance:
-        return self._open().create_compute_instance(instance)
+        with self._using() as probe:
+            return probe.create_compute_instance(instance)
 
     def destroy_compute_instance(self, instance: mig_instances.Instance) -> None:
-        self._open().destroy_compute_instance(instance)
+        with self._using() as probe:
+            probe.destroy_compute_instance(instance)
 
     def destroy_gpu_instance(self, instance: mig_instances.Instance) -> None:
-        self._open().destroy_gpu_instance(instance)
+        with self._using() as probe:
+            probe.destroy_gpu_instance(instance)
 
     def close(self) -> None:
         """Let go of the hardware, if it was ever reached."""

@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 import urllib.request
+from pathlib import Path
 
 import pytest
 
@@ -10,6 +11,7 @@ from dra_driver import offers, ownership, ownership_observer
 from scheduler.apiserver import paths
 from tests.driver import victim
 from tests.driver.on_nodes import live
+from tests.hardware import machine, state
 from tests.patience import until
 from tests.testbed import bodies
 from tests.testbed.machine import ports
@@ -118,6 +120,71 @@ async def test_a_node_moves_from_the_device_plugin_to_muster_and_back(driver, se
         assert await victim.prepared(calls, server.claims["whole"]) == [""]
         assert NVIDIA in (await victim.prepared(calls, server.claims["cut"]))[0]
         assert set((await calls.unprepare(server.claims["whole"])).values()) == {""}
+
+
+def sessions(driver):
+    """Return how many sessions the running driver has with NVML."""
+    with state.changed(driver.state) as nvml:
+        return sum(client.pid == driver.running[""].pid for client in nvml.client)
+
+
+def has_loaded_nvml(driver):
+    return "libnvidia-ml" in Path(f"/proc/{driver.running[''].pid}/maps").read_text()
+
+
+async def hand_over(api):
+    await api.patch(NODE, {"metadata": {"labels": {ownership.DEPLOY_PLUGIN: "false"}}})
+    await plugin_serves(api, 0)
+
+
+async def test_the_gpus_are_open_only_while_the_node_is_musters_or_has_its_claims(driver, server):
+    api, (port,) = server.api, ports.free(1)
+    await plugin_serves(api, 1)
+    assert await driver.come_up("", f"--http=127.0.0.1:{port}")
+    async with victim.calling(driver) as calls:
+        await until(lambda: get(port, "/readyz"))
+        assert not has_loaded_nvml(driver)
+
+        await hand_over(api)
+        await until(lambda: with_device(api, "gpu-0"))
+        await until(lambda: machine.clients(driver.state, 3))
+        assert await victim.prepared(calls, server.claims["whole"]) == [""]
+
+        await plugin_serves(api, 1)
+        await until(lambda: is_withdrawn(api))
+        assert await victim.prepared(calls, server.claims["whole"]) == [""]
+        assert sessions(driver)
+        assert set((await calls.unprepare(server.claims["whole"])).values()) == {""}
+        await until(lambda: not sessions(driver))
+        machine.set_mig_mode(driver.state, 3, True)
+        machine.reset(driver.state, 3)
+        assert "stands by" in (await victim.prepared(calls, server.claims["whole"]))[0]
+        assert await get(port, "/readyz") and "GPU-" not in await get(port, "/metrics")
+        assert not sessions(driver)
+
+        await plugin_serves(api, 0)
+        offered = await until(lambda: with_device(api, "gpu-3-mig-3g40gb-9-0"))
+        assert not any(offered.values())
+        await until(lambda: machine.clients(driver.state, 0))
+        machine.xid(driver.state, 0, 79)
+        await until(lambda: is_tainted(api, "gpu-0"))
+    assert driver.code is None and not await server.events("HardwareFailed")
+
+
+async def test_a_missing_gpu_driver_is_reported_only_on_musters_own_node(driver, server):
+    api, (port,) = server.api, ports.free(1)
+    machine.rule(driver.state, "nvmlInitWithFlags", code=9)
+    await plugin_serves(api, 1)
+    assert await driver.come_up("", f"--http=127.0.0.1:{port}")
+    async with victim.calling(driver):
+        await until(lambda: get(port, "/readyz"))
+        assert "HardwareFailed" not in driver.log_text()
+        await hand_over(api)
+        assert "Driver Not Loaded" in (await until(lambda: server.events("HardwareFailed")))[0]
+
+
+async def is_tainted(api, name):
+    return not await is_untainted(api, name)
 
 
 async def any_without(server, text):

@@ -73,3 +73,25 @@ def test_a_library_that_does_not_fit_ends_the_session_after_a_time(
     machine.clear(state)
     assert probe.reading(UUID).memory_total
     probe.close()
+
+
+def test_a_suspended_probe_is_closed_by_its_last_call_and_opened_again_after_resume() -> None:
+    log: list[str] = []
+
+    def wait(timeout_s: float) -> list[probes.Event]:
+        probe.suspend()
+        probe.close_if_suspended()
+        log.append("waited")
+        return []
+
+    def opening() -> SimpleNamespace:
+        log.append("opened")
+        return SimpleNamespace(wait=wait, close=lambda: log.append("closed"))
+
+    probe = late.LateProbe(opening)
+    probe.wait(0.0)
+    with pytest.raises(mig_instances.HardwareError, match="stands by"):
+        probe.discover()
+    probe.resume()
+    probe.wait(0.0)
+    assert log == ["opened", "waited", "closed"] * 2
