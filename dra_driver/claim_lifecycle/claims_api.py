@@ -136,7 +136,7 @@ def _data(held: prepared_claims.Device, machine: nodes.NodeTopology) -> dict[str
         data["placement"] = {"start": place.start, "size": place.size}
     elif held.gpu_uuid:
         data["nvlinkPeers"] = _peers(held.gpu_uuid, machine)
-    if held.share_id:
+    if held.is_share:
         data["milli"] = held.milli
     return data
 

@@ -106,15 +106,6 @@ def decide(
     return entry
 
 
-def is_share(held: prepared_claims.Device) -> bool:
-    """Return whether a device is a fraction of a GPU: the consumed amount decides.
-
-    The share id only identifies an allocation. With consumable capacity (on by default from Kubernetes 1.36) schedulers
-    write one for every divisible GPU, also for a claim that consumes all of it.
-    """
-    return held.milli < devices.WHOLE_GPU_MILLI
-
-
 def refuse_conflicts(entry: prepared_claims.Claim, checkpoint: prepared_claims.Checkpoint) -> None:
     """Raise `DeviceError` if another claim holds a device of this one, or shares it in another way."""
     _refuse_held(entry, checkpoint)
@@ -216,7 +207,7 @@ def _device(
     )
     match device:
         case devices.Gpu():
-            if is_share(made) and not device.divisible:
+            if made.is_share and not device.divisible:
                 raise DeviceError(f"device {result.pool}/{result.device} is in MIG mode and cannot be shared")
             return _gpu(made, device)
         case claims.Partition():
@@ -307,8 +298,8 @@ def _mps(
         raise device_configs.OpaqueError(
             "two different mpsConfig in one claim; all its devices have one MPS control daemon"
         )
-    shared = {held.gpu_uuid for held in devices if held.mps and is_share(held)}
-    if len(shared) > 1 or (shared and not all(is_share(held) for held in devices if held.mps)):
+    shared = {held.gpu_uuid for held in devices if held.mps and held.is_share}
+    if len(shared) > 1 or (shared and not all(held.is_share for held in devices if held.mps)):
         raise device_configs.OpaqueError("MPS on several shared GPUs in one claim is not possible; ask for whole GPUs")
     daemon = next(iter(shared), wanted.reference.uid)
     mps = next(iter(configs.values())) or device_configs.MpsConfig()
@@ -332,19 +323,16 @@ def _ordered(devices: Sequence[prepared_claims.Device], settings: Sequence[devic
 
 def _shares(entry: prepared_claims.Claim) -> list[prepared_claims.Device]:
     """Return the fractions of GPUs that a claim takes; admin access takes nothing."""
-    return [held for held in entry.devices if held.gpu_uuid and is_share(held) and not held.admin_access]
+    return [held for held in entry.devices if held.gpu_uuid and held.is_share and not held.admin_access]
 
 
 def _refuse_held(entry: prepared_claims.Claim, checkpoint: prepared_claims.Checkpoint) -> None:
     """Two claims can hold one device only if both have a share of it."""
-    # Without its share id a device excludes every other allocation of the same hardware.
-    exclusive = replace(entry, devices=tuple(replace(held, share_id="") for held in entry.devices))
-    for mine, other, theirs in checkpoint.conflicts(exclusive):
-        if not (is_share(mine) and is_share(theirs)):
-            raise DeviceError(
-                f"device {mine.pool}/{mine.name} is held by {other.reference} as {theirs.name}; it is free once that"
-                " claim's pods have ended"
-            )
+    for mine, other, theirs in checkpoint.conflicts(entry):
+        raise DeviceError(
+            f"device {mine.pool}/{mine.name} is held by {other.reference} as {theirs.name}; it is free once that"
+            " claim's pods have ended"
+        )
 
 
 def _refuse_too_much(entry: prepared_claims.Claim, gpu: str, checkpoint: prepared_claims.Checkpoint) -> None:

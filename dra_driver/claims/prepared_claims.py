@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 
 from dra_driver.claims import allocated_claims
 from dra_driver.claims.allocated_claims import ClaimUid
+from scheduler.model.devices import WHOLE_GPU_MILLI
 
 
 class Phase(enum.StrEnum):
@@ -116,6 +117,15 @@ class Device:
         return f"{self.name}-{self.share_id}" if self.share_id else self.name
 
     @property
+    def is_share(self) -> bool:
+        """Whether it is a fraction of a GPU: the consumed amount decides.
+
+        The share id only identifies an allocation. With consumable capacity (on by default from Kubernetes 1.36) schedulers
+        write one for every divisible GPU, also for a claim that consumes all of it.
+        """
+        return self.milli < WHOLE_GPU_MILLI
+
+    @property
     def lock(self) -> str:
         """What has to be locked while the device is changed: its GPU, as all partitions of one GPU go together."""
         return self.gpu_uuid or self.pci_bus_id or self.name
@@ -127,8 +137,8 @@ class Device:
         if self.gpu_uuid and self.gpu_uuid == other.gpu_uuid:
             if self.partition and other.partition:
                 return self.partition.overlaps(other.partition)
-            return not (self.share_id and other.share_id)
-        return self.name == other.name and not (self.share_id and other.share_id)
+            return not (self.is_share and other.is_share)
+        return self.name == other.name and not (self.is_share and other.is_share)
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,5 +232,5 @@ class Checkpoint:
             held.milli
             for entry in self.claims.values()
             for held in entry.devices
-            if entry.uid != without and held.gpu_uuid == gpu_uuid and held.share_id and not held.admin_access
+            if entry.uid != without and held.gpu_uuid == gpu_uuid and held.is_share and not held.admin_access
         )

@@ -150,7 +150,7 @@ def cuda_order(devices: Sequence[prepared_claims.Device]) -> tuple[str, ...]:
 def _reaches_other_nodes(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> bool:
     """Return whether a claim has a whole GPU whose NVLinks lead to other nodes; parts and shares have no peers."""
     joined = {gpu.uuid for gpu in machine.gpus if gpu.fabric_id}
-    return any(held.uuid in joined and not preparation.is_share(held) for held in entry.devices)
+    return any(held.uuid in joined and not held.is_share for held in entry.devices)
 
 
 def _place(entry: prepared_claims.Claim) -> tuple[str, ...]:

@@ -58,7 +58,10 @@ class Refusal(Value, frozen=True):
 
 
 class Device(Value, frozen=True):
-    """A device of a claim, in the order in which the container sees them; `share_id` "" for the whole device."""
+    """A device of a claim, in the order in which the container sees them.
+
+    `share_id` identifies the allocation, and is "" if it has none. From Kubernetes 1.36 on a whole GPU may have one too.
+    """
 
     claim: str
     request: str

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from dra_driver.claim_lifecycle import claims_api
 from dra_driver.claims import allocated_claims, preparation, prepared_claims
 from tests.driver import allocations, host
 from tests.driver.allocations import MPS, Wanted
@@ -97,3 +98,11 @@ async def test_admin_access_and_a_share_with_mps_leave_each_other_alone(milli: i
     monitor = await allocations.by_kube_scheduler(TRAY, 36, Wanted(1, milli, admin_access=True), 2)
     assert decided(monitor, EMPTY.having(decided(share))) == decided(monitor)
     assert decided(share, EMPTY.having(decided(monitor))) == decided(share)
+
+
+@each_scheduler
+@with_shares
+@pytest.mark.parametrize("milli", [250, 1000])
+async def test_the_status_of_a_claim_has_an_amount_only_for_a_share(allocate: Any, minor: int, milli: int) -> None:
+    (held,) = decided(await allocate(TRAY, minor, Wanted(1, milli=milli))).devices
+    assert claims_api._data(held, TRAY).get("milli") == (milli if milli < 1000 else None)
