@@ -6,24 +6,30 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.kube.cluster import fleet
+from scheduler.kube.objects import resource_slices
 from scheduler.snapshot import snapshots
 
 Masks = NDArray[np.uint32]
+
+FOREIGN_MIG = resource_slices.DeviceTaint("muster.dev/foreign-mig-instance", "", "NoSchedule")
+"""Muster's driver puts it on a GPU with MIG instances that it did not create."""
 
 HOLDERS = {
     fleet.PLUGGED: "held by the device plugin",
     fleet.CONTESTED: "held by another driver",
     fleet.PASSED: "passed through to a virtual machine",
     fleet.RENAMED: "in use under a former name",
+    FOREIGN_MIG: "held by MIG instances that Muster did not create",
 }
-"""The scheduler's own taints that say who has a healthy GPU. Every other taint counts as a failure."""
+"""Muster's own taints that say who has a healthy GPU. Every other taint counts as a failure."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Unavailable:
     """GPUs of each node as bits, (N,); a GPU is in the first of these that applies.
 
-    GPUs that a claim has for a virtual machine or under a former name are in none: they count as used.
+    GPUs that a claim has for a virtual machine or under a former name, or that have foreign MIG instances, are in none:
+    they count as used.
     """
 
     failed: Masks

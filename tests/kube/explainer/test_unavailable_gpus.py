@@ -4,12 +4,14 @@ from types import SimpleNamespace
 
 import pytest
 
+from dra_driver import offers
 from scheduler.kube.cluster import fleet
 from scheduler.kube.explainer import unavailable_gpus
 from scheduler.kube.objects import resource_slices
 from tests.kube.metrics import test_gauges
 
 XID = resource_slices.DeviceTaint("gpu.muster.dev/xid", "79", "NoSchedule")
+FOREIGN_MIG = resource_slices.DeviceTaint(value="", **offers.FOREIGN_MIG)
 
 
 @pytest.mark.parametrize(
@@ -20,6 +22,8 @@ XID = resource_slices.DeviceTaint("gpu.muster.dev/xid", "79", "NoSchedule")
         ([fleet.PLUGGED], (0, 4, 0)),
         ([fleet.CONTESTED], (0, 0, 4)),
         ([fleet.PASSED, fleet.RENAMED], (0, 0, 0)),
+        ([FOREIGN_MIG], (0, 0, 0)),
+        ([FOREIGN_MIG, XID], (4, 0, 0)),
         ([fleet.CONTESTED, fleet.PLUGGED], (0, 4, 0)),
         ([XID, fleet.PLUGGED, fleet.CONTESTED], (4, 0, 0)),
     ],
