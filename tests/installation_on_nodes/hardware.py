@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import json
 import shutil
+from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from scheduler.model.machine_models import catalog
-from tests.hardware import library, machine, sysfs
+from tests.hardware import library, machine, state, sysfs
 from tests.testbed import clusters
 
 DRIVER = "muster-dra-driver"
@@ -57,6 +59,49 @@ def install(home: clusters.Cluster, model: str = "hgx-h100") -> None:
         shutil.copytree(library.folder(), folder / "library")
         home.kubectl("label", "node", name, "feature.node.kubernetes.io/pci-10de.present=true")
     _mutate(home, "stand-in", POLICY)
+
+
+def nvml_state(home: clusters.Cluster, node: str) -> Path:
+    """Return the file in which a node's stand-in keeps its GPUs."""
+    return home.nodes[node].root / "stand-in" / "nvml.state"
+
+
+@dataclass(frozen=True, slots=True)
+class Gpu:
+    """The settings of a GPU that a driver can change; `instances` has UUID and first slice of each MIG instance."""
+
+    mig_mode: tuple[int, int]
+    compute_mode: int
+    instances: tuple[tuple[str, int], ...]
+
+
+def gpus(path: Path) -> list[Gpu]:
+    """Return the GPUs of a stand-in as they are now."""
+    with state.changed(path) as nvml:
+        return [
+            Gpu(
+                (row.mig_current, row.mig_pending),
+                row.compute_mode,
+                tuple((each.uuid.decode(), each.start) for each in row.instance if each.used),
+            )
+            for row in nvml.gpu[: nvml.gpus]
+        ]
+
+
+def halve(path: Path, gpu: int, busy: bool) -> None:
+    """Cut a GPU into two instances of 3g.40gb as another program would; if `busy`, a process runs in the first.
+
+    The library gives no instance such a UUID, so one that is removed and made again differs.
+    """
+    machine.set_mig_mode(path, gpu, True)
+    with state.changed(path) as nvml:
+        row = nvml.gpu[gpu]
+        [profile] = [each for each in row.profile if each.name == b"MIG 3g.40gb"]
+        for number, start in enumerate(profile.starts[: profile.places]):
+            uuid = f"MIG-f0f0f0f0-{gpu:04x}-4000-8000-{number:012x}".encode()
+            row.instance[number] = state.Instance(1, profile.id, start, profile.width, 0, profile.number, uuid)
+        if busy:
+            row.process[0], row.processes = state.Process(pid=4242, gi=0, bytes=1 << 30), 1
 
 
 def _mutate(home: clusters.Cluster, name: str, policy: dict[str, Any]) -> None:

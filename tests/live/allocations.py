@@ -69,12 +69,17 @@ class Allocations:
 
     def faults(self) -> Iterator[str]:
         """Yield what was wrong at some instant: a device in two claims, or an allocation that somebody else wrote."""
-        now: dict[str, tuple[str, ...]] = {}
-        for request in sorted(self.seen, key=lambda each: each.revision):
-            now[request.claim] = request.devices
+        for request in self.seen:
             if request.devices and request.writers != {OURS}:
                 writers = ", ".join(sorted(request.writers)) or "nobody"
                 yield f"revision {request.revision}: {request.claim} was allocated by {writers}"
+        yield from self.conflicts()
+
+    def conflicts(self) -> Iterator[str]:
+        """Yield each device that was in two claims at some instant, whoever allocated them."""
+        now: dict[str, tuple[str, ...]] = {}
+        for request in sorted(self.seen, key=lambda each: each.revision):
+            now[request.claim] = request.devices
             holders: dict[str, str] = {}
             for claim, devices in now.items():
                 for device in devices:
