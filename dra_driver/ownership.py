@@ -11,18 +11,15 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from scheduler.model import other_owners
+from scheduler.model.resource_slices import nvidia_reader
 
 ADOPT_MIG_INSTANCES = "muster.dev/adopt-mig-instances"
 """Node annotation; "true" lets the driver remove MIG instances that it did not create."""
 
-DEPLOY_PLUGIN = "nvidia.com/gpu.deploy.device-plugin"
-"""Node label of the GPU Operator.
-
-"true" proves nothing, because it stays so with `devicePlugin.enabled=false`. "false" is an administrator's decision.
-"paused-for-..." is set while the GPU driver is upgraded or MIG is reconfigured.
-"""
-
 PLUGIN = "a device plugin"
+
+OPERATOR_LABELS = {PLUGIN: other_owners.DEPLOY_PLUGIN, nvidia_reader.DRIVER: other_owners.DEPLOY_DRIVER}
+"""The owners that the GPU Operator may run, each with the node label that controls it."""
 
 PLUGIN_RETURN_S = 20.0
 """A plugin registers again within seconds of a kubelet's restart, and the kubelet updates the Node every 10 s."""
@@ -89,7 +86,7 @@ class Kind(enum.Enum):
     RESOURCES = "{owner} serves {names}"
     SLICES = "{owner} publishes devices of the node"
     PROGRAM = "{owner} runs in pod {names}"
-    PAUSED = "the GPU Operator has paused its device plugin ({names})"
+    PAUSED = "the GPU Operator has paused {owner} ({names})"
     PODS = "pods still use devices from {owner}: {names}"
     MAY_RETURN = "{owner} may be starting or restarting"
 
@@ -127,11 +124,11 @@ class Cause:
             return "let these pods finish or drain the node"
         if self.kind is Kind.MAY_RETURN:
             return "wait a minute"
-        if self.owner == PLUGIN:
-            return (
-                f"remove the device plugin from the node (with the GPU Operator, label the node {DEPLOY_PLUGIN}=false)"
-            )
-        return f"remove {self.owner} from the node"
+        remove = f"remove {'the device plugin' if self.owner == PLUGIN else self.owner} from the node"
+        label = OPERATOR_LABELS.get(self.owner)
+        return (
+            f"{remove} (with the GPU Operator, label the node {other_owners.handing_over(label)})" if label else remove
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,6 +178,7 @@ def decide(facts: Facts, before: Ownership | None = None, now: float = 0.0) -> O
         Seconds on a monotonic clock.
     """
     serving = (*_plugin(facts), *_drivers(facts))
+    serving += tuple(_paused(facts, {cause.owner for cause in serving}))
     causes = (*serving, *_remaining_pods(facts))
     if before is not None:
         present = {cause.owner for cause in serving}
@@ -190,19 +188,27 @@ def decide(facts: Facts, before: Ownership | None = None, now: float = 0.0) -> O
     return Ownership(causes, facts.annotations.get(ADOPT_MIG_INSTANCES) == "true")
 
 
-def _handed_over(facts: Facts) -> bool:
-    return facts.labels.get(DEPLOY_PLUGIN) == "false"
+def _operator_label(facts: Facts, owner: str) -> str:
+    return facts.labels.get(OPERATOR_LABELS.get(owner, ""), "")
+
+
+def _handed_over(facts: Facts, owner: str) -> bool:
+    return _operator_label(facts, owner) == "false"
 
 
 def _plugin(facts: Facts) -> Iterator[Cause]:
     """When a plugin stops, the kubelet zeroes the allocatable amount at once and the capacity five minutes later."""
-    listed = () if _handed_over(facts) else (name for name, some in facts.resources.items() if some)
+    listed = () if _handed_over(facts, PLUGIN) else (name for name, some in facts.resources.items() if some)
     if served := sorted(filter(other_owners.is_gpu_resource, {*facts.allocatable, *listed})):
         yield Cause(Kind.RESOURCES, PLUGIN, tuple(served))
     elif pods := sorted(pod.name for pod in facts.pods if pod.runs == PLUGIN):
         yield Cause(Kind.PROGRAM, PLUGIN, tuple(pods))
-    elif (label := facts.labels.get(DEPLOY_PLUGIN, "")).startswith("paused-"):
-        yield Cause(Kind.PAUSED, PLUGIN, (label,))
+
+
+def _paused(facts: Facts, serving: set[str]) -> Iterator[Cause]:
+    for owner in OPERATOR_LABELS:
+        if owner not in serving and (label := _operator_label(facts, owner)).startswith("paused-"):
+            yield Cause(Kind.PAUSED, owner, (label,))
 
 
 def _is_other_driver(facts: Facts, name: str) -> bool:
@@ -232,19 +238,24 @@ def _remaining_pods(facts: Facts) -> Iterator[Cause]:
 
 
 def _may_return(facts: Facts, before: Ownership, now: float) -> Iterator[Cause]:
-    """Yield the owners that served a moment ago; at the start, a plugin that a Node without our slices hints at."""
+    """Yield the owners that served a moment ago; at the start, those that a Node without our slices hints at."""
     until = {}
-    if not before.known and not facts.unread and facts.driver not in facts.publishers and _hints_at_plugin(facts):
-        until[PLUGIN] = now + PLUGIN_RETURN_S
+    if not before.known and not facts.unread and facts.driver not in facts.publishers:
+        until = {owner: now + _return_s(owner) for owner in OPERATOR_LABELS if _hints_at(facts, owner)}
     for cause in before.causes:
         if cause.kind is Kind.MAY_RETURN:
             until[cause.owner] = cause.until
         elif cause.kind not in (Kind.UNKNOWN, Kind.PODS):
-            until[cause.owner] = now + (PLUGIN_RETURN_S if cause.owner == PLUGIN else DRIVER_RETURN_S)
+            until[cause.owner] = now + _return_s(cause.owner)
     for owner, end in sorted(until.items()):
-        if now < end and not (owner == PLUGIN and _handed_over(facts)):
+        if now < end and not _handed_over(facts, owner):
             yield Cause(Kind.MAY_RETURN, owner, until=end)
 
 
-def _hints_at_plugin(facts: Facts) -> bool:
-    return facts.labels.get(DEPLOY_PLUGIN) == "true" or any(map(other_owners.is_gpu_resource, facts.resources))
+def _return_s(owner: str) -> float:
+    return PLUGIN_RETURN_S if owner == PLUGIN else DRIVER_RETURN_S
+
+
+def _hints_at(facts: Facts, owner: str) -> bool:
+    listed = owner == PLUGIN and any(map(other_owners.is_gpu_resource, facts.resources))
+    return listed or _operator_label(facts, owner) == "true"

@@ -13,8 +13,8 @@ from scheduler.model.resource_slices import nvidia_reader
 
 FINISHED = ("Succeeded", "Failed")
 
-PLUGIN_POD = re.compile(r"(nvidia|hami)-(v?gpu-|sandbox-)?device-plugin")
-"""In the names of the pods of NVIDIA's device plugin: from its chart, the GPU Operator, GKE, AKS, EKS and HAMi."""
+PLUGIN_POD = re.compile(r"(nvidia|hami|volcano|amdgpu|neuron)-(v?gpu-|(kata-)?sandbox-)?device-plugin")
+"""In the names of the pods of device plugins for accelerators; other plugins are known only once they have registered."""
 DRIVER_COMMAND = "gpu-kubelet-plugin"
 """The GPU part of NVIDIA's DRA driver; the same pod may run the compute-domain part alone."""
 

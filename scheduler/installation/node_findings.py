@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from scheduler.apiserver import client, paths, timestamps
 from scheduler.apiserver.json_objects import JsonObject
 from scheduler.installation import findings, node_owners
-from scheduler.model import claims, reasons
+from scheduler.model import claims, other_owners, reasons
 from scheduler.model.resource_slices import nvidia_reader
 
 Finding = findings.Finding
@@ -149,7 +149,7 @@ def hand_over(node: node_owners.Node) -> str:
     """Say how to hand a first node over to Muster's driver."""
     kinds = {owner.kind: owner.name for owner in node.others}
     if "device-plugin" in kinds:
-        label = f"kubectl label node {node.name} {node_owners.DEPLOY_PLUGIN}=false --overwrite"
+        label = f"kubectl label node {node.name} {other_owners.handing_over(other_owners.DEPLOY_PLUGIN)} --overwrite"
         step = f"drain its GPU pods and remove the device plugin from it (with the GPU Operator: {label})"
     elif "driver" in kinds:
         step = f"drain its GPU pods and remove {kinds['driver']} from it"

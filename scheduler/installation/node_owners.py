@@ -16,9 +16,6 @@ from scheduler.model.resource_slices import nvidia_reader
 
 NOT_FINISHED = "status.phase!=Succeeded,status.phase!=Failed"
 
-DEPLOY_PLUGIN = "nvidia.com/gpu.deploy.device-plugin"
-"""Node label of the GPU Operator: "false" takes its plugin off the node, "paused-..." only for a while."""
-
 MAX_POD_LISTS = 100
 """Up to so many nodes, the pods are listed node by node. The API server has an index for that, and for no other choice."""
 
@@ -28,7 +25,7 @@ class OtherOwner:
     """Evidence that a program other than Muster serves a node.
 
     `name` is the extended resource for `device-plugin` and `pod`, the DRA driver for `driver` and `claim`, and the value of
-    `DEPLOY_PLUGIN` for `paused`. `holder` is ``NAMESPACE/NAME`` of the pod or claim that remains.
+    the GPU Operator's label for `paused`. `holder` is ``NAMESPACE/NAME`` of the pod or claim that remains.
     """
 
     kind: Literal["device-plugin", "paused", "driver", "pod", "claim"]
@@ -38,7 +35,7 @@ class OtherOwner:
     def __str__(self) -> str:
         return {
             "device-plugin": f"a device plugin offers {self.name}",
-            "paused": "the GPU Operator has paused its device plugin",
+            "paused": "the GPU Operator has paused its device plugin or DRA driver",
             "driver": f"the DRA driver {self.name} publishes GPUs",
             "pod": f"pods still hold {self.name} from a device plugin",
             "claim": f"claims still hold GPUs of {self.name}",
@@ -138,12 +135,12 @@ def _node(item: JsonObject) -> Node:
     metadata, status = item["metadata"], item.get("status") or {}
     capacity, allocatable = (_gpu_amounts(status.get(key) or {}) for key in ("capacity", "allocatable"))
     labels = metadata.get("labels") or {}
-    deploy = labels.get(DEPLOY_PLUGIN, "")
+    deploy = labels.get(other_owners.DEPLOY_PLUGIN, "")
     # When a plugin stops, the kubelet zeroes the allocatable amount at once and the capacity five minutes later.
     offered = (*allocatable.items(), *(() if deploy == "false" else capacity.items()))
     others = [OtherOwner("device-plugin", name) for name, some in offered if some]
-    if not others and deploy.startswith("paused-"):
-        others.append(OtherOwner("paused", deploy))
+    states = (deploy, labels.get(other_owners.DEPLOY_DRIVER, ""))
+    others = others or [OtherOwner("paused", state) for state in states if state.startswith("paused-")]
     return Node(
         metadata["name"],
         labels,

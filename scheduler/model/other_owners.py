@@ -24,6 +24,7 @@ GPU_RESOURCES = (
     r"(xilinx\.com/fpga-|amd\.com/xilinx_).+",
     r"volcano\.sh/v?gpu-.+",
     r"aliyun\.com/gpu-.+",
+    r"tencent\.com/vcuda-.+",
     r"(?!muster\.dev/)[^/]+/v?gpu",
 )
 """Patterns of the extended resources of device plugins."""
@@ -37,6 +38,17 @@ GPU_DRIVERS = (
 )
 """Patterns of the names of DRA drivers."""
 
+DEPLOY_PLUGIN = "nvidia.com/gpu.deploy.device-plugin"
+DEPLOY_DRIVER = "nvidia.com/gpu.deploy.dra-driver"
+"""Node labels by which the GPU Operator runs its device plugin, or NVIDIA's DRA driver.
+
+"true" proves nothing, because it stays so when that part is disabled. "false" is an administrator's decision.
+"paused-for-..." is set while the GPU driver is upgraded or MIG is reconfigured.
+"""
+
+DEPLOY_MIG_MANAGER = "nvidia.com/gpu.deploy.mig-manager"
+"""The same for the operator's MIG manager, which would reconfigure the GPUs under Muster's pods."""
+
 _RESOURCE = re.compile("|".join(GPU_RESOURCES))
 _DRIVER = re.compile("|".join(GPU_DRIVERS))
 
@@ -49,3 +61,8 @@ def is_gpu_resource(name: str) -> bool:
 def is_other_gpu_driver(driver: str) -> bool:
     """Return whether a DRA driver of this name serves GPUs or other accelerators and is not Muster's."""
     return _DRIVER.fullmatch(driver) is not None
+
+
+def handing_over(label: str) -> str:
+    """Return the labels that take a part of the GPU Operator off a node for Muster, as `kubectl label` takes them."""
+    return f"{label}=false {DEPLOY_MIG_MANAGER}=false"

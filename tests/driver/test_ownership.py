@@ -6,13 +6,14 @@ import pytest
 
 from dra_driver import ownership, ownership_facts
 from dra_driver.ownership import Kind
+from scheduler.model import other_owners
 
 OURS, NVIDIA, GPU = "gpu.muster.dev", "gpu.nvidia.com", "nvidia.com/gpu"
 
 
 def facts(capacity=None, allocatable=None, label=None, pods=(), publishers=(), unread=""):
     node = {
-        "metadata": {"labels": {} if label is None else {ownership.DEPLOY_PLUGIN: label}},
+        "metadata": {"labels": {} if label is None else {other_owners.DEPLOY_PLUGIN: label}},
         "status": {"capacity": capacity, "allocatable": capacity if allocatable is None else allocatable},
     }
     read = tuple(found.pod for item in pods if (found := ownership_facts.of_pod(item)))
@@ -23,6 +24,17 @@ def pod(name="train", limits=None, host_path="", args=(), **status):
     volumes = [{"hostPath": {"path": host_path}}] if host_path else []
     spec = {"containers": [{"resources": {"limits": limits}, "args": list(args)}], "volumes": volumes}
     return {"metadata": {"namespace": "ml", "name": name, "uid": name}, "spec": spec, "status": status}
+
+
+def test_the_operator_s_label_for_nvidia_s_dra_driver_counts_like_that_for_its_plugin():
+    def decided(label, before, now):
+        return ownership.decide(replace(facts(), labels={other_owners.DEPLOY_DRIVER: label}), before, now)
+
+    new_node = decided("true", ownership.UNOBSERVED, 0)
+    assert kinds(new_node) == [Kind.MAY_RETURN] and not decided("true", new_node, 46).stands_by
+    paused = decided("paused-for-driver-upgrade", new_node, 3600)
+    assert kinds(paused) == [Kind.PAUSED] and "gpu.deploy.dra-driver=false" in paused.remedy
+    assert decided("true", paused, 3601).stands_by and not decided("false", paused, 3601).stands_by
 
 
 def kinds(decision):
@@ -70,7 +82,11 @@ def test_causes(case):
 def test_the_message_names_owner_pods_and_remedy():
     pods = [pod(f"train-{rank}", {GPU: "1"}) for rank in range(5)]
     message = ownership.decide(facts({GPU: "8"}, pods=pods)).message
-    for part in ("a device plugin serves nvidia.com/gpu", "ml/train-2 and 2 more", f"{ownership.DEPLOY_PLUGIN}=false"):
+    for part in (
+        "a device plugin serves nvidia.com/gpu",
+        "ml/train-2 and 2 more",
+        f"{other_owners.DEPLOY_PLUGIN}=false",
+    ):
         assert part in message
 
 

@@ -4,6 +4,7 @@ import pytest
 
 from dra_driver import ownership_observer
 from scheduler.installation import node_owners
+from scheduler.model import other_owners
 from tests.installation import clusters_in_use
 
 GPU = "nvidia.com/gpu"
@@ -33,7 +34,7 @@ async def agrees_with_the_driver(api):
     ],
 )
 async def test_a_device_plugin_is_known_by_the_node(api, allocatable, capacity, label, expected):
-    await clusters_in_use.node(api, "a", {node_owners.DEPLOY_PLUGIN: label}, allocatable, capacity)
+    await clusters_in_use.node(api, "a", {other_owners.DEPLOY_PLUGIN: label}, allocatable, capacity)
     assert await others(api) == {"a": expected}
     await agrees_with_the_driver(api)
 

@@ -9,6 +9,7 @@ import pytest
 
 from dra_driver import offers, ownership, ownership_observer
 from scheduler.apiserver import paths
+from scheduler.model import other_owners
 from tests.driver import victim
 from tests.driver.on_nodes import live
 from tests.hardware import machine, state
@@ -93,7 +94,7 @@ async def test_a_node_moves_from_the_device_plugin_to_muster_and_back(driver, se
         (error,) = await victim.prepared(calls, server.claims["whole"])
         assert "stands by" in error and "default/user" in error
 
-        await api.patch(NODE, {"metadata": {"labels": {ownership.DEPLOY_PLUGIN: "false"}}})
+        await api.patch(NODE, {"metadata": {"labels": {other_owners.DEPLOY_PLUGIN: "false"}}})
         await plugin_serves(api, 0)
         await until(lambda: any_without(server, MIG))
         assert await is_withdrawn(api) and not await server.events("TookOver")
@@ -133,7 +134,7 @@ def has_loaded_nvml(driver):
 
 
 async def hand_over(api):
-    await api.patch(NODE, {"metadata": {"labels": {ownership.DEPLOY_PLUGIN: "false"}}})
+    await api.patch(NODE, {"metadata": {"labels": {other_owners.DEPLOY_PLUGIN: "false"}}})
     await plugin_serves(api, 0)
 
 
