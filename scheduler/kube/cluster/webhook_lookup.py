@@ -68,13 +68,13 @@ class WebhookLookup:
     def ours(self, namespace: str, kind: str, name: str) -> bool | None:
         """Return whether a claim or template asks for our devices; None where that is not known."""
         known = self.known()
-        spec = known and _spec(known, namespace, kind, name)
+        spec = _spec(known, namespace, kind, name) if known else None
         return None if known is None or spec is None else ownership.concerns(spec, known)
 
     def owned(self, namespace: str, kind: str, name: str) -> bool:
         """Return whether a claim or template is known to ask for devices that were handed to Muster."""
         known = self.known()
-        spec = known and _spec(known, namespace, kind, name)
+        spec = _spec(known, namespace, kind, name) if known else None
         return known is not None and spec is not None and ownership.asks_for_owned(spec, known)
 
     def gang(self, pod: Mapping[str, Any]) -> str:
