@@ -36,7 +36,7 @@ ANSWERED: Mapping[str, Requirement] = {
     "driver_runtime_management": Requirement(
         (
             "tests/driver/containers/test_requirements.py::test_what_is_missing_is_named_with_its_remedy",
-            "tests/driver/containers/test_requirements.py::test_a_runtime_that_ignores_the_devices_of_claims_is_named",
+            "tests/driver/commands/diagnosis/test_runtimes.py::test_cdi",
             "tests/driver/containers/test_requirements.py::test_a_driver_that_does_not_answer_has_its_files_looked_at",
         ),
         "`muster-dra-driver doctor` finds a GPU driver or a container runtime that is not as it must be, with the remedy.",

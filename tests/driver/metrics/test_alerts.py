@@ -230,6 +230,8 @@ def test_slices_that_are_not_published_and_a_kubelet_that_does_not_register(watc
 
 
 def test_claims_that_fail(watched: prometheus.Prometheus, command: Command) -> None:
+    # It first waits for the API server to say who owns the node.
+    live.wait("the driver can be registered", lambda: list((command.folder / "registry").glob("[!.]*.sock")), 20)
     settled(watched, 'muster_dra_claims_total{method="NodePrepareResources",result="failed"}', 0)
     for _ in range(4):
         asyncio.run(prepare(command, "gpu-0"))

@@ -17,6 +17,7 @@ from dra_driver.device_sharing import mig_instances
 from dra_driver.health import kept, source, taints, watcher
 from dra_driver.metrics import rows, users, work
 from dra_driver.probe import probes
+from dra_driver.publish import publisher
 from scheduler.model import nodes
 from tests.driver import conftest, host, objects
 from tests.driver.metrics import samples
@@ -73,10 +74,10 @@ async def test_calls_are_counted_by_code_and_claims_by_result(make_node: Callabl
 async def test_publications_are_timed_by_result() -> None:
     measured, api = work.WorkMetrics(), Api()
     made = work.Publisher(api, "n1", host.DRIVER, measured)
-    made.want(app.publisher.NodeState(host.machine(name="n1")))
+    made.want(publisher.NodeState(host.machine(name="n1")))
     await made.publish()
     api.conflicts = 100
-    made.want(app.publisher.NodeState(host.machine("dgx-1v", name="n1")))
+    made.want(publisher.NodeState(host.machine("dgx-1v", name="n1")))
     with pytest.raises(TimeoutError):
         await made.publish()
     counted = {

@@ -584,7 +584,7 @@ def test_gpus_are_closed_while_a_claim_has_one_by_the_driver_before(lived: Live)
         await asyncio.sleep(5)
         town.submit(Gang("train", "job", 3, 8))
         await asyncio.sleep(20)
-        assert "8 (a claim has GPUs of their node by another driver)" in truths.records(town)["job-train"][2]
+        assert "8 (another driver serves their node too)" in truths.records(town)["job-train"][2]
         town.patch(towns.CLAIMS, "old", {"status": {"allocation": None, "reservedFor": None}}, "status")
         await asyncio.sleep(20)
         assert len(truths.given(town)) == 3
