@@ -74,6 +74,7 @@ def test_pods_run_where_their_shared_claims_are(tmp_path: Path, monkeypatch: pyt
     """A comma is a pause, and brackets are around a gang."""
 
     async def play(town: towns.Town) -> None:
+        await town.home.manage()  # a pod whose shared claim loses its devices has no gate any more
         _share(town)
         for turn, step in enumerate(story.split(", ")):
             several = step.strip("[]").split()
