@@ -6,6 +6,7 @@ with it. The network is the cluster's: the machine's, or one of its own.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import shutil
@@ -96,7 +97,11 @@ class Node:
         started = self.parts.parts.get(self.part)
         if started is None or not started.running:
             return []
-        return [child for child in psutil.Process(started.pid).children(recursive=True) if child.name() == program]
+        named = []
+        for child in psutil.Process(started.pid).children(recursive=True):
+            with contextlib.suppress(psutil.NoSuchProcess):  # it ended since the list was made
+                named += [child] if child.name() == program else []
+        return named
 
     def restart_kubelet(self) -> None:
         """Kill the kubelet; the node's first process starts it again."""
