@@ -37,10 +37,13 @@ spec:
             - --http=:9400
           # Node and folders are variables, so that commands run by kubectl exec (doctor, health, checkpoint) have them too.
           env:
-            - name: MUSTER_NODE_NAME
+            # For arguments that users add; an upgrade from the manifests of 0.1.0 would keep it anyway.
+            - name: NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - name: POD_UID
               valueFrom: {fieldRef: {fieldPath: metadata.uid}}
+            - name: MUSTER_NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             # The host's /dev, /proc and /sys are below /host. The GPU driver is found there too, whether packages, the GPU
             # Operator or GKE installed it; the setting driver-root names another folder.
             - {name: MUSTER_ROOT, value: /host}

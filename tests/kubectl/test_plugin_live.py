@@ -127,7 +127,7 @@ async def account(team: teams.Team, name: str, *rights: JsonDict) -> Path:
 
 def role() -> JsonDict:
     """Return the role that the manual has users apply, with the rule that it adds for a protected scheduler."""
-    text, rules = re.findall(r"```yaml\n(.*?)```", MANUAL.read_text(), re.S)
+    text, rules, *_ = re.findall(r"```yaml\n(.*?)```", MANUAL.read_text(), re.S)
     item: JsonDict = yaml.safe_load(text)
     return item | {"rules": [*item["rules"], *yaml.safe_load(rules)]}
 
