@@ -34,7 +34,11 @@ def of_node(node: JsonObject, driver: str) -> ownership.Facts:
     metadata, status = node["metadata"], node.get("status") or {}
     return ownership.Facts(
         driver,
-        {name: _is_positive(amount) for name, amount in (status.get("capacity") or {}).items() if "/" in name},
+        {
+            name: quantities.is_positive(amount)
+            for name, amount in (status.get("capacity") or {}).items()
+            if "/" in name
+        },
         frozenset(_extended(status.get("allocatable"))),
         metadata.get("labels") or {},
         metadata.get("annotations") or {},
@@ -85,11 +89,4 @@ def _program(name: str, spec: JsonObject, containers: Iterable[JsonObject]) -> s
 
 
 def _extended(amounts: JsonObject | None) -> Iterator[str]:
-    return (name for name, amount in (amounts or {}).items() if "/" in name and _is_positive(amount))
-
-
-def _is_positive(amount: object) -> bool:
-    try:
-        return quantities.parse(str(amount)) > 0
-    except ValueError:  # too large to be read
-        return True
+    return (name for name, amount in (amounts or {}).items() if "/" in name and quantities.is_positive(amount))

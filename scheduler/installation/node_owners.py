@@ -152,14 +152,7 @@ def _node(item: JsonObject) -> Node:
 
 def _gpu_amounts(amounts: Mapping[str, str]) -> dict[str, bool]:
     """Return the GPU resources among some amounts, and whether each is above zero."""
-    return {name: _is_positive(text) for name, text in amounts.items() if other_owners.is_gpu_resource(name)}
-
-
-def _is_positive(amount: str) -> bool:
-    try:
-        return quantities.parse(amount) > 0
-    except quantities.QuantityError:  # the API server accepts exponents that are too large to compute with
-        return True
+    return {name: quantities.is_positive(text) for name, text in amounts.items() if other_owners.is_gpu_resource(name)}
 
 
 def _slice(item: JsonObject) -> tuple[str, Slice] | None:

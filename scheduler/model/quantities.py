@@ -62,3 +62,11 @@ def mib(text: str | int) -> int:
 def of_mib(size: int) -> str:
     """Return whole MiB as a quantity."""
     return f"{size}Mi"
+
+
+def is_positive(amount: object) -> bool:
+    """Return whether an amount of a stored object is above zero; the API server accepts exponents too large to compute with."""
+    try:
+        return parse(str(amount)) > 0
+    except ValueError:
+        return True
