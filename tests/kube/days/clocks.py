@@ -22,6 +22,9 @@ Result = TypeVar("Result")
 LOOKS = 3
 """What one end of a socket has written is there for the other when it looks again."""
 
+START = 0.0
+"""The Unix time at which each clock starts; 0 for the present."""
+
 LATE_S = 1e-6
 """Timers are a little late, as real ones are: a deadline that rounding has left just ahead would never be reached."""
 
@@ -31,7 +34,7 @@ class Clock(selectors.DefaultSelector):
 
     def __init__(self) -> None:
         super().__init__()
-        self.passed_s, self.began, self.requests = 0.0, time.time(), 0
+        self.passed_s, self.began, self.requests = 0.0, START or time.time(), 0
 
     def monotonic(self) -> float:
         return 1000.0 + self.passed_s

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import time
 import uuid
+from collections import Counter
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any
@@ -21,6 +22,9 @@ KEPT = ("uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSec
 FOREGROUND = "foregroundDeletion"
 EVENT_WORDS = {"regarding": "involvedObject", "note": "message", "reportingController": "reportingComponent"}
 
+SEED = 0
+"""Makes UIDs and generated names repeatable; 0 for random ones."""
+
 
 def now(later_s: float = 0) -> str:
     return datetime.fromtimestamp(time.time() + later_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -33,7 +37,13 @@ class Objects:
         self.store, self.minor = store, minor
         self.served = kinds.built_in(minor)
         self.accounts = True  # a pod needs its service account, as the admission plugin asks
-        self._random = random.Random(uuid.uuid4().int)
+        self._seed = SEED or uuid.uuid4().int
+        self._drawn: Counter[str] = Counter()
+
+    def _random(self, purpose: str) -> random.Random:
+        """Return a source that depends on the seed and its purpose alone, and not on the order of concurrent requests."""
+        self._drawn[purpose] += 1
+        return random.Random(f"{self._seed}/{purpose}/{self._drawn[purpose]}")
 
     # reading
 
@@ -55,7 +65,8 @@ class Objects:
         self._check_namespace(kind, target.namespace, meta["name"])
         for name in ("deletionTimestamp", "deletionGracePeriodSeconds", "managedFields", "selfLink", "generation"):
             meta.pop(name, None)
-        meta |= {"uid": str(uuid.uuid4()), "creationTimestamp": now()}
+        bits = self._random(f"{kind.storage}/{target.namespace}/{meta['name']}").getrandbits(128)
+        meta |= {"uid": str(uuid.UUID(int=bits, version=4)), "creationTimestamp": now()}
         if kind.generation:
             meta["generation"] = 1
         if "status" in kind.subresources:
@@ -75,7 +86,7 @@ class Objects:
             if not meta.get("generateName"):
                 text = "name or generateName is required"
                 raise failure.invalid(kind, "", [failure.required("metadata.name", text)])
-            meta["name"] = meta["generateName"][:58] + "".join(self._random.choices(SUFFIX, k=5))
+            meta["name"] = meta["generateName"][:58] + "".join(self._random(meta["generateName"]).choices(SUFFIX, k=5))
         if kind.namespaced:
             if meta.setdefault("namespace", target.namespace) != target.namespace:
                 raise failure.bad_request(
