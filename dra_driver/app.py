@@ -26,7 +26,7 @@ from dra_driver.kubelet import health_stream, instances, plugin
 from dra_driver.metrics import driver_metrics, users, work
 from dra_driver.probe import probes
 from dra_driver.publish import publish_locks
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from scheduler.model import nodes
 
 log = structlog.get_logger()

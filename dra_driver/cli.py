@@ -19,8 +19,8 @@ from dra_driver.containers import host_files
 from dra_driver.device_sharing import driver_programs, mig_instances
 from dra_driver.kubelet import sockets
 from dra_driver.probe import host, late, pci, probes, roots, sysfs
-from scheduler import options
-from scheduler.apiserver import access
+from scheduler.common import options
+from scheduler.common.apiserver import access
 
 log = structlog.get_logger()
 

@@ -1,6 +1,6 @@
-"""The driver's places at which a test can kill it; see `scheduler.faultpoint`."""
+"""The driver's places at which a test can kill it; see `scheduler.common.faultpoint`."""
 
-from scheduler.faultpoint import VARIABLE, reach
+from scheduler.common.faultpoint import VARIABLE, reach
 
 __all__ = ["POINTS", "VARIABLE", "reach"]
 

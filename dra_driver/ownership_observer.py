@@ -17,8 +17,8 @@ import structlog
 from dra_driver import ownership, ownership_facts
 from dra_driver.claim_lifecycle import claim_owner, claims_api, lasting_conditions
 from dra_driver.claims import allocated_claims
-from scheduler.apiserver import client, errors, paths, watch
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver import client, errors, paths, watch
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import claims
 
 T = TypeVar("T")

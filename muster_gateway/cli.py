@@ -8,9 +8,8 @@ from collections.abc import Sequence
 
 import click
 
-from scheduler import bad_input
-from scheduler.apiserver import access, errors
-from scheduler.installation import lazy_commands
+from scheduler.common import bad_input, lazy_commands
+from scheduler.common.apiserver import access, errors
 
 COMMANDS = {
     "run": ("run", "Answer gateways until SIGTERM."),

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 import click
 
-from scheduler.installation import lazy_commands
+from scheduler.common import lazy_commands
 from simulator.commands import console
 from simulator.report import calls
 

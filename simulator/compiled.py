@@ -9,8 +9,7 @@ from collections.abc import Callable
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import queue_config
-from scheduler.gang.forecasts import run_times
+from scheduler.gang import queue_config, run_times
 from scheduler.model import reasons, requests
 from scheduler.model.gangs import Gang
 from scheduler.placement import bandwidths, engine, placements, scorings, searches

@@ -6,8 +6,9 @@ from typing import Annotated, Literal
 import pydantic
 from pydantic import alias_generators
 
-from scheduler import bad_input, document, quota_documents
+from scheduler.common import bad_input, document
 from scheduler.gang import queue_config
+from scheduler.policies import quota_documents
 from simulator import faults
 from simulator.fleet import cluster_queues, document_files
 

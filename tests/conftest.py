@@ -16,9 +16,10 @@ from pathlib import Path
 import hypothesis
 import pytest
 
-from scheduler import heap
+from scheduler.common import heap
 from tests import stages
 from tests.failures import pytest_configure  # noqa: F401  a hook
+from tests.support.virtual_time import virtual_time  # noqa: F401  a fixture
 from tests.testbed import fixtures
 from tests.testbed.fixtures import (  # noqa: F401  fixtures and hooks of the testbed
     api,

@@ -7,8 +7,8 @@ import pytest
 
 TESTS = Path(__file__).parent
 COMPUTING = (
-    *("architecture/", "bench/", "gang/", "model/", "placement/", "record/", "simulator/", "snapshot/"),
-    "replica/test_starvation.py",  # in virtual time
+    *("architecture/", "bench/", "forecast/", "gang/", "model/", "placement/", "record/", "simulator/", "snapshot/"),
+    "service/replica/test_starvation.py",  # in virtual time
 )
 """Tests that wait for nothing: they pass however little of a core they get."""
 TIMED = ("simulator/test_cli.py", "simulator/test_workers.py")

@@ -24,7 +24,7 @@ from dra_driver.claims import allocated_claims, checkpoints, locks, preparation,
 from dra_driver.claims.allocated_claims import ClaimUid
 from dra_driver.containers import cdi_files, contents, device_metadata, host_files, namespace_nodes
 from dra_driver.device_sharing import driver_programs, mig_instances, mps_daemons, unfinished_gpus
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import devices, nodes
 
 Step = preparation.Step  # inside the class, `prepare` is a method for the type checker

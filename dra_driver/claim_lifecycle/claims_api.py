@@ -15,8 +15,8 @@ from dra_driver.claim_lifecycle import claim_owner
 from dra_driver.claims import allocated_claims, prepared_claims
 from dra_driver.containers import cdi_files
 from dra_driver.device_sharing import mig_instances
-from scheduler.apiserver import backoffs, client, errors, timestamps
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver import backoffs, client, errors, timestamps
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import nodes
 
 GROUP = "/apis/resource.k8s.io/v1"

@@ -10,7 +10,7 @@ import structlog
 
 from dra_driver.claim_lifecycle import claim_owner, claims_api
 from dra_driver.claims import allocated_claims
-from scheduler.apiserver import backoffs, client, errors, timestamps
+from scheduler.common.apiserver import backoffs, client, errors, timestamps
 
 UNAUTHORIZED = 401  # passes with the next token
 

@@ -16,7 +16,7 @@ from dra_driver.claim_lifecycle import claim_owner, lasting_conditions
 from dra_driver.claims import allocated_claims, checkpoints, prepared_claims
 from dra_driver.claims.allocated_claims import ClaimUid
 from dra_driver.device_sharing import driver_programs, mig_instances
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver.json_objects import JsonObject
 
 log = structlog.get_logger()
 

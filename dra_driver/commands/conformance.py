@@ -13,7 +13,7 @@ from typing import Any
 import click
 
 from dra_driver.conformance import behaviours, cdi_folders, claim_makers, plugin_clients, trials
-from scheduler.apiserver import access, client, errors
+from scheduler.common.apiserver import access, client, errors
 
 MARKS = {"passed": "ok  ", "failed": "FAIL", "skipped": "skip"}
 UP_S = 60.0

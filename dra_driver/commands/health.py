@@ -15,7 +15,7 @@ from dra_driver.claims import checkpoints
 from dra_driver.devices import known_devices
 from dra_driver.health import clearing, kept, releases, report, taints
 from dra_driver.kubelet import sockets
-from scheduler.apiserver import timestamps
+from scheduler.common.apiserver import timestamps
 from scheduler.model import devices, nodes
 
 LOOK_S = 0.1

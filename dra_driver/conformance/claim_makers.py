@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from dra_driver.conformance import plugin_clients
-from scheduler.apiserver import client, errors, paths
+from scheduler.common.apiserver import client, errors, paths
 
 REQUEST = "device"
 TRIES = 10

@@ -13,7 +13,7 @@ import structlog
 
 from dra_driver.claims import checkpoints
 from dra_driver.health import model
-from scheduler.apiserver import timestamps
+from scheduler.common.apiserver import timestamps
 
 Taint = dict[str, str]
 

@@ -1,4 +1,4 @@
-"""Limits of the HTTP server's connections, as `scheduler.web.connection_limits` has them.
+"""Limits of the HTTP server's connections, as `scheduler.common.http.connection_limits` has them.
 
 Every client that reaches the port may connect. aiohttp itself waits without end for a request whose head never ends, for a
 client that never asks, and for one that never reads its answer.

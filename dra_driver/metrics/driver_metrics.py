@@ -15,7 +15,7 @@ from dra_driver.health import watcher
 from dra_driver.kubelet import registration
 from dra_driver.metrics import own, scrape, server, tenants, users, work
 from dra_driver.publish import publisher
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 
 log = structlog.get_logger()
 

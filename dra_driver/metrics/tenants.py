@@ -14,7 +14,7 @@ import structlog
 
 from dra_driver.claim_lifecycle import claim_owner, claims_api
 from dra_driver.claims import allocated_claims
-from scheduler.apiserver import client, errors, paths
+from scheduler.common.apiserver import client, errors, paths
 
 LABEL = "muster.dev/tenant"
 FRESH_S = 600.0

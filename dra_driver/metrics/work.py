@@ -14,7 +14,7 @@ from dra_driver.claim_lifecycle import claim_owner
 from dra_driver.claims import prepared_claims
 from dra_driver.kubelet import plugin
 from dra_driver.publish import publish_locks, publisher
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 
 CALLS = {"prepare": "NodePrepareResources", "unprepare": "NodeUnprepareResources"}
 CALL_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 20.0, 45.0)

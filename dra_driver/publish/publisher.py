@@ -16,7 +16,7 @@ import aiohttp
 import structlog
 
 from dra_driver.publish import pace, plan, publish_locks, server
-from scheduler.apiserver import backoffs, client, errors, watch
+from scheduler.common.apiserver import backoffs, client, errors, watch
 from scheduler.model import claims, names, nodes
 from scheduler.model.resource_slices import fields, node_slices
 

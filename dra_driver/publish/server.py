@@ -14,7 +14,7 @@ from typing import Any
 import structlog
 
 from dra_driver.publish import plan
-from scheduler.apiserver import client, errors, paths
+from scheduler.common.apiserver import client, errors, paths
 from scheduler.model.resource_slices import node_slices
 
 log = structlog.get_logger()

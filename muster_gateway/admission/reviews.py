@@ -1,4 +1,4 @@
-"""JSON of AdmissionReview, version 1, as `scheduler.web.review` has it, for objects of any kind and for their changes."""
+"""JSON of AdmissionReview, version 1, for objects of any kind and for their changes."""
 
 from __future__ import annotations
 
@@ -6,8 +6,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from scheduler.web import review
-from scheduler.web.extender_api import messages
+from scheduler.common.http import admission_review, extender_messages
 
 MAX_BYTES = 8 << 20
 """The API server takes bodies of 3 MiB, and a review of a change holds the object twice."""
@@ -49,10 +48,10 @@ def read(body: bytes | bytearray) -> ReviewRequest:
     BadRequest
     """
     envelope = decoded(body, _Envelope, "body")
-    if (envelope.api_version, envelope.kind) != (review.API_VERSION, review.KIND):
+    if (envelope.api_version, envelope.kind) != (admission_review.API_VERSION, admission_review.KIND):
         kind = f"{envelope.api_version[:80]} {envelope.kind[:80]}"
-        raise messages.BadRequest(
-            f"body: {kind} is not {review.API_VERSION} {review.KIND}; set admissionReviewVersions: [v1]"
+        raise extender_messages.BadRequest(
+            f"body: {kind} is not {admission_review.API_VERSION} {admission_review.KIND}; set admissionReviewVersions: [v1]"
         )
     return envelope.request
 
@@ -67,12 +66,16 @@ def decoded(text: bytes | bytearray | msgspec.Raw, kind: type[Object], place: st
     try:
         return msgspec.json.decode(text, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise messages.BadRequest(f"{place}: {error}") from None
+        raise extender_messages.BadRequest(f"{place}: {error}") from None
 
 
-allowed = review.allowed
+allowed = admission_review.allowed
 
 
 def refused(uid: str, message: str, code: int = 403, reason: str = "Forbidden") -> bytes:
     """Encode that the object may not pass."""
-    return messages.encode(review.Reply(review.Answer(uid, False, status=review.Status(code, reason, message))))
+    return extender_messages.encode(
+        admission_review.Reply(
+            admission_review.Answer(uid, False, status=admission_review.Status(code, reason, message))
+        )
+    )

@@ -18,9 +18,8 @@ from muster_gateway.admission import api_server_policies, approval_answers, gpu_
 from muster_gateway.admission.pods import Pod
 from muster_gateway.admission.reviews import ReviewRequest
 from muster_gateway.policies.compiled_policies import CompiledPolicy
+from scheduler.common.http import extender_messages, request_bodies
 from scheduler.model import names
-from scheduler.web import request_bodies
-from scheduler.web.extender_api import messages
 
 
 class Signatures(Protocol):
@@ -90,7 +89,7 @@ class Webhooks:
         try:
             asked = reviews.read(await request_bodies.read(request, reviews.MAX_BYTES))
             return Response(await decide(asked, self.policy), media_type="application/json")
-        except messages.BadRequest as error:
+        except extender_messages.BadRequest as error:
             return PlainTextResponse(str(error), 400)
         except ClientDisconnect:
             return PlainTextResponse("the client closed the connection before its body was whole", 400)

@@ -17,7 +17,7 @@ from datetime import timedelta
 import obstore
 from obstore import exceptions, store
 
-from scheduler import bad_input
+from scheduler.common import bad_input
 
 SCHEME = "s3://"
 MODE = "x-amz-object-lock-mode"

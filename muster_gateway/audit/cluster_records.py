@@ -14,7 +14,7 @@ from typing import Any
 import orjson
 
 from muster_gateway.audit import records
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names
 
 Record = dict[str, Any]

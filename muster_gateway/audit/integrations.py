@@ -26,7 +26,7 @@ import orjson
 from cryptography.hazmat.primitives.asymmetric import ed25519
 
 from muster_gateway.audit import checkpoints, files, frames, journals, records, tiles, trees
-from scheduler import bad_input
+from scheduler.common import bad_input
 
 STATE = f"{journals.FOLDER}/state.json"
 LOCK = f"{journals.FOLDER}/lock"

@@ -13,7 +13,7 @@ from typing import Any, Protocol, TypeVar
 import orjson
 
 from muster_gateway.audit import checkpoints, records, tiles, trees
-from scheduler import bad_input
+from scheduler.common import bad_input
 
 T = TypeVar("T")
 

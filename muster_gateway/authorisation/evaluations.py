@@ -19,7 +19,7 @@ from muster_gateway.authorisation import headers
 from muster_gateway.authorisation.deciders import Decider
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import ANONYMOUS, NO_CLAIMS, Credentials, Principal, UnknownPrincipal
-from scheduler.web import request_bodies
+from scheduler.common.http import request_bodies
 
 MAX_BODY = 1 << 20
 MOST = 100

@@ -27,8 +27,7 @@ from muster_gateway.endpoints import envoy_configs
 from muster_gateway.policies import spellings
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Credentials
-from scheduler.web import request_bodies
-from scheduler.web.extender_api import messages
+from scheduler.common.http import extender_messages, request_bodies
 
 PREFIXES = tuple(f"{prefix}/" for prefix in (envoy_configs.HTTP_PREFIX, envoy_configs.MTLS_PREFIX))
 
@@ -94,7 +93,7 @@ async def _body(request: Request, sent: Mapping[str, str]) -> bodies.Body:
     """
     try:
         content = bytes(await request_bodies.read(request, bodies.LONGEST))
-    except messages.BadRequest:
+    except extender_messages.BadRequest:
         return bodies.TOO_LONG
     return whole_body(content, request.method, sent)
 

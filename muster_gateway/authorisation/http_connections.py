@@ -20,7 +20,7 @@ from muster_gateway.authorisation import bodies, http_checks
 from muster_gateway.authorisation.deciders import Decider
 from muster_gateway.authorisation.decisions import STATUS, Decision
 from muster_gateway.endpoints import envoy_configs
-from scheduler.web import connection_limits
+from scheduler.common.http import connection_limits
 
 PREFIX = f" {envoy_configs.HTTP_PREFIX}".encode()
 LONGEST_METHOD = 16

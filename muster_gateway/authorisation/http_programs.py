@@ -12,7 +12,7 @@ from starlette.types import Receive, Scope, Send
 
 from muster_gateway.authorisation import evaluations, http_checks, http_connections
 from muster_gateway.authorisation.deciders import Decider
-from scheduler.web import listeners, tls
+from scheduler.common.http import listeners, tls
 
 
 class HttpProgram(Starlette):

@@ -13,7 +13,7 @@ import orjson
 
 from muster_gateway.audit import checkpoints, integrations, logs
 from muster_gateway.audit.reviews import proofs, searches, summaries, verifications
-from scheduler import bad_input
+from scheduler.common import bad_input
 
 PLACES = click.argument("places", nargs=-1, required=True, metavar="LOG...")
 

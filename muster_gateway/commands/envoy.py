@@ -8,7 +8,7 @@ import yaml
 from muster_gateway.authorisation import bodies
 from muster_gateway.endpoints import envoy_configs, envoy_faults
 from muster_gateway.policies import compiled_policies
-from scheduler import bad_input, document
+from scheduler.common import bad_input, document
 
 WORKERS = (("127.0.0.1", 9460), ("127.0.0.1", 9461))
 """Where `muster-gateway run` answers beside Envoy by default."""

@@ -8,8 +8,8 @@ import click
 from muster_gateway.commands import stop_signals
 from muster_gateway.config import Config
 from muster_gateway.workers import keepers
-from scheduler import options
-from scheduler.tracing import logs
+from scheduler.common import options
+from scheduler.common.telemetry import logs
 
 
 @click.command(name="run")

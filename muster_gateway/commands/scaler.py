@@ -7,8 +7,8 @@ import click
 
 from muster_gateway.commands import stop_signals
 from muster_gateway.scaling import scaler_servers, scaler_settings
-from scheduler import options
-from scheduler.tracing import logs
+from scheduler.common import options
+from scheduler.common.telemetry import logs
 
 
 @click.command(name="scaler")

@@ -12,7 +12,7 @@ from typing import Any
 
 from muster_gateway.endpoints import envoy_configs
 from muster_gateway.endpoints.envoy_configs import AUTHORISATION, HINT, LOAD_BALANCER, VERIFIED
-from scheduler import document
+from scheduler.common import document
 
 Place = document.Place
 

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from muster_gateway.endpoints import device_views
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import claims, levels, names
 
 ACTIVE_PORTS = ("llm-d.ai/active-ports", "inference.networking.k8s.io/active-ports")

@@ -13,9 +13,9 @@ from typing import Any
 import structlog
 
 from muster_gateway.endpoints import pool_views
-from scheduler import bad_input, document
-from scheduler.apiserver import client, errors, paths, served_versions, watch
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common import bad_input, document
+from scheduler.common.apiserver import client, errors, paths, served_versions, watch
+from scheduler.common.apiserver.json_objects import JsonDict
 
 PAUSE_S = 0.1
 """At least so long between two publications."""

@@ -10,7 +10,7 @@ from pathlib import Path
 from muster_gateway.policies import expressions, policy_documents, tenants
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Principal
-from scheduler import document
+from scheduler.common import document
 
 REMEMBERED = 10_000
 """Requests whose rule is kept."""

@@ -9,7 +9,7 @@ import pydantic
 from pydantic import alias_generators
 
 from muster_gateway.principals import trust_documents
-from scheduler import bad_input, document
+from scheduler.common import bad_input, document
 
 Name = Annotated[str, pydantic.Field(pattern=r"^[a-z0-9]([-a-z0-9.]{0,61}[a-z0-9])?$")]
 PoolName = Annotated[

@@ -15,7 +15,7 @@ from muster_gateway.policies.compiled_policies import CompiledPolicy, Verdict
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.policies.policy_documents import PolicyError
 from muster_gateway.principals.principals import NO_CLAIMS, Principal
-from scheduler import document
+from scheduler.common import document
 
 
 class _Frozen(pydantic.BaseModel):

@@ -12,7 +12,7 @@ from pathlib import Path
 import aiohttp
 
 from muster_gateway.principals.trust_documents import KeySource
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 
 FILE_S, CONFIG_MAP_S, ADDRESS_S = 2.0, 30.0, 60.0
 """How often a source is read again. A key set is not asked again for a key that it lacks: any client could cause that."""

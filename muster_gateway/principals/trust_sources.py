@@ -15,8 +15,8 @@ import structlog
 from muster_gateway.principals import key_sets, outside_texts, workload_bundles
 from muster_gateway.principals.outside_texts import Outside
 from muster_gateway.principals.trust_documents import KeySource, Trust
-from scheduler.apiserver import client
-from scheduler.apiserver.backoffs import Backoff
+from scheduler.common.apiserver import client
+from scheduler.common.apiserver.backoffs import Backoff
 
 log = structlog.get_logger()
 

@@ -6,8 +6,8 @@ The set makes a LeaderWorkerSet for each revision of a role, so its name is know
 from collections.abc import Mapping
 from typing import Any
 
-from scheduler import bad_input
-from scheduler.apiserver import client, paths
+from scheduler.common import bad_input
+from scheduler.common.apiserver import client, paths
 
 KIND = "DisaggregatedSetRoleScaler"
 SCALERS = ("disaggregatedset.x-k8s.io/v1", "disaggregatedsetrolescalers")

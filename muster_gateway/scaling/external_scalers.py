@@ -13,9 +13,8 @@ import structlog
 
 from muster_gateway.protocols.external_scaler import external_scaler_pb2, external_scaler_pb2_grpc
 from muster_gateway.scaling import replica_limits, scaled_workloads
-from scheduler import bad_input
-from scheduler.apiserver import errors
-from scheduler.kubectl import reach
+from scheduler.common import bad_input, scheduler_client
+from scheduler.common.apiserver import errors
 
 METRIC = "muster-replicas"
 
@@ -25,7 +24,14 @@ STREAM_S = 5.0
 ANSWER_S = 25.0
 """For how long a call may take; KEDA sets no limit of its own."""
 
-UNANSWERED = (errors.ApiError, reach.Unreachable, reach.Refused, aiohttp.ClientError, TimeoutError, OSError)
+UNANSWERED = (
+    errors.ApiError,
+    scheduler_client.Unreachable,
+    scheduler_client.Refused,
+    aiohttp.ClientError,
+    TimeoutError,
+    OSError,
+)
 """What it means that nobody knows how many replicas can run."""
 
 Context = grpc.aio.ServicerContext[Any, Any]

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from scheduler.apiserver import client, errors, paths
+from scheduler.common.apiserver import client, errors, paths
 
 CLASSES = ("scheduling.k8s.io/v1", "priorityclasses")
 

@@ -6,13 +6,13 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from muster_gateway.scaling import room_counts, scaled_workloads
-from scheduler.apiserver import client
-from scheduler.kubectl import reach
+from scheduler.common import scheduler_client
+from scheduler.common.apiserver import client
 
 KEPT_S = 5.0
 """An answer holds so long: an autoscaler asks the same several times in a row."""
 
-TOKEN_S = reach.TOKEN_S / 2
+TOKEN_S = scheduler_client.TOKEN_S / 2
 """A token for the scheduler's answers is used so long: this program runs for longer than any holds."""
 
 MOST = 1000
@@ -54,7 +54,7 @@ class ReplicaLimits:
     """Counts for workloads, one question at a time for each."""
 
     api: client.Client
-    scheduler: reach.Scheduler
+    scheduler: scheduler_client.Scheduler
     steady_s: float = room_counts.STEADY_S
     clock: Callable[[], float] = time.monotonic
     _known: dict[scaled_workloads.Reference, _Memory] = field(default_factory=dict)
@@ -87,4 +87,4 @@ class ReplicaLimits:
         """Have the next question fetch a token if it needs one."""
         if self.clock() >= self._renew_at:
             self._renew_at = self.clock() + TOKEN_S
-            self.scheduler.api.added_headers.pop(reach.TOKEN, None)
+            self.scheduler.api.added_headers.pop(scheduler_client.TOKEN, None)

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from muster_gateway.scaling import scaled_workloads
-from scheduler.kubectl import reach
+from scheduler.common import scheduler_client
 
 STEADY_S = 60.0
 """For how long there has to be room before it counts."""
@@ -62,7 +62,7 @@ class SteadyRoom:
 
 
 async def count(
-    asked: reach.Scheduler,
+    asked: scheduler_client.Scheduler,
     workload: scaled_workloads.Reference,
     replica: bytes,
     members: frozenset[str] | None = None,
@@ -92,7 +92,7 @@ async def count(
 
 
 async def _running(
-    asked: reach.Scheduler, workload: scaled_workloads.Reference, members: frozenset[str] | None
+    asked: scheduler_client.Scheduler, workload: scaled_workloads.Reference, members: frozenset[str] | None
 ) -> frozenset[str]:
     """Return the replicas that have their devices, by the names of their gangs.
 
@@ -108,6 +108,8 @@ async def _running(
     for state in HELD:
         answer = await asked.ask("/explain/gangs", namespace=workload.namespace, state=state, limit=str(LISTED))
         if answer["total"] > len(answer["gangs"]):
-            raise reach.Refused(f"namespace {workload.namespace} has {answer['total']} gangs, too many to count")
+            raise scheduler_client.Refused(
+                f"namespace {workload.namespace} has {answer['total']} gangs, too many to count"
+            )
         held += filter(workload.has, answer["gangs"])
     return frozenset(gang["name"] for gang in held if members is None or gang["owner"] in members)

@@ -14,9 +14,8 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from muster_gateway.scaling import replica_limits, scaled_workloads
-from scheduler import bad_input
-from scheduler.apiserver import errors
-from scheduler.kubectl import reach
+from scheduler.common import bad_input, scheduler_client
+from scheduler.common.apiserver import errors
 
 GAUGES = {
     "muster_replicas_to_ask_for": "Replicas that the load calls for, as far as there is room.",
@@ -46,7 +45,13 @@ class RoomMetrics:
             limit = await self.limits.of(asked)
         except bad_input.BadInput as problem:
             return Response(f"{problem}\n", 400, media_type="text/plain")
-        except (errors.ApiError, reach.Unreachable, reach.Refused, aiohttp.ClientError, OSError) as problem:
+        except (
+            errors.ApiError,
+            scheduler_client.Unreachable,
+            scheduler_client.Refused,
+            aiohttp.ClientError,
+            OSError,
+        ) as problem:
             return Response(f"{problem}\n", 503, media_type="text/plain")
         registry = prometheus_client.CollectorRegistry()
         values = limit.replicas, limit.room, limit.count.running, limit.count.startable

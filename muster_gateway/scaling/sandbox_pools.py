@@ -6,7 +6,7 @@ A sandbox that is claimed leaves its pool and keeps its devices. So the pool cou
 from collections.abc import Mapping
 from typing import Any
 
-from scheduler.apiserver import client, paths
+from scheduler.common.apiserver import client, paths
 
 KIND = "SandboxWarmPool"
 POOLS = ("extensions.agents.x-k8s.io/v1beta1", "sandboxwarmpools")

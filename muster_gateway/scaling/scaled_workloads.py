@@ -8,8 +8,8 @@ from typing import Any
 import orjson
 
 from muster_gateway.scaling import disaggregated_roles, priority_classes, sandbox_pools
-from scheduler import bad_input
-from scheduler.apiserver import client, paths
+from scheduler.common import bad_input
+from scheduler.common.apiserver import client, paths
 
 KINDS = {
     "Deployment": ("apps/v1", "deployments"),

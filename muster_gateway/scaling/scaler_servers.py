@@ -11,8 +11,8 @@ import structlog
 from muster_gateway.protocols.external_scaler import external_scaler_pb2_grpc
 from muster_gateway.scaling import external_scalers, replica_limits, room_metrics, scaler_settings
 from muster_gateway.workers import certificates
-from scheduler.kubectl import reach
-from scheduler.web import listeners
+from scheduler.common import scheduler_client
+from scheduler.common.http import listeners
 
 GRACE_S = 5.0
 
@@ -22,7 +22,7 @@ log = structlog.get_logger()
 async def run(settings: scaler_settings.ScalerSettings) -> None:
     """Answer until cancelled."""
     where = settings.where()
-    async with reach.api_server(where) as api, reach.scheduler(where) as scheduler:
+    async with scheduler_client.api_server(where) as api, scheduler_client.scheduler(where) as scheduler:
         limits = replica_limits.ReplicaLimits(api, scheduler, settings.steady_s)
         server = grpc.aio.server()
         external_scaler_pb2_grpc.add_ExternalScalerServicer_to_server(external_scalers.ExternalScaler(limits), server)

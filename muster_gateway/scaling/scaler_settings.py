@@ -9,7 +9,7 @@ import pydantic
 
 from muster_gateway.config import Port
 from muster_gateway.scaling import room_counts
-from scheduler.kubectl import reach
+from scheduler.common import scheduler_client
 
 
 class ScalerSettings(pydantic.BaseModel):
@@ -19,7 +19,7 @@ class ScalerSettings(pydantic.BaseModel):
 
     kubeconfig: str = pydantic.Field("", description="Kubeconfig file; the pod's service account where empty.")
     scheduler: str = pydantic.Field(
-        reach.SERVICE, description="The scheduler's service, reached through the API server, or its address."
+        scheduler_client.SERVICE, description="The scheduler's service, reached through the API server, or its address."
     )
     scheduler_ca: str = pydantic.Field("", description="PEM file of certificates to trust at the scheduler's address.")
     host: str = pydantic.Field("0.0.0.0", description="Address of both servers.")
@@ -33,12 +33,12 @@ class ScalerSettings(pydantic.BaseModel):
     )
     log_level: Literal["debug", "info", "warning", "error"] = pydantic.Field("info", description="Least level logged.")
 
-    def where(self) -> reach.Location:
+    def where(self) -> scheduler_client.Location:
         """Return where the scheduler is."""
         kubeconfig = Path(self.kubeconfig) if self.kubeconfig else None
         if "://" not in self.scheduler:
-            return reach.Location(kubeconfig, service=self.scheduler)
-        return reach.Location(
+            return scheduler_client.Location(kubeconfig, service=self.scheduler)
+        return scheduler_client.Location(
             kubeconfig, server=self.scheduler, ca=Path(self.scheduler_ca) if self.scheduler_ca else None
         )
 

@@ -13,7 +13,7 @@ import structlog
 from muster_gateway.policies.approval_uses import Use
 from muster_gateway.policies.approvals import Answer
 from muster_gateway.workers import approval_objects
-from scheduler.apiserver import client, errors, paths
+from scheduler.common.apiserver import client, errors, paths
 from scheduler.model import names
 
 USES = f"{names.PREFIX}uses"

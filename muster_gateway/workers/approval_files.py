@@ -16,9 +16,9 @@ import structlog
 from muster_gateway.admission import approval_answers
 from muster_gateway.authorisation.deciders import Journal
 from muster_gateway.workers import approval_objects, state_files, tickets
-from scheduler import bad_input
-from scheduler.apiserver import timestamps
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common import bad_input
+from scheduler.common.apiserver import timestamps
+from scheduler.common.apiserver.json_objects import JsonDict
 
 FOLDER = "answers"
 

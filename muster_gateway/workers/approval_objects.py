@@ -20,8 +20,8 @@ import structlog
 
 from muster_gateway.authorisation.deciders import Journal
 from muster_gateway.workers import state_files, tickets
-from scheduler.apiserver import client, errors, paths, timestamps, watch
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import client, errors, paths, timestamps, watch
+from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 
 KIND, PLURAL = "Approval", "approvals"

@@ -12,7 +12,7 @@ import structlog
 from muster_gateway.audit import checkpoints, cluster_logs, integrations, journals
 from muster_gateway.config import Config
 from muster_gateway.workers import cluster_watches
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 
 INTEGRATE_S = 1.0
 COPY_S = 10.0

@@ -13,10 +13,10 @@ import grpc
 import structlog
 
 from muster_gateway.config import Config
-from scheduler.apiserver import client, errors
-from scheduler.certificates import secrets
-from scheduler.installation import admission_names
-from scheduler.web import tls
+from scheduler.common import admission_names
+from scheduler.common.apiserver import client, errors
+from scheduler.common.certificates import secrets
+from scheduler.common.http import tls
 
 RETRY_S = 2.0
 

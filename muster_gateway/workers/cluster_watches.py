@@ -8,7 +8,7 @@ import time
 import structlog
 
 from muster_gateway.audit import cluster_logs
-from scheduler.apiserver import client, errors, paths, served_versions, watch
+from scheduler.common.apiserver import client, errors, paths, served_versions, watch
 from scheduler.model import names
 
 KINDS = (

@@ -32,8 +32,8 @@ from muster_gateway.workers import (
     tickets,
 )
 from muster_gateway.workers.spans import startup
-from scheduler.apiserver import client
-from scheduler.web import listeners
+from scheduler.common.apiserver import client
+from scheduler.common.http import listeners
 
 
 @dataclass(slots=True, eq=False)

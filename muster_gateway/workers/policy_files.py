@@ -9,7 +9,7 @@ from pathlib import Path
 import structlog
 
 from muster_gateway.policies import compiled_policies, policy_documents
-from scheduler import document
+from scheduler.common import document
 
 REREAD_S = 2.0
 

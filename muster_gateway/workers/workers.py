@@ -32,7 +32,7 @@ from muster_gateway.protocols.access_log import access_log_pb2_grpc
 from muster_gateway.protocols.authz import authz_pb2_grpc
 from muster_gateway.protocols.ext_proc import ext_proc_pb2_grpc
 from muster_gateway.workers import approval_counts, certificates, meters, published_knowledge, state_files, tickets
-from scheduler.tracing import logs
+from scheduler.common.telemetry import logs
 
 REFRESH_S = 0.1
 GRACE_S = 5.0

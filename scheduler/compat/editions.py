@@ -6,16 +6,15 @@ from dataclasses import replace
 
 import msgspec
 
-from scheduler.gang import holdings, replacements
-from scheduler.gang.forecasts import due_times
-from scheduler.gang.node_choice import even_successors, wished_nodes
+from scheduler.gang import deadlines, holdings, replacements
+from scheduler.gang.constraints import even_replacements, soft_constraints
 from scheduler.model import gangs
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots, topologies
 
 EDITION = 24
 MOST_GRADES = 3
-EARLIER_BOUNDS = due_times.Bounds(4.0, 48 * 3600.0)
+EARLIER_BOUNDS = deadlines.Bounds(4.0, 48 * 3600.0)
 
 ADDED: dict[type, tuple[str, ...]] = {}
 """Fields that the decision log omits where they have their defaults: none."""
@@ -42,15 +41,15 @@ enabled = _fixed(True)
 
 def disliked(
     gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology
-) -> Iterator[wished_nodes.Names]:
-    """Yield the sets of domains that `wished_nodes.kept_off` closes to the first role of a gang."""
+) -> Iterator[soft_constraints.Names]:
+    """Yield the sets of domains that `soft_constraints.kept_off` closes to the first role of a gang."""
     first = gang.roles[0]
-    for names in wished_nodes._by_role(replace(gang, roles=(first,), min_member=0), held, fleet):
+    for names in soft_constraints._by_role(replace(gang, roles=(first,), min_member=0), held, fleet):
         yield names[first.name]
 
 
 def evened(
-    fill: even_successors.Fill,
+    fill: even_replacements.Fill,
     room: snapshots.Snapshot,
     gang: gangs.Gang,
     kept: replacements.Kept,
@@ -59,16 +58,16 @@ def evened(
 ) -> placements.Placement:
     """Move new pods out of domains with too many, one domain after the other; return `first` where that fails.
 
-    `even_successors.even` has replaced it, but needs a scoring, which this call does not have.
+    `even_replacements.even` has replaced it, but needs a scoring, which this call does not have.
     """
     answer, narrow = first, gang
-    for _ in range(even_successors.MOVES + 1):
-        surplus = even_successors._surplus(room.topology, gang, kept, answer, held)
+    for _ in range(even_replacements.MOVES + 1):
+        surplus = even_replacements._surplus(room.topology, gang, kept, answer, held)
         if surplus is None:
             return answer
         rank, role, domain = surplus
         narrow = gangs.closed_to(narrow, {domain}, role)
-        other = even_successors._moved(fill, room, narrow, kept, answer, (rank,))
+        other = even_replacements._moved(fill, room, narrow, kept, answer, (rank,))
         if not isinstance(other, placements.Placement):
             break
         answer = other

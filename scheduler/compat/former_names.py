@@ -8,8 +8,8 @@ ARROW = " -> "
 
 PROTOCOLS = "proto"
 """The former name of `dra_driver.protocols`."""
-JSON_OBJECT = "scheduler.apiserver.json_objects.JsonObject"
-JSON_DICT = "scheduler.apiserver.json_objects.JsonDict"
+JSON_OBJECT = "scheduler.common.apiserver.json_objects.JsonObject"
+JSON_DICT = "scheduler.common.apiserver.json_objects.JsonDict"
 """Release f5088670 offered these three constants here."""
 
 

@@ -7,18 +7,17 @@ from collections.abc import Callable, Container, Iterator
 from types import SimpleNamespace
 from typing import Any
 
-from scheduler.apiserver import timestamps
-from scheduler.gang import events, quotas, room_search
-from scheduler.gang.forecasts import run_times
-from scheduler.kube.cluster import foreign_usage
-from scheduler.kube.device_requests import claim_drivers, device_assignment, device_catalog
-from scheduler.kube.kueue_admission import check_controller
-from scheduler.kube.views import plan_builder, used_quotas
-from scheduler.kube.writer import event_recorder, evictors, fenced_client
+from scheduler.claims import claim_drivers, device_assignment, device_catalog
+from scheduler.cluster import foreign_usage
+from scheduler.common.apiserver import timestamps
+from scheduler.gang import capacity_search, events, quotas, run_times
+from scheduler.kueue import check_controller
+from scheduler.lifecycle.views import plan_builder, used_quotas
 from scheduler.model import reasons
 from scheduler.placement import bandwidths, searches
 from scheduler.placement.evictions import defragmentation, victim_search
 from scheduler.placement.packing import bound_gangs, default_rule, role_choice
+from scheduler.writer import event_recorder, evictors, fenced_client
 
 CHECK_AGAIN_S = (check_controller.PAUSES.first_s, check_controller.PAUSES.longest_s)
 EVENT_AGAIN_S = event_recorder.PAUSES.first_s
@@ -80,24 +79,24 @@ def defragment(*given: Any, **named: Any) -> Any:
 
 
 def moves(*given: Any, **named: Any) -> defragmentation.Defragmentation | None:
-    """Do what `room_search.find_moves` does."""
+    """Do what `capacity_search.find_moves` does."""
     call = _named("snapshot gang score held tiers before", given, named)
-    return room_search.find_moves(
-        _search(call), call["gang"], room_search.Holders(call["held"], quotas.Ledger({}), call["before"])
+    return capacity_search.find_moves(
+        _search(call), call["gang"], capacity_search.Holders(call["held"], quotas.Ledger({}), call["before"])
     )
 
 
 def victims(*given: Any, **named: Any) -> Any:
-    """Do what `room_search.victim_sets` does."""
+    """Do what `capacity_search.victim_sets` does."""
     call = _named("gang held ledger", given, named)
-    return room_search.victim_sets(call["gang"], room_search.Holders(call["held"], call["ledger"]))
+    return capacity_search.victim_sets(call["gang"], capacity_search.Holders(call["held"], call["ledger"]))
 
 
-def offer(*given: Any, **named: Any) -> room_search.Offer | None:
-    """Do what `room_search.find_offer` does."""
+def offer(*given: Any, **named: Any) -> capacity_search.Offer | None:
+    """Do what `capacity_search.find_offer` does."""
     call = _named("way gang snapshot score held ledger tiers before", given, named)
-    holders = room_search.Holders(call["held"], call["ledger"], call["before"])
-    return room_search.find_offer(_search(call), call["gang"], holders, call["way"])
+    holders = capacity_search.Holders(call["held"], call["ledger"], call["before"])
+    return capacity_search.find_offer(_search(call), call["gang"], holders, call["way"])
 
 
 def assign_devices(*given: Any, **named: Any) -> Any:

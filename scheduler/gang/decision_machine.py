@@ -11,20 +11,19 @@ import math
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.gang import effects, events, holdings, machine_state, replacements, room_search, serving
-from scheduler.gang.node_choice import (
+from scheduler.gang import capacity_search, effects, events, holdings, machine_state, replacements, serving
+from scheduler.gang.constraints import (
     even_domains,
-    even_successors,
-    faster_places,
-    followed_gangs,
+    even_replacements,
+    faster_placements,
     growing_gangs,
     joining_pods,
     label_values,
     plain_gpus,
     separate_roles,
-    short_gangs,
-    wished_nodes,
+    soft_constraints,
 )
+from scheduler.gang.reservations import followed_gangs, short_gangs
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, scorings
 from scheduler.placement.evictions import victim_search
@@ -108,7 +107,7 @@ class Machine(machine_state.MachineState):
         """Return whether a gang waits, rests or holds devices."""
         return name in self.held or name in self.queue.waiting or name in self._resting
 
-    def offer(self, name: str, now: float) -> room_search.Offer | None:
+    def offer(self, name: str, now: float) -> capacity_search.Offer | None:
         """Return what would let a waiting gang start, in the first way of `config.offers` that does; changes nothing."""
         entry = self.queue.waiting.get(name)
         if entry is None or not entry.gang.preempts or self.quota_kept_from(entry) is not None:
@@ -123,7 +122,7 @@ class Machine(machine_state.MachineState):
         gang = asked(())
         search = self.search_for(gang)
         shrink = self.config.shrink
-        offers = (room_search.find_offer(search, gang, holders, way, asked, shrink) for way in self.config.offers)
+        offers = (capacity_search.find_offer(search, gang, holders, way, asked, shrink) for way in self.config.offers)
         return next((offer for offer in offers if offer is not None), None)
 
     def fits_without(self, gang: gangs.Gang, stays: tuple[int, ...], gone: Collection[str]) -> bool:
@@ -593,7 +592,7 @@ class Machine(machine_state.MachineState):
         """Evict one gang for another that stands still without its missing pods; return whether one had to leave."""
         if not (self.config.preempt and event.gang.preempts):
             return False
-        for reason, weaker in room_search.victim_sets(event.gang, self.holders(now), shrink=self.config.shrink):
+        for reason, weaker in capacity_search.victim_sets(event.gang, self.holders(now), shrink=self.config.shrink):
             others = [victim for victim in weaker if victim.gang.name != event.gang.name]
             others.sort(key=lambda other: (not self.held[other.gang.name].ending, other.gang.priority, other.burden))
             for victim in others[:VICTIMS]:
@@ -668,8 +667,8 @@ class Machine(machine_state.MachineState):
         for roles in dict.fromkeys(((), *(rule.for_roles for rule in gang.balances if rule.soft))):
             if roles and all(rank in kept for rank, role, _ in gang.ranks() if role.name in roles):
                 continue
-            wishing = wished_nodes.beside_own(gang, kept, self.scoring.topology, roles)
-            for wished in wished_nodes.kept_off(asked, wishing, others, self.scoring.topology):
+            wishing = soft_constraints.beside_own(gang, kept, self.scoring.topology, roles)
+            for wished in soft_constraints.kept_off(asked, wishing, others, self.scoring.topology):
                 better = self._fill_in(room, wished, kept, chosen)
                 if not isinstance(better, placements.Placement) or len(better.grants) != len(answer.grants):
                     continue
@@ -679,7 +678,7 @@ class Machine(machine_state.MachineState):
         return self._improved(room, asked, kept, chosen, answer)
 
     def _is_as_even(self, kept: replacements.Kept, other: placements.Placement, answer: placements.Placement) -> bool:
-        return even_successors.is_as_even(self.scoring.topology, kept, other, answer, self.held)
+        return even_replacements.is_as_even(self.scoring.topology, kept, other, answer, self.held)
 
     def _improved(
         self,
@@ -695,7 +694,7 @@ class Machine(machine_state.MachineState):
             if plain_gpus.is_as_good(other, answer, self.scoring.topology) and self._is_as_even(kept, other, answer):
                 asked, answer = plain, other
         if kept and len(answer.grants) == asked.size:
-            for narrow, bound in faster_places.trials(self.search.on(room), asked, kept, answer):
+            for narrow, bound in faster_placements.trials(self.search.on(room), asked, kept, answer):
                 better = self._fill_in(narrow, bound, kept, chosen)
                 if isinstance(better, placements.Placement) and better.bandwidth_mb_s > answer.bandwidth_mb_s:
                     return better if better.choices == answer.choices else answer

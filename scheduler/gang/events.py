@@ -2,8 +2,7 @@
 
 from dataclasses import dataclass
 
-from scheduler.gang import queue_config
-from scheduler.gang.forecasts import run_times
+from scheduler.gang import queue_config, run_times
 from scheduler.model import gangs, node_admission
 from scheduler.placement import scorings
 from scheduler.snapshot import snapshots

@@ -11,30 +11,31 @@ from typing import Self
 import numpy as np
 
 from scheduler.gang import (
+    capacity_search,
+    deadlines,
     effects,
     foreign_pods,
+    holding_tables,
     holdings,
     queue_config,
     queues,
     quotas,
     refusal_changes,
     replacements,
-    room_search,
+    run_times,
     shared_budgets,
 )
-from scheduler.gang.forecasts import due_times, holding_tables, run_times
-from scheduler.gang.node_choice import (
-    closed_domains,
+from scheduler.gang.constraints import (
+    blocking_gangs,
     even_domains,
-    even_successors,
-    followed_gangs,
-    leaving_gangs,
+    even_replacements,
+    excluded_domains,
     plain_gpus,
     pool_replicas,
     separate_roles,
-    short_gangs,
-    wished_nodes,
+    soft_constraints,
 )
+from scheduler.gang.reservations import followed_gangs, short_gangs
 from scheduler.model import gangs, node_admission, reasons
 from scheduler.placement import alternatives, bandwidths, engine, placements, scorings, searches
 from scheduler.placement.feasibility import node_capacity, role_pools
@@ -121,7 +122,7 @@ class MachineState:
     _because: str = ""
     _searches: int = 0
     _search_at: float = math.inf
-    drain: closed_domains.Drain | None = None
+    drain: excluded_domains.Drain | None = None
     budgets: dict[str, int] = field(default_factory=dict)
     short: dict[str, short_gangs.ShortGang] = field(default_factory=dict)
     followed: dict[str, short_gangs.ShortGang] = field(default_factory=dict)
@@ -191,10 +192,13 @@ class MachineState:
         """
         fleet, held = self.scoring.topology, self.held
         staying = [holding for holding in held if holding.gang.name not in gone] if gone else held
-        closed = {*closed_domains.of_others(gang, staying, fleet.tree), *closed_domains.overfull(gang, staying, fleet)}
-        gang = leaving_gangs.opened(gang, gone) if gone else gang
+        closed = {
+            *excluded_domains.of_others(gang, staying, fleet.tree),
+            *excluded_domains.overfull(gang, staying, fleet),
+        }
+        gang = blocking_gangs.opened(gang, gone) if gone else gang
         if key is None:  # the search for a gang that waits keeps these rules itself
-            gang = closed_domains.closed_by_role(gang, staying, fleet)
+            gang = excluded_domains.closed_by_role(gang, staying, fleet)
         if self.drain is not None and key is not None:
             entry = self.queue.waiting.get(gang.name)
             lasts_s = entry.shape.lasts_s if lasts_s is None and entry is not None else lasts_s
@@ -222,7 +226,7 @@ class MachineState:
         first = replacements.fill(room, asked, kept, self.scoring, self.tiers, chosen)
         if isinstance(first, reasons.Rejection) or not asked.balances:
             return first
-        return even_successors.even(self.search.on(room), asked, kept, first, list(others))
+        return even_replacements.even(self.search.on(room), asked, kept, first, list(others))
 
     def keeping_for_followers(self, gang: gangs.Gang, key: queues.Key) -> list[short_gangs.ShortGang]:
         """Return the leaders whose nodes for their followers are closed to a gang with a place in the queue.
@@ -318,7 +322,7 @@ class MachineState:
 
     def left_s(self, gang: gangs.Gang, ran_s: float) -> float:
         """Return for how much longer a gang is expected to run."""
-        return due_times.left_s(self.runs.expected_s(gang, ran_s), ran_s)
+        return deadlines.left_s(self.runs.expected_s(gang, ran_s), ran_s)
 
     def hidden_grants(self) -> Iterator[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]:
         """Yield the hidden gangs whose end gives something back, each with that."""
@@ -440,7 +444,7 @@ class MachineState:
         search, gang = self.search_for(entry.gang), self.asked_whole(entry, gone)
         answer = separate_roles.place(search, gang, self.held)
         if isinstance(answer, placements.Placement):
-            gang, answer = wished_nodes.granted(search, gang, entry.gang, answer, self.held)
+            gang, answer = soft_constraints.granted(search, gang, entry.gang, answer, self.held)
             past = self.past_replicas.of(gang.replica, self.now) if gang.replica else ()
             answer = pool_replicas.preferred(search, gang, answer, self.held, past)
             answer = plain_gpus.preferred(search, gang, answer, self.held)
@@ -484,11 +488,11 @@ class MachineState:
         waiting = (kept for kept in own if kept.gang.name in self.queue.waiting)
         return [kept for kept in waiting if self._grows_behind(gang, kept.key, kept.until)]
 
-    def holders(self, now: float, waits: gangs.Gang | None = None) -> room_search.Holders:
+    def holders(self, now: float, waits: gangs.Gang | None = None) -> capacity_search.Holders:
         """Return who holds devices, as the searches for victims and moves need it for a gang that waits."""
         before = now - self.config.move_after_s
         held_back = waits if waits is not None and not self.ledger.allows(waits) else None
-        return room_search.Holders(
+        return capacity_search.Holders(
             self.held, self.ledger, before, self.budgets, now=now, shared=self.common_budgets, held_back=held_back
         )
 
@@ -595,12 +599,12 @@ class MachineState:
             return 0.0, 0
         expected_s = self.lasts_s[gang.name] if gang.name in self.lasts_s else self.runs.expected_s(gang)
         submitted = self.submitted.setdefault(gang.name, now)
-        return due_times.due(submitted, gang, expected_s, self.config), due_times.step_s(expected_s)
+        return deadlines.due(submitted, gang, expected_s, self.config), deadlines.step_s(expected_s)
 
     def expected_s(self, gang: gangs.Gang) -> float:
         """Return the run time by which a gang would be due if it came now."""
         expected_s = self.runs.expected_s(gang)
-        return due_times.UNKNOWN_S if expected_s is None else expected_s
+        return deadlines.UNKNOWN_S if expected_s is None else expected_s
 
     def drop(self, entry: queues.Waiting, never: reasons.Rejection) -> None:
         """Reject a gang that waits."""

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 
-from scheduler.gang.node_choice import label_values
+from scheduler.gang.constraints import label_values
 from scheduler.model import gangs, reasons
 from scheduler.placement import alike_devices, bandwidths, placements, scorings, searches, transactions
 from scheduler.placement.feasibility import domain_capacity

@@ -16,9 +16,9 @@ from collections.abc import Collection, Iterator, Sequence, Set
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from scheduler.gang import backfill, effects, machine_state, queues, room_search
-from scheduler.gang.forecasts import better_places, kept_nodes, kept_quotas
-from scheduler.gang.node_choice import closed_domains, followed_gangs, separate_roles
+from scheduler.gang import backfill, better_placements, capacity_search, effects, machine_state, queues
+from scheduler.gang.constraints import excluded_domains, separate_roles
+from scheduler.gang.reservations import followed_gangs, reserved_nodes, reserved_quotas
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import preemption, victim_search
@@ -85,7 +85,7 @@ class Service:
         One that has got its quota and was refused for want of room needs nodes now: the next pass may be hours away.
         """
         state, before = self.state, self.state.kept_quotas
-        state.kept_quotas = kept_quotas.of(state)
+        state.kept_quotas = reserved_quotas.of(state)
         refused = any(name in state.queue.waiting and name not in state.kept_quotas for name in before)
         served = self.left_quota_to - state.kept_quotas.keys()
         self.left_quota_to -= served
@@ -98,10 +98,10 @@ class Service:
     def _keep(self) -> None:
         """Keep quota and nodes: no nodes for those whose quota is kept for others, and quota for those who get nodes."""
         state, before = self.state, self.state.drain
-        state.kept_quotas = kept_quotas.of(state)
+        state.kept_quotas = reserved_quotas.of(state)
         self._keep_nodes()
         if state.drain is not before:
-            state.kept_quotas = kept_quotas.of(state)
+            state.kept_quotas = reserved_quotas.of(state)
 
     def _keep_nodes(self) -> None:
         """Let nodes drain for the first gang that has waited too long for room."""
@@ -110,15 +110,15 @@ class Service:
             self._keep_for_due()
             return
         if state.drain is not None:
-            if state.drain.gang in state.queue.waiting and not kept_nodes.in_vain(state):
+            if state.drain.gang in state.queue.waiting and not reserved_nodes.in_vain(state):
                 return
             state.queue.unblock(state.snapshot.free_gpus)
         state.drain = None
         for entry in state.in_turn(state.queue.in_order()) if patience else ():
-            if kept_nodes.lacks_room(state, entry) and self.now - entry.since >= patience:
+            if reserved_nodes.lacks_room(state, entry) and self.now - entry.since >= patience:
                 asked = self._kept_for(entry)
                 allowed = replace(entry, gang=asked, key=state.standing(entry.gang, entry.key))
-                state.drain = closed_domains.drain(
+                state.drain = excluded_domains.drain(
                     self._search_to_keep(asked), allowed, state.held, state.hidden_grants(), separate_roles.parted
                 )
                 if state.drain is not None:
@@ -135,8 +135,8 @@ class Service:
     def _keep_for_due(self) -> None:
         """Keep nodes for the first gang that is due and has no room, until the time when it should have it."""
         state, kept = self.state, self.state.drain
-        first = kept_nodes.first_due(state, self.now)
-        if kept_nodes.stands(state, first, self.now):
+        first = reserved_nodes.first_due(state, self.now)
+        if reserved_nodes.stands(state, first, self.now):
             return
         if kept is not None:
             state.queue.unblock(state.snapshot.free_gpus)  # others may have been refused only because of it
@@ -144,7 +144,7 @@ class Service:
         if first is not None:
             asked = self._kept_for(first)
             first = replace(first, key=state.standing(first.gang, first.key))
-            state.drain = kept_nodes.keep(state.search, first, asked, self._ends(), self.now)
+            state.drain = reserved_nodes.keep(state.search, first, asked, self._ends(), self.now)
 
     def _kept_for(self, entry: queues.Waiting) -> gangs.Gang:
         """Return the pods for which nodes are kept: leaders do not start without room for their followers."""
@@ -153,7 +153,7 @@ class Service:
         whole = entry.gang.minimum == entry.gang.size
         return followed_gangs.with_followers(asked, state.scoring.topology) if whole else asked
 
-    def _ends(self) -> Iterator[kept_nodes.End]:
+    def _ends(self) -> Iterator[reserved_nodes.End]:
         """Yield when each gang that holds devices is expected to end, and what it gives back then."""
         for holding in self.state.held:
             yield self.state.expected_end(holding), holding.placement.grants
@@ -266,7 +266,7 @@ class Service:
         if self._decisions != state.decisions:
             self._decisions = state.decisions
             if not state.kept_quotas.keys() <= state.queue.waiting.keys():
-                state.kept_quotas = kept_quotas.of(state)
+                state.kept_quotas = reserved_quotas.of(state)
         kept = state.quota_kept_from(entry)
         if kept is not None:
             self.left_quota_to.add(kept.gang.name)
@@ -319,7 +319,7 @@ class Service:
 
     def _too_slow(self, entry: queues.Waiting, placement: placements.Placement) -> reasons.Rejection | None:
         """Return why a gang had better wait for another place, None where it had better start."""
-        better = better_places.wait_for(self.state, entry, placement)
+        better = better_placements.wait_for(self.state, entry, placement)
         if better is None:
             return None
         self.search_again_at = min(self.search_again_at, better.until)
@@ -359,7 +359,7 @@ class Service:
         if self._fits_soon(gang, holders.held_back is not None):
             return not (pressing or followed or holders.held_back) and self._take_soon(entry, gang)
         enough_ends = holders.held_back is None and self._fits_after_ending_gangs(gang)
-        sets = room_search.victim_sets(gang, holders, widely=True, shrink=state.config.shrink)
+        sets = capacity_search.victim_sets(gang, holders, widely=True, shrink=state.config.shrink)
         for reason, able in sets if state.config.preempt else ():
             weaker = [each for each in able if state.held[each.gang.name].ending] if enough_ends else able
             plan = self._victims(entry, gang, weaker, holders) if weaker else None
@@ -376,7 +376,7 @@ class Service:
                 self._start_soon(entry, gang, plan.placement)
                 return True
         if any(each.gang.protected_pods and each.since >= self.now for each in state.held):
-            self.search_again_at = min(self.search_again_at, self.now + room_search.SETTLED_S)
+            self.search_again_at = min(self.search_again_at, self.now + capacity_search.SETTLED_S)
         if pressing or enough_ends:
             return False
         moved = state.config.defragment and not (followed or holders.held_back) and self._move(entry)
@@ -391,7 +391,7 @@ class Service:
         entry: queues.Waiting,
         gang: gangs.Gang,
         weaker: Sequence[victim_search.Running],
-        holders: room_search.Holders,
+        holders: capacity_search.Holders,
         plan: preemption.Preemption,
     ) -> bool:
         """Start a gang without the most important victims of a plan, if less important pods have the CPU that it lacks."""
@@ -407,7 +407,7 @@ class Service:
             state.pressing = ""
         return started
 
-    def _evict_with_members(self, entry: queues.Waiting, gang: gangs.Gang, holders: room_search.Holders) -> bool:
+    def _evict_with_members(self, entry: queues.Waiting, gang: gangs.Gang, holders: capacity_search.Holders) -> bool:
         """Make room once more, as if the pods without devices had left with the gangs that may; return whether it started.
 
         At first only those gangs leave whose GPUs it needs.
@@ -415,7 +415,9 @@ class Service:
         state = self.state
         if not state.foreign.members:
             return False
-        weaker = {each.gang.name for _, able in room_search.victim_sets(gang, holders, widely=True) for each in able}
+        weaker = {
+            each.gang.name for _, able in capacity_search.victim_sets(gang, holders, widely=True) for each in able
+        }
         state.press(gang, everywhere=True)
         members = state.foreign.members.items()
         self._members = {holder: name for holder, name in members if name in weaker and holder not in state.pressed}
@@ -430,7 +432,7 @@ class Service:
         return started
 
     def _with_members(
-        self, gang: gangs.Gang, weaker: Sequence[victim_search.Running], holders: room_search.Holders
+        self, gang: gangs.Gang, weaker: Sequence[victim_search.Running], holders: capacity_search.Holders
     ) -> preemption.Preemption | reasons.Rejection:
         """Choose victims that give back what their pods without devices have too; from now on those pods count as gone."""
         state = self.state
@@ -445,7 +447,7 @@ class Service:
             if len(each.grants) == len(state.held[each.gang.name].placement.grants)
         }
         larger = [replace(each, grants=(*each.grants, *theirs[name])) for name, each in whole.items()]
-        plan = room_search.preempt(self._search_soon(gang), gang, larger, holders)
+        plan = capacity_search.preempt(self._search_soon(gang), gang, larger, holders)
         if isinstance(plan, reasons.Rejection):
             return plan
         names = [each.gang.name for each in plan.victims]
@@ -511,7 +513,7 @@ class Service:
         entry: queues.Waiting,
         gang: gangs.Gang,
         weaker: Sequence[victim_search.Running],
-        holders: room_search.Holders,
+        holders: capacity_search.Holders,
     ) -> preemption.Preemption | None:
         """Return who of some gangs has to leave, None where that would not help.
 
@@ -523,20 +525,20 @@ class Service:
         for _ in range(CONTESTED_SEARCHES):
             with_members = self._with_members(gang, weaker, holders) if self._for_members else None
             search = state.search_for(gang) if followed else self._search_soon(gang)
-            plan = room_search.preempt(search, gang, weaker, holders) if with_members is None else with_members
-            if room_search.is_uneven(search, gang, plan, holders):
-                plan = room_search.preempt_evenly(state.search.on(state.open_to(gang)), gang, weaker, holders)
+            plan = capacity_search.preempt(search, gang, weaker, holders) if with_members is None else with_members
+            if capacity_search.is_uneven(search, gang, plan, holders):
+                plan = capacity_search.preempt_evenly(state.search.on(state.open_to(gang)), gang, weaker, holders)
             first = plan
             plan = plan if closed else self._with_nodes_opened(entry, weaker, holders, plan)
             opens = plan is not first
             if not isinstance(plan, preemption.Preemption):
                 break
             if state.config.shrink:
-                less = room_search.lessened(search, gang, plan, weaker, holders)
+                less = capacity_search.lessened(search, gang, plan, weaker, holders)
                 plan = self._with_whole_owners(plan, less) if self._for_members else less
-            if not room_search.is_fair(gang, plan.victims, holders):
+            if not capacity_search.is_fair(gang, plan.victims, holders):
                 break
-            plan = plan if opens else room_search.borrowing(search, gang, plan, holders)
+            plan = plan if opens else capacity_search.borrowing(search, gang, plan, holders)
             if self._lacks_room_of_members(gang, plan):
                 continue
             if (not followed and self._is_free_soon(entry, plan)) or self._stands(entry, plan):
@@ -562,7 +564,7 @@ class Service:
         plan: preemption.Preemption,
         reason: effects.Eviction,
         weaker: Sequence[victim_search.Running],
-        holders: room_search.Holders,
+        holders: capacity_search.Holders,
         gang: gangs.Gang,
     ) -> list[str]:
         """Take from the victims what they lose for a gang; return those that leave whole."""
@@ -570,8 +572,8 @@ class Service:
         left = {
             each.gang.name: len(state.held[each.gang.name].placement.grants) - len(each.grants) for each in plan.victims
         }
-        rivals = room_search.in_the_way(state.snapshot.topology, gang, weaker)
-        why = {name: room_search.spared(name, left, rivals, holders) for name in left}
+        rivals = capacity_search.in_the_way(state.snapshot.topology, gang, weaker)
+        why = {name: capacity_search.spared(name, left, rivals, holders) for name in left}
         for name, pods in left.items():
             holding = state.held[name]
             cause = reason.between(holding.gang, gang)
@@ -610,13 +612,13 @@ class Service:
         self,
         entry: queues.Waiting,
         weaker: Sequence[victim_search.Running],
-        holders: room_search.Holders,
+        holders: capacity_search.Holders,
         plan: preemption.Preemption | reasons.Rejection,
     ) -> preemption.Preemption | reasons.Rejection:
         """Return the better of a plan and one for nodes that are closed to the gang only until others leave."""
         state = self.state
         search = state.search_for(entry.gang)
-        other = room_search.open_nodes(search, partial(state.asked_whole, entry), weaker, holders)
+        other = capacity_search.open_nodes(search, partial(state.asked_whole, entry), weaker, holders)
         if other is None:
             return plan
         stands = isinstance(plan, preemption.Preemption) and self._loss(plan) <= self._loss(other)
@@ -651,14 +653,14 @@ class Service:
         If foreign pods wait for what a gang holds, nothing is moved: they would take what the moved gangs leave.
         """
         state, now = self.state, self.now
-        if state.foreign.short or now < entry.search_after or self.moves_sought >= room_search.SEARCHES:
+        if state.foreign.short or now < entry.search_after or self.moves_sought >= capacity_search.SEARCHES:
             return False
         self.moves_sought += 1
         asked = state.asked(entry.gang, entry.key)
-        plan = room_search.find_moves(state.search_for(asked), asked, state.holders(now))
+        plan = capacity_search.find_moves(state.search_for(asked), asked, state.holders(now))
         fleet = state.snapshot.topology
         if plan is None or separate_roles.is_broken(fleet, entry.gang, plan.placement, state.held):
-            entry.search_after = now + room_search.SEARCH_REST_S
+            entry.search_after = now + capacity_search.SEARCH_REST_S
             self.search_again_at = min(self.search_again_at, entry.search_after)
             return False
         for move in plan.moves:

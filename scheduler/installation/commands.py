@@ -13,7 +13,7 @@ from typing import Any
 
 import click
 
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from scheduler.installation import connections, manifests, removal
 
 MARKS = {"ok": "ok  ", "warn": "warn", "fail": "FAIL"}

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import aiohttp
 
-from scheduler.apiserver import client, errors, paths, timestamps
+from scheduler.common.apiserver import client, errors, paths, timestamps
 from scheduler.installation import device_protection, findings, node_findings, ownership_findings
 from scheduler.model import names, reasons
 

@@ -4,8 +4,8 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from scheduler.apiserver import client, errors, paths
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.installation import node_owners
 from scheduler.model import names
 

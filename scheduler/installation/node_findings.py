@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from scheduler.apiserver import client, paths, timestamps
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver import client, paths, timestamps
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.installation import findings, node_owners
 from scheduler.model import claims, other_owners, reasons
 from scheduler.model.resource_slices import nvidia_reader

@@ -9,8 +9,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
-from scheduler.apiserver import client, paths
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver import client, paths
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import claims, names, other_owners, quantities
 from scheduler.model.resource_slices import nvidia_reader
 

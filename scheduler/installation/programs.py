@@ -21,7 +21,7 @@ def driver() -> int | None:
 
 def service() -> int | None:
     """Run ``muster-scheduler``."""
-    return _run("muster-scheduler", "scheduler.cli", "scheduler")
+    return _run("muster-scheduler", "scheduler.service.cli", "scheduler")
 
 
 def gateway() -> int | None:

@@ -13,11 +13,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from scheduler.apiserver import client, errors, paths
-from scheduler.installation import admission_names, node_owners
-from scheduler.kube.kueue_admission import admission_check
-from scheduler.kube.objects import kueue
+from scheduler.common import admission_names
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.installation import node_owners
+from scheduler.kueue import admission_check
 from scheduler.model import claims, names, reasons
+from scheduler.objects import kueue
 
 CHECK = "muster-placement"
 """The admission check that comes with Muster. Others that name it as their controller are the user's."""

@@ -13,7 +13,7 @@ from urllib import parse
 
 import orjson
 
-from scheduler.apiserver import priorities
+from scheduler.common.apiserver import priorities
 
 VERSIONS = ("2025-11-25", "2025-06-18", "2025-03-26", "2024-11-05")
 """Of the protocol with a handshake, newest first; a client that wants another one gets the newest, and may leave."""

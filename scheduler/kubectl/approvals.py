@@ -1,15 +1,16 @@
 """What people have to agree to before the gateway lets it pass: Approvals, and answers to them."""
 
-from scheduler.apiserver import client, errors, paths, timestamps
-from scheduler.apiserver.json_objects import JsonObject
-from scheduler.kubectl import reach, tables, views
+from scheduler.common import scheduler_client
+from scheduler.common.apiserver import client, errors, paths, timestamps
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.kubectl import tables, views
 from scheduler.model import names
 
 PLURAL = "approvals"
 AUTHENTICATION = "authentication.k8s.io/v1"
 
 
-async def listed(api: client.Client, namespace: str) -> reach.Answer:
+async def listed(api: client.Client, namespace: str) -> scheduler_client.Answer:
     """Return the Approvals, those that wait first, then the newest.
 
     Raises
@@ -21,7 +22,7 @@ async def listed(api: client.Client, namespace: str) -> reach.Answer:
         items, _ = await api.list(paths.of(names.API_VERSION, PLURAL, namespace))
     except errors.ApiError as error:
         if error.missing:
-            raise reach.Refused(
+            raise scheduler_client.Refused(
                 "the API server knows no Approvals: the gateway's part is not installed", True
             ) from error
         raise
@@ -29,7 +30,7 @@ async def listed(api: client.Client, namespace: str) -> reach.Answer:
     return {"approvals": sorted(items, key=lambda item: bool(_state(item)))}
 
 
-async def answered(api: client.Client, namespace: str, ticket: str, state: str, reason: str) -> reach.Answer:
+async def answered(api: client.Client, namespace: str, ticket: str, state: str, reason: str) -> scheduler_client.Answer:
     """Answer an Approval in the name of whom the API server takes us for, and return it.
 
     Raises
@@ -43,19 +44,23 @@ async def answered(api: client.Client, namespace: str, ticket: str, state: str, 
     except errors.ApiError as error:
         if error.missing:
             remedy = "list them with kubectl muster approvals"
-            raise reach.Refused(f"approval {namespace}/{ticket}: there is no such ticket; {remedy}", True) from error
+            raise scheduler_client.Refused(
+                f"approval {namespace}/{ticket}: there is no such ticket; {remedy}", True
+            ) from error
         raise
     if _state(item):
-        raise reach.Refused(f"approval {namespace}/{ticket}: {item['status']['by']} has answered it: {_state(item)}")
+        raise scheduler_client.Refused(
+            f"approval {namespace}/{ticket}: {item['status']['by']} has answered it: {_state(item)}"
+        )
     review = {"apiVersion": AUTHENTICATION, "kind": "SelfSubjectReview"}
     user = (await api.create(paths.of(AUTHENTICATION, "selfsubjectreviews"), review))["status"]["userInfo"]["username"]
     status = {"state": state, "by": user, "at": timestamps.timestamp()} | ({"reason": reason} if reason else {})
     version = {"resourceVersion": item["metadata"]["resourceVersion"]}  # no other answer has come meanwhile
-    answer: reach.Answer = await api.patch(f"{path}/status", {"metadata": version, "status": status})
+    answer: scheduler_client.Answer = await api.patch(f"{path}/status", {"metadata": version, "status": status})
     return answer
 
 
-def table(paper: tables.Paper, answer: reach.Answer) -> None:
+def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:
     """Write the list."""
     if not answer["approvals"]:
         paper.line("Nothing waits for an approval.")

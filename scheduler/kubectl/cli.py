@@ -20,8 +20,9 @@ import click
 import orjson
 import yaml
 
-from scheduler.apiserver import access, client, errors, priorities
-from scheduler.kubectl import agent_tools, approvals, reach, records, tables, views
+from scheduler.common import scheduler_client
+from scheduler.common.apiserver import access, client, errors, priorities
+from scheduler.kubectl import agent_tools, approvals, records, tables, views
 
 FAILED, UNREACHABLE, MISSING, NO_ROOM = 1, 3, 4, 5
 
@@ -34,13 +35,13 @@ MAX_MANIFEST = 1024 * 1024
 
 NOTHING: Mapping[str, str] = MappingProxyType({})
 
-FORMATS: Mapping[str, Callable[[reach.Answer], str]] = {
+FORMATS: Mapping[str, Callable[[scheduler_client.Answer], str]] = {
     "json": lambda answer: orjson.dumps(answer, option=orjson.OPT_INDENT_2).decode() + "\n",
     "yaml": lambda answer: yaml.safe_dump(answer, sort_keys=False, allow_unicode=True),
 }
 
 Command = Callable[..., Any]
-Fallback = Callable[[client.Client], Awaitable[reach.Answer]]
+Fallback = Callable[[client.Client], Awaitable[scheduler_client.Answer]]
 
 
 def common(command: Command) -> Command:
@@ -56,7 +57,7 @@ def common(command: Command) -> Command:
         click.option("--as-group", "groups", multiple=True, help="Group of the user of --as; may be repeated."),
         click.option(
             "--service",
-            default=reach.SERVICE,
+            default=scheduler_client.SERVICE,
             show_default=True,
             envvar="MUSTER_SERVICE",
             help="The scheduler's service, reached through the API server.",
@@ -86,7 +87,7 @@ class Call:
 
     def __init__(self, values: dict[str, Any]) -> None:
         names = ("kubeconfig", "context", "server", "ca", "service", "server_name", "user", "groups")
-        self.where = reach.Location(**{name: values.pop(name) for name in names})
+        self.where = scheduler_client.Location(**{name: values.pop(name) for name in names})
         self.output: str | None = values.pop("output")
         self._namespace: str = values.pop("namespace", "")
 
@@ -98,18 +99,18 @@ class Call:
     @property
     def namespace(self) -> str:
         """Return the namespace that was named, else that of the context."""
-        return self._namespace or reach.namespace(self.where)
+        return self._namespace or scheduler_client.namespace(self.where)
 
     @property
     def home(self) -> str:
         """Return the namespace that was named, else Muster's own."""
         return self._namespace or self.where.service.partition("/")[0]
 
-    def ask_api_server(self, question: Fallback) -> reach.Answer:
+    def ask_api_server(self, question: Fallback) -> scheduler_client.Answer:
         """Return what the API server itself answers."""
 
-        async def ask() -> reach.Answer:
-            async with reach.api_server(self.where) as api:
+        async def ask() -> scheduler_client.Answer:
+            async with scheduler_client.api_server(self.where) as api:
                 return await question(api)
 
         return asyncio.run(ask())
@@ -120,24 +121,24 @@ class Call:
         params: Mapping[str, str] = NOTHING,
         body: bytes | None = None,
         fallback: Fallback | None = None,
-    ) -> reach.Answer:
+    ) -> scheduler_client.Answer:
         """Return the scheduler's answer, or what the API server's objects say if it can't be reached."""
         return asyncio.run(self._ask(path, body, fallback, params))
 
     async def _ask(
         self, path: str, body: bytes | None, fallback: Fallback | None, params: Mapping[str, str]
-    ) -> reach.Answer:
+    ) -> scheduler_client.Answer:
         try:
-            async with reach.scheduler(self.where) as asked:
+            async with scheduler_client.scheduler(self.where) as asked:
                 return await asked.ask(path, body, **params)
-        except reach.Unreachable as problem:
+        except scheduler_client.Unreachable as problem:
             if fallback is None:
                 raise
             click.echo(f"kubectl-muster: {problem}; read from GangPlacements and Events instead", err=True)
-            async with reach.api_server(self.where) as api:
+            async with scheduler_client.api_server(self.where) as api:
                 return await fallback(api)
 
-    def write(self, answer: reach.Answer, view: Callable[[tables.Paper], None]) -> None:
+    def write(self, answer: scheduler_client.Answer, view: Callable[[tables.Paper], None]) -> None:
         """Write an answer as it is, or as people read it, with a note if no leader gave it."""
         by = answer.get("by") or {}
         if self.output:
@@ -187,7 +188,14 @@ def explain() -> None:
 def _names(context: click.Context, _parameter: click.Parameter, begun: str) -> list[str]:
     """Return the gangs or pods that a user may mean who presses the tab key; none where the scheduler doesn't answer."""
     values = dict.fromkeys(("kubeconfig", "context", "ca", "output"))
-    values |= {"server": "", "server_name": "", "service": reach.SERVICE, "namespace": "", "user": "", "groups": ()}
+    values |= {
+        "server": "",
+        "server_name": "",
+        "service": scheduler_client.SERVICE,
+        "namespace": "",
+        "user": "",
+        "groups": (),
+    }
     given = {name: value for name, value in context.params.items() if name in values and value is not None}
     try:
         call = Call(values | given)
@@ -239,7 +247,7 @@ def topology(under: str, depth: int, **values: Any) -> None:
     call = Call(values)
     try:
         answer = call.ask("/explain/topology", {"under": under, "depth": str(depth)})
-    except reach.Refused as refused:
+    except scheduler_client.Refused as refused:
         if not refused.missing:
             raise
         path = _path_of_domain(under, call.ask("/explain/topology")["domains"], refused)
@@ -247,7 +255,7 @@ def topology(under: str, depth: int, **values: Any) -> None:
     call.write(answer, lambda paper: views.topology(paper, answer))
 
 
-def _path_of_domain(name: str, domains: Sequence[Mapping[str, Any]], refused: reach.Refused) -> str:
+def _path_of_domain(name: str, domains: Sequence[Mapping[str, Any]], refused: scheduler_client.Refused) -> str:
     """Return the path of the only domain that the table shows by a name."""
     paths = [str(domain["name"]) for domain in domains if str(domain["name"]).endswith(f"/{name}")]
     if not paths:
@@ -315,7 +323,10 @@ def _count(call: Call, params: Mapping[str, str], body: bytes) -> None:
     """Write how many copies could start, and end with the code that says when all of them can."""
     try:
         answer = call.ask("/explain/capacity", params, body)
-    except (reach.Unreachable, reach.Refused) as problem:  # their usual codes mean something else here
+    except (
+        scheduler_client.Unreachable,
+        scheduler_client.Refused,
+    ) as problem:  # their usual codes mean something else here
         raise click.exceptions.Exit(_fail(problem, FAILED)) from problem
     call.write(answer, lambda paper: views.capacity(paper, answer))
     together = answer.get("starts", "now")  # an older scheduler does not say it
@@ -394,7 +405,7 @@ def doctor(bundle: Path | None, **values: Any) -> None:
 def mcp(**values: Any) -> None:
     """Give agents these answers as tools: a server of the Model Context Protocol on standard input and output."""
     call = Call(values)
-    problems = (*UNANSWERED, reach.Unreachable, reach.Refused, errors.ApiError)
+    problems = (*UNANSWERED, scheduler_client.Unreachable, scheduler_client.Refused, errors.ApiError)
     server = agent_tools.Server(call.ask, call.namespace, problems)
     server.serve(sys.stdin.buffer, sys.stdout.buffer)
 
@@ -414,9 +425,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return 130
     except BrokenPipeError:
         return FAILED
-    except reach.Unreachable as error:
+    except scheduler_client.Unreachable as error:
         return _fail(error, UNREACHABLE)
-    except reach.Refused as error:
+    except scheduler_client.Refused as error:
         return _fail(error, MISSING if error.missing else FAILED)
     except errors.ApiError as error:
         return _fail(f"API server: {error}", FAILED)

@@ -12,18 +12,18 @@ from dataclasses import dataclass, field
 import aiohttp
 from aiohttp import web
 
-from scheduler.apiserver import errors
-from scheduler.kubectl import reach
+from scheduler.common import scheduler_client
+from scheduler.common.apiserver import errors
 from scheduler.web.console import files
 
-UNANSWERED = (reach.Unreachable, errors.ApiError, TimeoutError, OSError, aiohttp.ClientError)
+UNANSWERED = (scheduler_client.Unreachable, errors.ApiError, TimeoutError, OSError, aiohttp.ClientError)
 
 
 @dataclass(slots=True, eq=False)
 class Relay:
     """Asks the scheduler what a page asks."""
 
-    scheduler: reach.Scheduler
+    scheduler: scheduler_client.Scheduler
     secret: str = field(default_factory=lambda: secrets.token_urlsafe(16))
 
     def app(self) -> web.Application:
@@ -43,13 +43,13 @@ class Relay:
         path = request.rel_url.raw_path.removeprefix(f"/{self.secret}")
         try:
             return web.json_response(await self.scheduler.ask(path, None, **dict(request.query)))
-        except reach.Refused as problem:
+        except scheduler_client.Refused as problem:
             return web.json_response({"detail": str(problem)}, status=404 if problem.missing else 400)
         except UNANSWERED as problem:
             return web.json_response({"detail": str(problem) or type(problem).__name__}, status=503)
 
 
-async def serve(where: reach.Location, port: int, ready: Callable[[str], None]) -> None:
+async def serve(where: scheduler_client.Location, port: int, ready: Callable[[str], None]) -> None:
     """Serve on the loopback address until cancelled; `ready` is called with the address of the page.
 
     Raises
@@ -57,7 +57,7 @@ async def serve(where: reach.Location, port: int, ready: Callable[[str], None]) 
     OSError
         The port is taken.
     """
-    async with reach.scheduler(where) as scheduler:
+    async with scheduler_client.scheduler(where) as scheduler:
         relay = Relay(scheduler)
         runner = web.AppRunner(relay.app(), access_log=None)
         await runner.setup()

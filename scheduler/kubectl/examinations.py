@@ -6,21 +6,22 @@ from dataclasses import asdict
 from pathlib import Path
 from urllib import parse
 
+from scheduler.common import scheduler_client
 from scheduler.installation import connections
-from scheduler.kubectl import health_checks, installation_preview, reach, support_bundles, tables
+from scheduler.kubectl import health_checks, installation_preview, support_bundles, tables
 
 MARKS = {"ok": "ok", "warn": "warning", "fail": "BROKEN"}
 
 
-async def examined(where: reach.Location, bundle: Path | None) -> reach.Answer:
+async def examined(where: scheduler_client.Location, bundle: Path | None) -> scheduler_client.Answer:
     """Return all findings, and what the bundle lacks."""
 
-    async def ask(path: str) -> reach.Answer:
+    async def ask(path: str) -> scheduler_client.Answer:
         plain, _, query = path.partition("?")
-        async with reach.scheduler(where) as scheduler:
+        async with scheduler_client.scheduler(where) as scheduler:
             return await scheduler.ask(plain, None, **dict(parse.parse_qsl(query)))
 
-    async with reach.api_server(where) as api:
+    async with scheduler_client.api_server(where) as api:
         whole = health_checks.Examined(api, where.service.partition("/")[0], ask)
         absent, changes = False, None
         with contextlib.suppress(*connections.UNANSWERED):  # the checks of an installation report it
@@ -30,12 +31,12 @@ async def examined(where: reach.Location, bundle: Path | None) -> reach.Answer:
         else:
             findings = [finding async for finding in health_checks.examine(whole, datetime.datetime.now(datetime.UTC))]
         missing = await support_bundles.write(bundle, whole, findings) if bundle else []
-    answer: reach.Answer = {"findings": [asdict(finding) for finding in findings], "installed": not absent}
+    answer: scheduler_client.Answer = {"findings": [asdict(finding) for finding in findings], "installed": not absent}
     answer |= {"changes": changes} if changes else {}
     return answer | ({"bundle": str(bundle), "missing": missing} if bundle else {})
 
 
-def table(paper: tables.Paper, answer: reach.Answer) -> None:
+def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:
     """Write the findings, each remedy below its fault."""
     installed = answer.get("installed", True)
     if not installed:

@@ -9,10 +9,11 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 
-from scheduler.apiserver import client, paths, timestamps
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common import scheduler_client
+from scheduler.common.apiserver import client, paths, timestamps
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.installation import connections, findings
-from scheduler.kubectl import reach, views
+from scheduler.kubectl import views
 from scheduler.model import reasons
 
 Finding = connections.Finding
@@ -43,7 +44,7 @@ STUCK_S = 600.0
 
 NAMED = findings.NAMED
 
-Ask = Callable[[str], Awaitable[reach.Answer]]
+Ask = Callable[[str], Awaitable[scheduler_client.Answer]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +75,7 @@ async def _tried(
     try:
         async for finding in check(examined):
             yield finding
-    except (reach.Unreachable, reach.Refused) as problem:
+    except (scheduler_client.Unreachable, scheduler_client.Refused) as problem:
         yield Finding(subject, "fail", str(problem), "see the findings above")
     except connections.UNANSWERED as error:
         yield connections.unanswered(subject, error, examined.api)

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from scheduler.apiserver import client, errors, paths
-from scheduler.apiserver.json_objects import JsonDict, JsonObject
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
 from scheduler.installation import (
     chart_defaults,
     device_protection,

@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from scheduler.apiserver import client, errors, paths
-from scheduler.apiserver.json_objects import JsonObject
-from scheduler.kubectl import reach
+from scheduler.common import scheduler_client
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names, reasons
 
 NOTE = (
@@ -20,7 +20,7 @@ EVENTS = 50
 BY = {"identity": "", "leads": False, "at": "", "note": NOTE}
 
 
-async def gangs(api: client.Client, namespace: str, state: str, most: int) -> reach.Answer:
+async def gangs(api: client.Client, namespace: str, state: str, most: int) -> scheduler_client.Answer:
     """Return the list of gangs as the scheduler would; "" for all namespaces and states."""
     items, _ = await api.list(paths.of(names.API_VERSION, names.PLURAL, namespace))
     lines = [line(item) for item in items]
@@ -29,7 +29,7 @@ async def gangs(api: client.Client, namespace: str, state: str, most: int) -> re
     return {"by": BY, "total": len(chosen), "gangs": chosen[:most]}
 
 
-async def gang(api: client.Client, namespace: str, name: str) -> reach.Answer:
+async def gang(api: client.Client, namespace: str, name: str) -> scheduler_client.Answer:
     """Return one gang, by its own name or by that of its owner.
 
     Raises
@@ -42,14 +42,16 @@ async def gang(api: client.Client, namespace: str, name: str) -> reach.Answer:
         item for item in items if name in (_owner(item), *_called(item["metadata"]["name"]))
     ]
     if not named:
-        raise reach.Refused(f"gang {namespace}/{name}: there is no GangPlacement of it, or of an owner called so", True)
+        raise scheduler_client.Refused(
+            f"gang {namespace}/{name}: there is no GangPlacement of it, or of an owner called so", True
+        )
     if len(named) > 1:
         listed = ", ".join(sorted(item["metadata"]["name"] for item in named)[:8])
-        raise reach.Refused(f"gang {namespace}/{name} is several gangs: {listed}; name one of them")
+        raise scheduler_client.Refused(f"gang {namespace}/{name} is several gangs: {listed}; name one of them")
     return _story(named[0], await _events(api, namespace, _subjects(named[0])))
 
 
-async def pod(api: client.Client, namespace: str, name: str) -> reach.Answer:
+async def pod(api: client.Client, namespace: str, name: str) -> scheduler_client.Answer:
     """Return one pod with its place in a plan.
 
     Raises
@@ -61,7 +63,9 @@ async def pod(api: client.Client, namespace: str, name: str) -> reach.Answer:
         item: JsonObject = await api.get(paths.of("v1", "pods", namespace, name))
     except errors.ApiError as error:
         if error.missing:
-            raise reach.Refused(f"pod {namespace}/{name}: there is no such pod; check the name and -n", True) from error
+            raise scheduler_client.Refused(
+                f"pod {namespace}/{name}: there is no such pod; check the name and -n", True
+            ) from error
         raise
     items, _ = await api.list(paths.of(names.API_VERSION, names.PLURAL, namespace))
     uid, spec, status = item["metadata"]["uid"], item["spec"], item.get("status") or {}
@@ -88,7 +92,7 @@ async def pod(api: client.Client, namespace: str, name: str) -> reach.Answer:
     }
 
 
-def line(item: JsonObject) -> reach.Answer:
+def line(item: JsonObject) -> scheduler_client.Answer:
     """Return a GangPlacement as a gang is listed."""
     metadata, spec, status = item["metadata"], item["spec"], item.get("status") or {}
     plan, roles = spec.get("plan") or {}, spec.get("roles") or ()
@@ -113,7 +117,7 @@ def line(item: JsonObject) -> reach.Answer:
     }
 
 
-def _story(item: JsonObject, history: list[reach.Answer]) -> reach.Answer:
+def _story(item: JsonObject, history: list[scheduler_client.Answer]) -> scheduler_client.Answer:
     plan, status, listed = item["spec"].get("plan") or {}, item.get("status") or {}, line(item)
     chosen = {"domain": listed["domain"], "level": listed["level"], "terms": plan.get("terms") or [], "why": ""}
     others = [{"domain": domain, "level": "", "terms": [], "why": ""} for domain in plan.get("runnersUp") or ()]
@@ -133,7 +137,7 @@ def _story(item: JsonObject, history: list[reach.Answer]) -> reach.Answer:
     }
 
 
-def _refusal(status: JsonObject) -> reach.Answer:
+def _refusal(status: JsonObject) -> scheduler_client.Answer:
     return {
         "reason": status["reason"],
         "level": "",
@@ -157,7 +161,7 @@ def _planned(item: JsonObject) -> list[dict[str, Any]]:
     return (item["spec"].get("plan") or {}).get("pods") or []
 
 
-def _member(member: JsonObject) -> reach.Answer:
+def _member(member: JsonObject) -> scheduler_client.Answer:
     devices = [
         {
             "claim": claim["name"],
@@ -194,10 +198,10 @@ def _subjects(item: JsonObject) -> list[str]:
     return [name for name in (_owner(item), *(member["name"] for member in _planned(item)[:1])) if name]
 
 
-async def _events(api: client.Client, namespace: str, subjects: list[str]) -> list[reach.Answer]:
+async def _events(api: client.Client, namespace: str, subjects: list[str]) -> list[scheduler_client.Answer]:
     """Return what Muster's Events say of some objects, oldest first, each sentence once."""
     items, _ = await api.list(paths.of("events.k8s.io/v1", "events", namespace))
-    lines: dict[str, reach.Answer] = {}
+    lines: dict[str, scheduler_client.Answer] = {}
     for event in items:
         if (event.get("regarding") or {}).get("name") in subjects and "muster" in (
             event.get("reportingController") or ""

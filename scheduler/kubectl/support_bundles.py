@@ -16,9 +16,10 @@ from typing import Any
 import aiohttp
 import orjson
 
-from scheduler.apiserver import client, errors, paths
+from scheduler.common import scheduler_client
+from scheduler.common.apiserver import client, errors, paths
 from scheduler.installation import connections
-from scheduler.kubectl import health_checks, reach
+from scheduler.kubectl import health_checks
 from scheduler.model import names
 
 LOG_LINES = 5000
@@ -105,7 +106,7 @@ async def _contents(examined: health_checks.Examined, missing: list[str]) -> Asy
     for path in ANSWERS:
         try:
             yield f"scheduler{path.partition('?')[0]}.json", await examined.ask(path)
-        except (reach.Unreachable, reach.Refused) as problem:
+        except (scheduler_client.Unreachable, scheduler_client.Refused) as problem:
             missing.append(f"{path}: {problem}")
 
 

@@ -4,7 +4,7 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from scheduler.apiserver import timestamps
+from scheduler.common.apiserver import timestamps
 from scheduler.kubectl import tables
 from scheduler.model import reasons
 

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from scheduler import bad_input
+from scheduler.common import bad_input
 from scheduler.model import gangs, names
 
 MAX_PODS = 100_000

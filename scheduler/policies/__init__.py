@@ -6,7 +6,7 @@
 from importlib import resources
 from pathlib import Path
 
-from scheduler import bad_input, document
+from scheduler.common import bad_input, document
 from scheduler.placement import scoring_policies
 
 DEFAULT = "muster"

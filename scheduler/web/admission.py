@@ -15,11 +15,10 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.common.http import admission_review, extender_messages
 from scheduler.model import names
 from scheduler.model.annotations import Contradiction, misspelt, read, unread, unread_shares
-from scheduler.web import review
-from scheduler.web.extender_api import messages
 from scheduler.web.pod_rules import (
     extended_claims,
     former_places,
@@ -155,27 +154,27 @@ def decided(known: ClusterLookup, body: bytes | bytearray, trace: Trace = untrac
     BadRequest
         Not a review of a pod.
     """
-    asked = review.read(body)
+    asked = admission_review.read(body)
     if asked.operation != "CREATE" or asked.sub_resource:
-        return review.allowed(asked.uid), AdmissionVerdict()
+        return admission_review.allowed(asked.uid), AdmissionVerdict()
     patch: tuple[Operation, ...] = ()
-    pod, whole = review.pod(asked), functools.partial(review.whole, asked)
+    pod, whole = admission_review.pod(asked), functools.partial(admission_review.whole, asked)
     if resources := _claimed(known, pod.spec):
         try:
             limited = limit_ranges.named(known.limit_ranges(asked.namespace), pod, resources)
             pod, changed, patch = _with_claims(whole(), resources, limited)
         except (extended_claims.Unclaimable, limit_ranges.Forbidden) as error:
-            return review.denied(asked.uid, str(error)), AdmissionVerdict(denied=str(error))
+            return admission_review.denied(asked.uid, str(error)), AdmissionVerdict(denied=str(error))
         whole = functools.partial(dict, changed)
     verdict = judged(known, asked.namespace, pod, whole, trace)
     if verdict.denied:
-        return review.denied(asked.uid, verdict.denied), verdict
+        return admission_review.denied(asked.uid, verdict.denied), verdict
     if shares := unread_shares(pod.metadata.annotations or {}, pod.spec.scheduler_name):
         verdict = replace(verdict, warnings=(*shares, *verdict.warnings))
-    return review.allowed(asked.uid, (*patch, *verdict.patch), verdict.warnings), verdict
+    return admission_review.allowed(asked.uid, (*patch, *verdict.patch), verdict.warnings), verdict
 
 
-def _claimed(known: ClusterLookup, spec: review.Spec) -> Mapping[str, str]:
+def _claimed(known: ClusterLookup, spec: admission_review.Spec) -> Mapping[str, str]:
     """Return the extended resources that become claims, with their classes; none if the pod asks for none of them."""
     asked = {
         resource
@@ -193,11 +192,11 @@ def _claimed(known: ClusterLookup, spec: review.Spec) -> Mapping[str, str]:
 
 def _with_claims(
     pod: JsonObject, resources: Mapping[str, str], limited: Collection[str]
-) -> tuple[review.Pod, JsonObject, tuple[Operation, ...]]:
+) -> tuple[admission_review.Pod, JsonObject, tuple[Operation, ...]]:
     """Return a pod with claims in the place of extended resources, twice, and the patch that makes it."""
     spec, patch = extended_claims.rewritten(pod["spec"], resources, limited)
     changed = {**pod, "spec": spec}
-    return review.from_whole(changed), changed, patch
+    return admission_review.from_whole(changed), changed, patch
 
 
 def marked(known: ClusterLookup, body: bytes | bytearray) -> tuple[bytes, AdmissionVerdict]:
@@ -211,17 +210,17 @@ def marked(known: ClusterLookup, body: bytes | bytearray) -> tuple[bytes, Admiss
     BadRequest
         Not a review of a pod.
     """
-    asked = review.read(body)
-    pod = review.pod(asked)
+    asked = admission_review.read(body)
+    pod = admission_review.pod(asked)
     if asked.operation != "CREATE" or asked.sub_resource or pod.spec.node_name or not pod.spec.containers:
-        return review.allowed(asked.uid), AdmissionVerdict()
+        return admission_review.allowed(asked.uid), AdmissionVerdict()
     if not _is_scored(known, asked.namespace, pod.spec):
-        return review.allowed(asked.uid), AdmissionVerdict()
+        return admission_review.allowed(asked.uid), AdmissionVerdict()
     verdict = AdmissionVerdict(patch=tuple(_mark(pod.spec.containers[0].resources)))
-    return review.allowed(asked.uid, verdict.patch), verdict
+    return admission_review.allowed(asked.uid, verdict.patch), verdict
 
 
-def _is_scored(known: ClusterLookup, namespace: str, spec: review.Spec) -> bool:
+def _is_scored(known: ClusterLookup, namespace: str, spec: admission_review.Spec) -> bool:
     """Return whether a pod of an unmanaged namespace has asked for Muster: by its devices, or by its scheduler's name."""
     claims = spec.resource_claims or ()
     if spec.scheduler_name == names.KUBE_SCHEDULER or not hasattr(known, "owned"):
@@ -234,7 +233,7 @@ def _is_scored(known: ClusterLookup, namespace: str, spec: review.Spec) -> bool:
     )
 
 
-def _mark(resources: messages.Resources | None) -> Iterator[Operation]:
+def _mark(resources: extender_messages.Resources | None) -> Iterator[Operation]:
     """Yield what has a container request 0 of the resource; of an extended resource the limit has to be the same."""
     place = ("spec", "containers", "0", "resources")
     if resources is None:
@@ -248,7 +247,11 @@ def _mark(resources: messages.Resources | None) -> Iterator[Operation]:
 
 
 def judged(
-    known: ClusterLookup, namespace: str, pod: review.Pod, whole: Callable[[], JsonObject], trace: Trace = untraced
+    known: ClusterLookup,
+    namespace: str,
+    pod: admission_review.Pod,
+    whole: Callable[[], JsonObject],
+    trace: Trace = untraced,
 ) -> AdmissionVerdict:
     """Decide about a pod; `whole` gives all its fields, and is called only for pods that are gated.
 
@@ -284,15 +287,17 @@ def judged(
     except Contradiction as error:
         return AdmissionVerdict(denied=str(error))
     except ValueError as error:
-        raise messages.BadRequest(f"{where}: {error}") from error
+        raise extender_messages.BadRequest(f"{where}: {error}") from error
     return AdmissionVerdict(patch=patch, warnings=unread(annotations), stamp=stamp)
 
 
-def _where(namespace: str, metadata: review.Metadata) -> str:
+def _where(namespace: str, metadata: admission_review.Metadata) -> str:
     return f"pod {namespace}/{metadata.name or metadata.generate_name + '*'}"
 
 
-def _without_devices(namespace: str, metadata: review.Metadata, whole: Callable[[], JsonObject]) -> AdmissionVerdict:
+def _without_devices(
+    namespace: str, metadata: admission_review.Metadata, whole: Callable[[], JsonObject]
+) -> AdmissionVerdict:
     """Refuse a pod that asks Muster for a place and not for devices; one that a controller made is only warned of."""
     annotations = metadata.annotations or {}
     if not any(key.startswith(names.PREFIX) for key in annotations):
@@ -305,7 +310,7 @@ def _without_devices(namespace: str, metadata: review.Metadata, whole: Callable[
     return AdmissionVerdict(warnings=texts) if _is_controlled(metadata) else AdmissionVerdict(denied="; ".join(texts))
 
 
-def _accompanies(known: ClusterLookup, pod: review.Pod, whole: Callable[[], JsonObject]) -> bool:
+def _accompanies(known: ClusterLookup, pod: admission_review.Pod, whole: Callable[[], JsonObject]) -> bool:
     """Return whether a pod without claims waits for its gang; lookups that programs wrote for 0.1.0 let none wait."""
     marked = {*(pod.metadata.labels or ()), *(pod.metadata.annotations or ())}
     if (
@@ -321,11 +326,11 @@ def _accompanies(known: ClusterLookup, pod: review.Pod, whole: Callable[[], Json
         return False  # the API server will say what is wrong with it
 
 
-def _is_controlled(metadata: review.Metadata) -> bool:
+def _is_controlled(metadata: admission_review.Metadata) -> bool:
     return any(owner.controller for owner in metadata.owner_references or ())
 
 
-def _check(metadata: review.Metadata, where: str) -> None:
+def _check(metadata: admission_review.Metadata, where: str) -> None:
     """Refuse annotations that can't be followed, and misspelt ones where a person reads the answer.
 
     The pods of a controller come from a template that exists: to refuse them would end what ran until now.
@@ -341,12 +346,12 @@ def _check(metadata: review.Metadata, where: str) -> None:
         raise Contradiction(faults)
 
 
-def _waits(known: ClusterLookup, namespace: str, claims: Sequence[messages.PodClaim]) -> bool:
+def _waits(known: ClusterLookup, namespace: str, claims: Sequence[extender_messages.PodClaim]) -> bool:
     """Return whether a pod with these claims has to wait for a plan."""
     return any(_may_be_ours(known, namespace, claim) for claim in claims)
 
 
-def _may_be_ours(known: ClusterLookup, namespace: str, claim: messages.PodClaim) -> bool:
+def _may_be_ours(known: ClusterLookup, namespace: str, claim: extender_messages.PodClaim) -> bool:
     if claim.resource_claim_name:
         return known.ours(namespace, CLAIM, claim.resource_claim_name) is not False
     if claim.resource_claim_template_name:
@@ -354,7 +359,7 @@ def _may_be_ours(known: ClusterLookup, namespace: str, claim: messages.PodClaim)
     return True  # a kind of reference that is newer than this version
 
 
-def _gate(spec: review.Spec) -> Iterator[Operation]:
+def _gate(spec: admission_review.Spec) -> Iterator[Operation]:
     gates = spec.scheduling_gates or ()
     if all(gate.name != names.GATE for gate in gates):
         gate = {"name": names.GATE}
@@ -377,7 +382,7 @@ def _spreads(spec: JsonObject) -> Iterator[Operation]:
 
 
 def _stamp(
-    known: ClusterLookup, where: str, metadata: review.Metadata, whole: JsonObject, trace: Trace
+    known: ClusterLookup, where: str, metadata: admission_review.Metadata, whole: JsonObject, trace: Trace
 ) -> GangMembership:
     """Return the pod's gang, decision id and trace; those that it has already are kept."""
     annotations, gang = metadata.annotations or {}, known.gang(whole)
@@ -386,7 +391,7 @@ def _stamp(
     return GangMembership(where, gang, decision_id, trace(decision_id, given) or given)
 
 
-def _tenant(known: ClusterLookup, namespace: str, metadata: review.Metadata) -> str:
+def _tenant(known: ClusterLookup, namespace: str, metadata: admission_review.Metadata) -> str:
     """Return whose a pod is; the lookups that programs wrote for release 0.1.0 know of no only tenant."""
     only = known.only_tenant(namespace) if hasattr(known, "only_tenant") else ""
     return only or (metadata.labels or {}).get(names.TENANT) or known.tenant(namespace)
@@ -394,7 +399,7 @@ def _tenant(known: ClusterLookup, namespace: str, metadata: review.Metadata) -> 
 
 def _stamps(
     tenant: str,
-    metadata: review.Metadata,
+    metadata: admission_review.Metadata,
     stamp: GangMembership,
     group: Mapping[str, str],
 ) -> Iterator[Operation]:

@@ -17,10 +17,9 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from scheduler import bad_input
-from scheduler.apiserver import readable_namespaces
-from scheduler.web import request_bodies
-from scheduler.web.extender_api import messages
+from scheduler.common import bad_input
+from scheduler.common.apiserver import readable_namespaces
+from scheduler.common.http import extender_messages, request_bodies
 
 MAX_MANIFEST = 1024 * 1024
 """Bytes of a manifest."""
@@ -141,7 +140,7 @@ async def _answer(question: Question, problem: Callable[[int, str], msgspec.Stru
         return _json(await question.ask(await _asked(question, request)), 200)
     except NotFound as error:
         return _json(problem(404, str(error)), 404)
-    except (messages.BadRequest, bad_input.BadInput) as error:
+    except (extender_messages.BadRequest, bad_input.BadInput) as error:
         return _json(problem(400, str(error)), 400)
     except Forbidden as error:
         return _json(problem(403, str(error)), 403)
@@ -168,7 +167,9 @@ async def _asked(question: Question, request: Request) -> ExplainRequest:
     for name in request.query_params:
         if name not in known:
             listed = ", ".join(known) or "none"
-            raise messages.BadRequest(f"query parameter {name[:40]!r} is unknown; {question.path} has {listed}")
+            raise extender_messages.BadRequest(
+                f"query parameter {name[:40]!r} is unknown; {question.path} has {listed}"
+            )
     words: dict[str, str] = {}
     numbers: dict[str, int] = {}
     for parameter in question.parameters:
@@ -189,9 +190,13 @@ def _text(parameter: Parameter, request: Request) -> str:
     else:
         values = request.query_params.getlist(parameter.name) or [str(parameter.default)]
     if len(values) > 1:
-        raise messages.BadRequest(f"query parameter {parameter.name} is given {len(values)} times; give it once")
+        raise extender_messages.BadRequest(
+            f"query parameter {parameter.name} is given {len(values)} times; give it once"
+        )
     if len(values[0]) > MAX_TEXT:
-        raise messages.BadRequest(f"{parameter.name} has {len(values[0])} characters; names have at most {MAX_TEXT}")
+        raise extender_messages.BadRequest(
+            f"{parameter.name} has {len(values[0])} characters; names have at most {MAX_TEXT}"
+        )
     return values[0]
 
 
@@ -199,7 +204,7 @@ def _number(parameter: Parameter, text: str) -> int:
     if re.fullmatch("-?[0-9]{1,10}", text) and parameter.least <= int(text) <= parameter.most:
         return int(text)
     bounds = f"from {parameter.least} to {parameter.most}"
-    raise messages.BadRequest(f"{parameter.name} is {text[:20]!r}; write a whole number {bounds}")
+    raise extender_messages.BadRequest(f"{parameter.name} is {text[:20]!r}; write a whole number {bounds}")
 
 
 @dataclass(slots=True, eq=False)

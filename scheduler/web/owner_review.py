@@ -9,12 +9,13 @@ The user who applies the object sees the answer. The review of its pods would co
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from scheduler import job_fields
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.common.http import admission_review
 from scheduler.model import names
 from scheduler.model.annotations import Contradiction, misspelt, read, unread, unread_shares
-from scheduler.web import admission, review
+from scheduler.web import admission
 from scheduler.web.pod_rules import idle_annotations
+from scheduler.workloads.operators import job_fields
 
 Notes = dict[str, str]
 
@@ -49,15 +50,15 @@ def decided(body: bytes | bytearray) -> tuple[bytes, admission.AdmissionVerdict]
     BadRequest
         Not a review.
     """
-    asked = review.read(body)
-    item = review.whole(asked)
+    asked = admission_review.read(body)
+    item = admission_review.whole(asked)
     name = item["metadata"].get("name") or item["metadata"].get("generateName", "") + "*"
     where = f"{asked.kind.kind} {asked.namespace}/{name}"
     problems, slips = tuple(_problems(item, where)), tuple(_misspelt(item, where))
     new = asked.operation == "CREATE" and not _is_controlled(item)
     if (problems or slips) and new:
         text = "; ".join((*slips, *problems))
-        return review.denied(asked.uid, text), admission.AdmissionVerdict(denied=text)
+        return admission_review.denied(asked.uid, text), admission.AdmissionVerdict(denied=text)
     unread_notes = dict.fromkeys(
         text for _, metadata in _metadata(item) for text in unread(_map(metadata, ANNOTATIONS))
     )
@@ -70,7 +71,7 @@ def decided(body: bytes | bytearray) -> tuple[bytes, admission.AdmissionVerdict]
     )
     # To refuse a change may keep a controller from its work.
     warnings = (*problems, *shares, *unread_notes, *lost, *advice)
-    return review.allowed(asked.uid, (), warnings), admission.AdmissionVerdict(warnings=warnings)
+    return admission_review.allowed(asked.uid, (), warnings), admission.AdmissionVerdict(warnings=warnings)
 
 
 def _misspelt(item: JsonObject, where: str) -> Iterator[str]:

@@ -17,8 +17,8 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from scheduler.web import listeners, request_bodies, tls
-from scheduler.web.extender_api import extenders, messages
+from scheduler.common.http import extender_messages, listeners, request_bodies, tls
+from scheduler.web.extender_api import extenders
 
 VERBS = ("filter", "prioritize", "preempt")
 
@@ -128,15 +128,15 @@ class Routes:
         )
 
     def _filter(self, deciding: extenders.Decisions, body: bytes | bytearray) -> bytes:
-        verdict = extenders.filtered(deciding, messages.read_args(body))
+        verdict = extenders.filtered(deciding, extender_messages.read_args(body))
         self.metrics.verdicts.labels(verdict.outcome).inc()
         return verdict.encoded()
 
     def _prioritize(self, deciding: extenders.Decisions, body: bytes | bytearray) -> bytes:
-        return extenders.prioritized(deciding, messages.read_args(body), self.weight)
+        return extenders.prioritized(deciding, extender_messages.read_args(body), self.weight)
 
     def _preempt(self, deciding: extenders.Decisions, body: bytes | bytearray) -> bytes:
-        return messages.encode(extenders.preempted(deciding, messages.read_preemption(body)))
+        return extender_messages.encode(extenders.preempted(deciding, extender_messages.read_preemption(body)))
 
     def answer(self, verb: str, deciding: extenders.Decisions, body: bytes | bytearray) -> bytes:
         """Return the answer of a verb to a whole body.
@@ -155,7 +155,7 @@ class Routes:
     async def _answer(self, verb: str, request: Request) -> Response:
         """Read, decide, count. A request that can't be read is a 400, one that comes too early a 503."""
         try:
-            body = await request_bodies.read(request, messages.MAX_BYTES)
+            body = await request_bodies.read(request, extender_messages.MAX_BYTES)
             begin = time.perf_counter()
             if self.catch_up is not None:
                 await self.catch_up()
@@ -163,7 +163,7 @@ class Routes:
             if deciding is None:
                 return self._refuse(verb, 503, "muster is not synced with the API server yet")
             answer = self.answer(verb, deciding, body)
-        except messages.BadRequest as error:
+        except extender_messages.BadRequest as error:
             return self._refuse(verb, 400, str(error))
         except ClientDisconnect:
             return self._refuse(verb, 400, "the client closed the connection before its body was whole")
@@ -173,7 +173,9 @@ class Routes:
 
     def _refuse(self, verb: str, code: int, problem: str) -> Response:
         self.metrics.answers.labels(verb, str(code)).inc()
-        return Response(messages.encode(messages.ErrorBody(problem)), code, media_type="application/json")
+        return Response(
+            extender_messages.encode(extender_messages.ErrorBody(problem)), code, media_type="application/json"
+        )
 
 
 def listening(face: Routes, host: str, port: int, files: tls.Tls | None = None) -> uvicorn.Server:

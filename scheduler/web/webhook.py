@@ -9,8 +9,8 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from scheduler.web import admission, owner_review, request_bodies, review, server
-from scheduler.web.extender_api import messages
+from scheduler.common.http import admission_review, extender_messages, request_bodies
+from scheduler.web import admission, owner_review, server
 
 PATH = "/mutate-pods"
 MARK_PATH = "/mark-pods"
@@ -85,10 +85,10 @@ class Webhook:
     async def _answer(self, request: Request, decide: Decide) -> Response:
         """Answer an AdmissionReview; one that can't be read is a 400 with a sentence."""
         try:
-            body = await request_bodies.read(request, review.MAX_BYTES)
+            body = await request_bodies.read(request, admission_review.MAX_BYTES)
             begin, came = time.perf_counter(), time.monotonic()
             said, verdict = decide(body)
-        except messages.BadRequest as error:
+        except extender_messages.BadRequest as error:
             return self._refuse(str(error))
         except ClientDisconnect:
             return self._refuse("the client closed the connection before its body was whole")
@@ -102,4 +102,6 @@ class Webhook:
 
     def _refuse(self, problem: str) -> Response:
         self.answers.labels("400").inc()
-        return Response(messages.encode(messages.ErrorBody(problem)), 400, media_type="application/json")
+        return Response(
+            extender_messages.encode(extender_messages.ErrorBody(problem)), 400, media_type="application/json"
+        )

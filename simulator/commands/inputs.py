@@ -9,12 +9,14 @@ from typing import Any
 import click
 import numpy as np
 
-from scheduler import config, document, policies
+from scheduler import policies
+from scheduler.common import document
 from scheduler.gang import queue_config
 from scheduler.model import fabrics, graph_exports
 from scheduler.model.machine_models import catalog
 from scheduler.placement import scoring_policies
 from scheduler.placement.pricing import targets
+from scheduler.service import config
 from simulator import faults, scenario, settings
 from simulator.collectives import recordings, runtimes
 from simulator.commands import console

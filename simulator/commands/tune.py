@@ -6,7 +6,7 @@ from typing import Any
 import click
 import yaml
 
-from scheduler import config
+from scheduler.service import config
 from simulator import scenario, whole_files, workers
 from simulator.commands import console, inputs, plan, replay
 from simulator.fleet import fleets

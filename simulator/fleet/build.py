@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 import networkx as nx
 
-from scheduler import document
+from scheduler.common import document
 from scheduler.model import fabrics, nodes
 from scheduler.model.machine_models import catalog
 from simulator.fleet import fleet_documents, machines

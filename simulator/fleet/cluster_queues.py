@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from scheduler import document
+from scheduler.common import document
 from scheduler.gang import queue_config
 from scheduler.model import quantities
 from simulator.trace.formats import kubernetes

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from pathlib import Path
 
-from scheduler import bad_input, document
+from scheduler.common import bad_input, document
 from simulator.trace import content
 
 

@@ -9,7 +9,7 @@ from typing import Annotated, Literal, Self
 import pydantic
 from pydantic import alias_generators
 
-from scheduler import bad_input
+from scheduler.common import bad_input
 from scheduler.model.machine_models import catalog
 
 MAX_COUNT = 100_000

@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from scheduler import document
+from scheduler.common import document
 from scheduler.model import fabrics
 from simulator.fleet import build, dump, fleet_documents, inventories, openb, presets, slurm_nodes
 from simulator.trace import content, jobs

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from scheduler import bad_input
+from scheduler.common import bad_input
 from simulator.report import figures
 from simulator.trace import cell_values, jobs, summary
 

@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 import pydantic
 from pydantic import alias_generators
 
-from scheduler import bad_input, document
+from scheduler.common import bad_input, document
 
 Load = Annotated[float, pydantic.Field(gt=0, lt=100, allow_inf_nan=False)]
 Machines = dict[str, Annotated[int, pydantic.Field(ge=1, le=100_000)]]

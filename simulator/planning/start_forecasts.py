@@ -7,8 +7,8 @@ will come are those of the last day again.
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from scheduler.forecast import past_forecasts, past_gangs, start_times
 from scheduler.gang import effects, events
-from scheduler.gang.forecasts import past_forecasts, past_gangs, start_times
 from simulator import replay
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from scheduler import bad_input
+from scheduler.common import bad_input
 from simulator import compare, scenario, whole_files
 from simulator.report import figures, page, plots, provenance, series
 

@@ -10,7 +10,7 @@ from typing import Annotated, Literal
 import pydantic
 import yaml
 
-from scheduler import document
+from scheduler.common import document
 from simulator.trace import cell_values, jobs, tables
 
 FIELDS = {

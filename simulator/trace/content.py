@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from scheduler import bad_input, document
+from scheduler.common import bad_input, document
 from simulator.trace import jobs
 
 MAX_BYTES = 2 << 30

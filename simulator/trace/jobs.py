@@ -12,7 +12,7 @@ from typing import Any, Required, TypedDict, Unpack
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
-from scheduler import bad_input
+from scheduler.common import bad_input
 from scheduler.model import gangs
 from scheduler.model.machine_models import catalog, gpu_models
 from scheduler.model.requests import PodRequest

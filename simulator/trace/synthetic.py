@@ -9,7 +9,7 @@ from pathlib import Path
 
 import numpy as np
 
-from scheduler import document
+from scheduler.common import document
 from scheduler.model import gangs, requests
 from simulator.trace import jobs, pods, pools, workloads
 

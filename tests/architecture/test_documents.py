@@ -101,7 +101,7 @@ def test_make_targets_exist(name: str) -> None:
 
 
 PROGRAMS = {
-    "muster-scheduler": "scheduler.cli",
+    "muster-scheduler": "scheduler.service.cli",
     "muster-dra-driver": "dra_driver.cli",
     "muster-sim": "simulator.cli",
     "muster-gateway": "muster_gateway.cli",

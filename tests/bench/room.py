@@ -9,8 +9,8 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from scheduler import policies
-from scheduler.gang import decision_machine, events, queue_config
-from scheduler.gang.forecasts import capacities, holding_tables
+from scheduler.forecast import capacities
+from scheduler.gang import decision_machine, events, holding_tables, queue_config
 from scheduler.model import gangs, requests
 from scheduler.placement import scorings
 from scheduler.placement.pricing import targets

@@ -19,7 +19,7 @@ import yaml
 
 from dra_driver import config as driver_config
 from muster_gateway import config as gateway_config
-from scheduler import config as scheduler_config
+from scheduler.service import config as scheduler_config
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 CHART = DEPLOY / "chart"

@@ -1,6 +1,6 @@
 """What an uninstall does with the admission check, which is no part of the release."""
 
-from scheduler.apiserver import client, paths
+from scheduler.common.apiserver import client, paths
 from scheduler.installation import removal
 
 CRDS = paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions")

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 import pytest
 import yaml
 
-from scheduler.apiserver import client, errors, paths
+from scheduler.common.apiserver import client, errors, paths
 from scheduler.model import claims, names
 from tests import patience
 from tests.chart import manifests
 from tests.chart.releases import SPACE, helm
-from tests.kube.cluster.test_ownership import TOLERATIONS
+from tests.cluster.test_ownership import TOLERATIONS
 from tests.testbed import clusters, fixtures
 
 NVIDIA = "gpu.nvidia.com"

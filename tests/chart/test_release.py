@@ -13,8 +13,8 @@ import pytest
 import yaml
 
 from muster_gateway.audit import logs
-from scheduler.apiserver import client, errors, paths
-from scheduler.certificates import secrets
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.common.certificates import secrets
 from scheduler.installation import removal
 from scheduler.kubectl import approvals
 from scheduler.model import names

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 import yaml
 
-from scheduler.apiserver import client, paths
+from scheduler.common.apiserver import client, paths
 from tests.chart import manifests
 from tests.patience import patient
 from tests.testbed import build, embedded

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.console import browser
-from tests.kube import live
+from tests.support import live
 from tests.testbed.machine import ports
 
 

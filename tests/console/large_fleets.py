@@ -8,11 +8,10 @@ from typing import Any
 import msgspec
 from starlette.routing import Route
 
-from scheduler import explanation
+from scheduler.explain import explain_gangs
 from scheduler.gang import decision_machine, events
-from scheduler.kube.explainer import explain_gangs
-from scheduler.kube.tracking import history
-from scheduler.replica import console_questions, memory_uses
+from scheduler.service import explanation, history
+from scheduler.service.replica import console_questions, memory_uses
 from scheduler.web import explain_routes
 from scheduler.web.console import pages
 from tests.placement import fleets

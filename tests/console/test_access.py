@@ -8,12 +8,13 @@ import pytest
 from starlette import middleware, responses, routing
 from starlette.requests import Request
 
-from scheduler.apiserver import access, client
-from scheduler.kubectl import consoles, reach
-from scheduler.replica import readers
+from scheduler.common import scheduler_client
+from scheduler.common.apiserver import access, client
+from scheduler.kubectl import consoles
+from scheduler.service.replica import readers
 from scheduler.web import server
 from tests.console import browser, large_fleets
-from tests.replica import test_readers
+from tests.service.replica import test_readers
 from tests.web import given
 
 
@@ -82,7 +83,7 @@ async def test_the_plugin_opens_the_console_at_an_address_that_only_its_user_kno
     core = large_fleets.machine("fleet_16")
     async with given.listening(server.Routes(given.decided, also=large_fleets.routes(core))) as url:
         address: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        serving = asyncio.create_task(consoles.serve(reach.Location(server=url), 0, address.set_result))
+        serving = asyncio.create_task(consoles.serve(scheduler_client.Location(server=url), 0, address.set_result))
         try:
             page = await address
             async with aiohttp.ClientSession() as session:

@@ -3,11 +3,11 @@
 import asyncio
 
 from scheduler.gang import events
-from scheduler.kube.tracking import history
+from scheduler.service import history
 from scheduler.web import server
 from tests.console import browser, large_fleets, pictures
-from tests.kube import live
 from tests.placement import fleets
+from tests.support import live
 from tests.web import given
 
 MARKUP = "<img src=x onerror=document.title='run'>"

@@ -3,10 +3,10 @@
 from collections.abc import Iterable
 from dataclasses import replace
 
-from scheduler.apiserver import readable_namespaces
+from scheduler.common.apiserver import readable_namespaces
+from scheduler.explain import explain_gangs
+from scheduler.explain.console import console_types, fleet_maps
 from scheduler.gang import decision_machine, events
-from scheduler.kube.explainer import explain_gangs
-from scheduler.kube.explainer.console import console_types, fleet_maps
 from scheduler.model import devices
 from scheduler.snapshot import snapshots
 from tests.console import large_fleets

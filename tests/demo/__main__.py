@@ -9,7 +9,7 @@ from typing import Any
 from dra_driver.claims import allocated_claims
 from scheduler.record import replays
 from tests.demo import jobset, stage
-from tests.kube import live
+from tests.support import live
 
 RACK = "muster.dev/rack"
 

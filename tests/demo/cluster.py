@@ -19,9 +19,9 @@ from typing import Any
 from scheduler.model import names
 from scheduler.model.machine_models import catalog
 from tests.driver.on_nodes.live import Driver
-from tests.kube import live
 from tests.live import sites, work
 from tests.patience import patient
+from tests.support import live
 from tests.testbed import bodies, clusters
 from tests.testbed.fleet import presets
 from tests.testbed.machine import doctor, process

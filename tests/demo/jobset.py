@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from scheduler.apiserver import client, paths
+from scheduler.common.apiserver import client, paths
 from scheduler.model import names
-from tests.kube import live
+from tests.support import live
 
 GROUP, VERSION = "jobset.x-k8s.io", "v1alpha2"
 LABEL = "jobset.sigs.k8s.io"

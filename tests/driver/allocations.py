@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from scheduler.apiserver import paths
+from scheduler.common.apiserver import paths
 from scheduler.model import nodes
 from scheduler.model.resource_slices import node_slices
 from tests.driver import host, objects
-from tests.kube import live
+from tests.support import live
 
 MINORS = (34, 35, 36, 37)
 READY = {

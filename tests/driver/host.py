@@ -16,7 +16,7 @@ from dra_driver.claim_lifecycle import claim_owner
 from dra_driver.claims import allocated_claims, checkpoints, locks
 from dra_driver.containers import cdi_files, contents, device_metadata, host_files
 from dra_driver.device_sharing import driver_programs, mig_instances, mps_daemons
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import nodes
 from scheduler.model.machine_models import catalog
 

@@ -10,7 +10,7 @@ import yaml
 
 from dra_driver import config
 from dra_driver.claims import allocated_claims, device_configs
-from scheduler import options
+from scheduler.common import options
 from scheduler.model.machine_models import gpu_models
 
 TOP = Path(__file__).parents[2]

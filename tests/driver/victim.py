@@ -18,7 +18,7 @@ from typing import Any
 
 from dra_driver import faultpoint
 from dra_driver.claims import allocated_claims
-from scheduler.apiserver import client, paths
+from scheduler.common.apiserver import client, paths
 from scheduler.model import nodes
 from scheduler.model.machine_models import catalog
 from tests.driver import kubelet_client, zygote

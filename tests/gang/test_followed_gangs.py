@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from scheduler.gang import effects, events, queue_config, serving
-from scheduler.kube.reports import true_reasons
+from scheduler.messages import true_reasons
 from scheduler.model import gangs, node_admission
 from tests.gang.test_even_domains import where
 from tests.gang.test_machine_live import NAMES, core, gang, gpus

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings, strategies
 
 from scheduler.gang import effects, events
-from scheduler.gang.node_choice import separate_roles
+from scheduler.gang.constraints import separate_roles
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import engine, searches
 from scheduler.snapshot import snapshots

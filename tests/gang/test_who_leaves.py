@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 from hypothesis import given, settings, strategies
 
+from scheduler.cluster import foreign_usage
 from scheduler.gang import decision_machine, effects, events, queue_config, serving
-from scheduler.kube.cluster import foreign_usage
-from scheduler.kube.reports import reservation_answer, true_reasons
+from scheduler.messages import reservation_answer, true_reasons
 from scheduler.model import gangs, node_admission, requests
 from tests.gang import test_machine_live
 from tests.gang.test_machine_live import NAMES, core, gang, nodes_of, only

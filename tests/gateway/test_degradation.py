@@ -22,7 +22,7 @@ from muster_gateway.config import Config
 from muster_gateway.endpoints import pool_watches
 from muster_gateway.principals import outside_texts, trust_sources, workload_bundles
 from muster_gateway.workers import keepers
-from scheduler.apiserver import access, client
+from scheduler.common.apiserver import access, client
 from tests import patience
 from tests.gateway.endpoints import api_servers, objects
 from tests.gateway.principals import authorities, workload_processes

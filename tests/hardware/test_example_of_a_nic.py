@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 import yaml
 
-from scheduler.apiserver import paths
+from scheduler.common.apiserver import paths
 from scheduler.model import names
 from scheduler.model.resource_slices import node_slices
 from tests.hardware import hosts
-from tests.kube import live
+from tests.support import live
 
 EXAMPLE = Path(__file__).parents[2] / "deploy/driver/examples/gpu-and-nic.yaml"
 SLICES = paths.of(paths.RESOURCE, "resourceslices")

@@ -1,6 +1,6 @@
 """Objects of a cluster in which other programs serve GPUs, for an embedded API server or a real one."""
 
-from scheduler.apiserver import paths
+from scheduler.common.apiserver import paths
 from scheduler.model import claims, names
 
 NVIDIA = "gpu.nvidia.com"

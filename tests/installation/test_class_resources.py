@@ -5,12 +5,12 @@ from typing import Any
 
 import pytest
 
-from scheduler.apiserver import client, paths
-from scheduler.kube.objects import device_classes
+from scheduler.common.apiserver import client, paths
+from scheduler.objects import device_classes
 from tests.installation.test_existing_manifests import create, pod, running
-from tests.kube import live
-from tests.kube.cluster.test_not_ours import settled
-from tests.kube.loop import test_verifier
+from tests.scenarios.starting.test_not_ours import settled
+from tests.service import test_verifier
+from tests.support import live
 
 CLASSES = paths.of(paths.RESOURCE, "deviceclasses")
 OURS = "device.driver == 'gpu.muster.dev' && device.attributes['gpu.muster.dev'].type == 'gpu'"

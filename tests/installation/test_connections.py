@@ -6,10 +6,10 @@ import datetime
 import pytest
 from aiohttp import web
 
-from scheduler.apiserver import paths
+from scheduler.common.apiserver import paths
+from scheduler.common.http import tls
 from scheduler.installation import connections
 from scheduler.model import names
-from scheduler.web import tls
 from tests.installation import clusters_in_use
 from tests.testbed.machine import ports
 from tests.web import certificates

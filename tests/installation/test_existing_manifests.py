@@ -14,13 +14,13 @@ from typing import Any
 import aiohttp
 import yaml
 
-from scheduler.apiserver import client, paths
+from scheduler.common.apiserver import client, paths
 from scheduler.model import names
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
 from tests.demo import jobset
-from tests.kube import fleets, live
-from tests.kube.explainer import questions
+from tests.explain import questions
+from tests.support import fleets, live
 from tests.testbed.embedded.requests import patches
 
 DRIVER = Path(__file__).parents[2] / "deploy/driver"

@@ -20,14 +20,14 @@ import aiohttp
 import pytest
 import yaml
 
-from scheduler.apiserver import client, paths
+from scheduler.common.apiserver import client, paths
 from scheduler.model.machine_models import catalog
+from tests.explain import questions
 from tests.hardware import library, machine, sysfs
 from tests.installation import test_extras
 from tests.installation.test_wheel import ROOT, uv
-from tests.kube import fleets, live
-from tests.kube.explainer import questions
 from tests.patience import patient
+from tests.support import fleets, live
 from tests.testbed import embedded
 from tests.testbed.machine import ports
 

@@ -4,7 +4,7 @@ import datetime
 
 import pytest
 
-from scheduler.apiserver import paths
+from scheduler.common.apiserver import paths
 from scheduler.installation import connections, device_protection, ownership_findings
 from scheduler.model import claims, names
 from tests.installation import clusters_in_use

@@ -3,7 +3,7 @@
 import pytest
 
 from muster_gateway.admission import api_server_policies
-from scheduler.apiserver import client, paths
+from scheduler.common.apiserver import client, paths
 from scheduler.installation import removal
 from scheduler.model import names
 from tests.gateway.admission import setups

@@ -12,7 +12,7 @@ import json
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.installation_on_nodes import gangs, hardware
 from tests.testbed import bodies, clusters
 from tests.testbed.fleet import nodes

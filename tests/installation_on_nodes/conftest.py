@@ -12,7 +12,7 @@ from importlib import metadata
 
 import pytest
 
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from tests.chart.releases import SPACE
 from tests.installation_on_nodes import hardware, images, manuals, registries
 from tests.testbed import build, clusters, fixtures

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from concurrent import futures
 from dataclasses import dataclass, field
 
-from scheduler.apiserver import client, paths, watch
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import client, paths, watch
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.installation_on_nodes import gangs
 from tests.live import allocations
 from tests.testbed import clusters

@@ -16,14 +16,14 @@ from dataclasses import dataclass, replace
 
 import pytest
 
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.chart.releases import SPACE, helm
 from tests.hardware import machine
 from tests.installation_on_nodes import bystanders, gangs, hardware, history, manuals
 from tests.installation_on_nodes.bystanders import NVIDIA, NVIDIA_NODES, PLUGIN_NODE, SPACES, listed
 from tests.installation_on_nodes.conftest import TAGS, Site
-from tests.kube import live
 from tests.patience import patient
+from tests.support import live
 from tests.testbed import build, clusters
 
 pytestmark = [

@@ -20,8 +20,8 @@ from tests.chart import manifests
 from tests.chart.releases import SPACE, helm
 from tests.installation_on_nodes import gangs, manuals
 from tests.installation_on_nodes.conftest import Site, say
-from tests.kube import live
 from tests.patience import patient
+from tests.support import live
 from tests.testbed import build, clusters
 from tests.testbed.controllers import jobset
 from tests.testbed.machine import process

@@ -15,14 +15,14 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.apiserver import client
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import client
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.chart.releases import helm
 from tests.installation_on_nodes import former_release, gangs, images, manuals
 from tests.installation_on_nodes.conftest import PROGRAMS, TAGS, Site, say
-from tests.kube import live
 from tests.live import allocations
 from tests.patience import patient
+from tests.support import live
 from tests.testbed import clusters
 from tests.testbed.fleet import presets
 

@@ -9,7 +9,8 @@ import jsonschema
 import orjson
 import pytest
 
-from scheduler.kubectl import agent_tools, reach
+from scheduler.common import scheduler_client
+from scheduler.kubectl import agent_tools
 
 ASKED: list[tuple[str, Mapping[str, str], bytes | None]] = []
 DEVICES = [{"claim": "devices", "pool": "n0", "device": f"gpu-{number}"} for number in range(2)]
@@ -19,7 +20,7 @@ PINGED = threading.Event()
 def asked(path: str, query: Mapping[str, str], body: bytes | None) -> dict[str, Any]:
     ASKED.append((path, query, body))
     if query.get("namespace") == "closed":
-        raise reach.Refused("not for you")
+        raise scheduler_client.Refused("not for you")
     if path.endswith("/broken"):
         raise KeyError("by")
     if path.endswith("/slow"):
@@ -27,7 +28,7 @@ def asked(path: str, query: Mapping[str, str], body: bytes | None) -> dict[str, 
     return {"gangs": []} if "/gang/" not in path else {"members": [{"pod": "a-0", "devices": DEVICES}]}
 
 
-SERVER = agent_tools.Server(asked, "ml", (reach.Refused,))
+SERVER = agent_tools.Server(asked, "ml", (scheduler_client.Refused,))
 
 
 def call(method: str, **given: Any) -> dict[str, Any]:

@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from muster_gateway.workers import approval_objects
-from scheduler.apiserver import client, paths
+from scheduler.common.apiserver import client, paths
 from tests import testbed
 from tests.kubectl import plugin
 from tests.testbed import embedded

@@ -8,10 +8,10 @@ from typing import Any
 import orjson
 import pytest
 
-from scheduler.apiserver import paths
+from scheduler.common.apiserver import paths
 from scheduler.kubectl import support_bundles
-from tests.kube import live
 from tests.kubectl import plugin
+from tests.support import live
 from tests.testbed.machine import ports
 
 SPACE, NODE = "muster-system", "sim-b00-r00-n00"

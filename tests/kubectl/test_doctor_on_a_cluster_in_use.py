@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from scheduler.installation import connections
 from tests.chart import manifests
 from tests.chart.releases import SPACE, helm

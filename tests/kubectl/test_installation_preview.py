@@ -5,7 +5,7 @@ import subprocess
 import pytest
 import yaml
 
-from scheduler.apiserver import client, paths
+from scheduler.common.apiserver import client, paths
 from scheduler.installation import chart_defaults
 from scheduler.kubectl import installation_preview
 from scheduler.model import names

@@ -5,7 +5,7 @@ from starlette import routing
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from scheduler.kubectl import reach
+from scheduler.common import scheduler_client
 from scheduler.web import server
 from tests.web import given
 
@@ -14,7 +14,7 @@ PROBLEM = {"type": "about:blank", "title": "Service Unavailable", "status": 503,
 
 @pytest.mark.parametrize("refusals", [2, 99])
 async def test_a_scheduler_that_is_not_ready_yet_is_asked_again(refusals: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reach, "PAUSE_S", 0.01)
+    monkeypatch.setattr(scheduler_client, "PAUSE_S", 0.01)
     asked = 0
 
     async def top(_: Request) -> Response:
@@ -27,13 +27,16 @@ async def test_a_scheduler_that_is_not_ready_yet_is_asked_again(refusals: int, m
         )
 
     face = server.Routes(given.decided, also=(routing.Route("/explain/top", top),))
-    async with given.listening(face) as url, reach.scheduler(reach.Location(server=url)) as scheduler:
+    async with (
+        given.listening(face) as url,
+        scheduler_client.scheduler(scheduler_client.Location(server=url)) as scheduler,
+    ):
         if refusals == 2:
             assert await scheduler.ask("/explain/top") == {"by": {"leads": True}}
             return
-        with pytest.raises(reach.Unreachable, match="not synced yet"):
+        with pytest.raises(scheduler_client.Unreachable, match="not synced yet"):
             await scheduler.ask("/explain/top")
-        assert asked == reach.TRIES
+        assert asked == scheduler_client.TRIES
 
 
 @pytest.mark.parametrize("standbys", [2, 99])
@@ -46,12 +49,15 @@ async def test_only_the_leader_says_how_many_can_start(standbys: int) -> None:
         return JSONResponse({"by": {"leads": len(clients) > standbys}, "gangs": []})
 
     face = server.Routes(given.decided, also=(routing.Route("/explain/capacity", capacity, methods=["POST"]),))
-    async with given.listening(face) as url, reach.scheduler(reach.Location(server=url)) as scheduler:
+    async with (
+        given.listening(face) as url,
+        scheduler_client.scheduler(scheduler_client.Location(server=url)) as scheduler,
+    ):
         if standbys == 2:
             assert (await scheduler.ask("/explain/capacity", b"kind: Pod"))["by"]["leads"]
             assert clients[1] != clients[2], "another connection may reach another replica"
             return
-        with pytest.raises(reach.Unreachable, match="no replica that answers leads"):
+        with pytest.raises(scheduler_client.Unreachable, match="no replica that answers leads"):
             await scheduler.ask("/explain/capacity", b"kind: Pod")
 
 
@@ -59,9 +65,11 @@ async def test_the_leader_is_reached_after_many_draws_of_the_other_replica(monke
     """The API server's proxy draws one of two at random: five times the same happens once in 32 questions."""
     draws = iter([False] * 12 + [True])
 
-    async def once(*_: object) -> reach.Answer:
+    async def once(*_: object) -> scheduler_client.Answer:
         return {"by": {"leads": next(draws)}}
 
-    monkeypatch.setattr(reach.Scheduler, "_once", once)
-    async with reach.scheduler(reach.Location(server="http://127.0.0.1:1")) as direct:
-        assert await reach.Scheduler(direct.api, reach.Location()).ask("/explain/top") == {"by": {"leads": True}}
+    monkeypatch.setattr(scheduler_client.Scheduler, "_once", once)
+    async with scheduler_client.scheduler(scheduler_client.Location(server="http://127.0.0.1:1")) as direct:
+        assert await scheduler_client.Scheduler(direct.api, scheduler_client.Location()).ask("/explain/top") == {
+            "by": {"leads": True}
+        }

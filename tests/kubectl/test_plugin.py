@@ -10,12 +10,12 @@ import msgspec
 import pytest
 import yaml
 
-from scheduler.apiserver import paths
-from scheduler.kube.explainer import answer_types
+from scheduler.common.apiserver import paths
+from scheduler.explain import answer_types
 from scheduler.kubectl import tables, views
-from tests.kube import live
-from tests.kube.explainer import questions
+from tests.explain import questions
 from tests.kubectl import plugin
+from tests.support import live
 
 
 @pytest.fixture

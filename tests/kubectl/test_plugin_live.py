@@ -18,8 +18,8 @@ import psutil
 import pytest
 import yaml
 
-from scheduler.apiserver import client, paths
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import client, paths
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.console import browser
 from tests.kubectl import plugin
 from tests.live import sites, teams, work

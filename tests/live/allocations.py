@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Self
 
-from scheduler.apiserver import client, paths, watch
+from scheduler.common.apiserver import client, paths, watch
 from tests.live import teams
 from tests.patience import patient
 

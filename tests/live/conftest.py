@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from scheduler.model.machine_models import catalog
 from tests.driver.on_nodes import live
 from tests.live import audit, sites, teams, work

@@ -9,8 +9,8 @@ import dataclasses
 import signal
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 
-from scheduler.apiserver import paths
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import paths
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.live import instant, sites, teams, witness, work
 from tests.testbed.faults import processes
 from tests.testbed.machine import process

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names, quantities
 from tests.live import teams
 

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Self
 
-from scheduler.apiserver import client, paths, watch
+from scheduler.common.apiserver import client, paths, watch
 from scheduler.model import names
 from tests.patience import patient
 

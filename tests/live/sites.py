@@ -20,9 +20,9 @@ from typing import Any
 import yaml
 from prometheus_client import parser, samples
 
-from scheduler.apiserver import client
-from scheduler.apiserver.json_objects import JsonDict
-from tests.kube import live
+from scheduler.common.apiserver import client
+from scheduler.common.apiserver.json_objects import JsonDict
+from tests.support import live
 from tests.testbed import clusters
 from tests.testbed.controllers import jobset, kueue, lws, manifests, webhooks
 from tests.testbed.fleet import create, presets
@@ -91,7 +91,7 @@ class Site:
     def argv(self, *options: str) -> list[str | Path]:
         """Return the command."""
         pair = self.home.authority.issue(NAME, ("127.0.0.1", "localhost", f"{NAME}.{SPACE}.svc"))
-        command: list[str | Path] = [sys.executable, "-m", "scheduler.cli", "run", "--host", "127.0.0.1"]
+        command: list[str | Path] = [sys.executable, "-m", "scheduler.service.cli", "run", "--host", "127.0.0.1"]
         command += [f"--port={self.port}", f"--webhook-port={self.webhook_port}", "--kubeconfig", self._kubeconfig()]
         command += ["--tls-certificate", pair.cert, "--tls-key", pair.key, "--client-ca", self.home.authority.ca]
         return [*command, "--audit-folder", self._audit_folder(), *options]

@@ -12,12 +12,12 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Self
 
-from scheduler.apiserver import client, errors, paths
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
-from tests.kube import live
 from tests.live import sites, work
 from tests.patience import patient
+from tests.support import live
 from tests.testbed.controllers import manifests, webhooks
 
 WAIT_S = 30.0

@@ -16,7 +16,7 @@ from typing import Any, Self
 
 import aiohttp
 
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from tests.live import instant
 
 KINDS = {

@@ -7,9 +7,8 @@ from pathlib import Path
 import pytest
 
 from scheduler.record import replays
-from tests.kube import live
-from tests.kube.days import clocks
 from tests.record import arrivals
+from tests.support import clocks, live
 
 pytestmark = pytest.mark.slow
 

@@ -4,12 +4,12 @@ import json
 from pathlib import Path
 from typing import Any
 
-from scheduler.apiserver import paths
-from scheduler.gang.forecasts import run_times
-from scheduler.kube.writer import gang_placement
+from scheduler.common.apiserver import paths
+from scheduler.gang import run_times
 from scheduler.model import gangs, requests
-from tests.kube import live
+from scheduler.writer import gang_placement
 from tests.released import stored
+from tests.support import live
 
 
 def test_the_record_of_a_plan_reads_as_it_was_written(release: Path) -> None:

@@ -102,9 +102,9 @@ atexit.register(lambda: print("wrappers:", sum(
     ("command", "is_own"),
     [
         ((str(Path(sys.executable).with_name("muster-scheduler")), "run", "--help"), True),
-        (("-m", "scheduler.cli", "run", "--help"), True),
-        (("-c", "from scheduler import cli; cli.main()", "run", "--help"), True),
-        (("-c", "import scheduler.cli; scheduler.cli.main(['run', '--help'])"), False),
+        (("-m", "scheduler.service.cli", "run", "--help"), True),
+        (("-c", "from scheduler.service import cli; cli.main()", "run", "--help"), True),
+        (("-c", "import scheduler.service.cli; scheduler.service.cli.main(['run', '--help'])"), False),
     ],
 )
 def test_the_programs_run_without_wrappers(command, is_own: bool, tmp_path: Path, monkeypatch) -> None:

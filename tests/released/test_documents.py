@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from scheduler import policies
-from scheduler.kube.cluster import fabric_file
+from scheduler.cluster import fabric_file
 from scheduler.model import graph_exports
 from simulator import settings
 from simulator.fleet import fleets

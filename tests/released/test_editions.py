@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from scheduler.gang import events, queue_config, quotas, replacements
-from scheduler.gang.node_choice import even_successors, wished_nodes
+from scheduler.gang.constraints import even_replacements, soft_constraints
 from scheduler.model import gangs, requests
 from tests.gang.test_machine_live import core, gang, nodes_of
 
@@ -36,10 +36,10 @@ def test_the_functions_that_only_earlier_editions_called() -> None:
     machine, wish = core(), gangs.Balance("node", "web", most=1, soft=True)
     machine.handle(events.GangSubmitted(gang("a", 1, 1, balances=(wish,))), 0)
     fleet, placed = machine.scoring.topology, machine.held["a"].placement
-    disliked = wished_nodes.disliked(gang("b", 1, 1, balances=(wish,)), machine.held, fleet)
+    disliked = soft_constraints.disliked(gang("b", 1, 1, balances=(wish,)), machine.held, fleet)
     assert next(disliked) == set(nodes_of(placed, machine))
 
     pair, kept = gang("a", 2, 1, balances=(gangs.Balance("node", "app", skew=1),)), {0: placed.grants[0]}
     first = replacements.fill(machine.snapshot, pair, kept, machine.scoring, machine.tiers)
-    even = even_successors.evened(even_successors.filling(machine.search), machine.snapshot, pair, kept, first, [])
+    even = even_replacements.evened(even_replacements.filling(machine.search), machine.snapshot, pair, kept, first, [])
     assert [len(set(nodes_of(each, machine))) for each in (first, even)] == [1, 2]

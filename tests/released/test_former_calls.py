@@ -5,14 +5,15 @@ from typing import Any, cast
 
 import pytest
 
+from scheduler.claims import claim_drivers, device_catalog
+from scheduler.cluster import foreign_usage, world
 from scheduler.gang import events
-from scheduler.kube.cluster import foreign_usage, world
-from scheduler.kube.device_requests import claim_drivers, device_catalog
-from scheduler.kube.loop import executors
-from scheduler.kube.objects import pods
-from scheduler.kube.tracking import messages, tracked_gangs
-from scheduler.kube.views import refused_nodes
+from scheduler.lifecycle import tracked_gangs
+from scheduler.lifecycle.views import refused_nodes
+from scheduler.messages import gang_messages
 from scheduler.model import gangs, requests
+from scheduler.objects import pods
+from scheduler.service.loop import executors
 from simulator.planning.kueue import objects
 from tests.gang.test_machine_live import core
 
@@ -59,7 +60,7 @@ def test_pods_are_marked_with_a_reason_or_without() -> None:
     shown: Any = Shown()
     executors.Executor.mark_unschedulable(shown, [POD])
     executors.Executor.mark_unschedulable(shown, [POD], why="No GPUs")
-    assert shown == [messages.NO_NODES, f"{messages.NO_NODES}. No GPUs"]
+    assert shown == [gang_messages.NO_NODES, f"{gang_messages.NO_NODES}. No GPUs"]
 
 
 def test_a_pod_set_that_is_given_a_group_shares_its_domain() -> None:

@@ -19,18 +19,18 @@ from muster_gateway.admission import webhooks
 from muster_gateway.authorisation import evaluations
 from muster_gateway.scaling import room_metrics
 from muster_gateway.workers import operations
-from scheduler.kube.writer import kubernetes_events
 from scheduler.model import names
-from tests.kube import live
-from tests.kube.metrics import test_docs
+from scheduler.writer import kubernetes_events
 from tests.released import schemas, stored
+from tests.service.metrics import test_docs
+from tests.support import live
 from tests.testbed.machine import ports
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 PROGRAMS = {
     "muster-sim": "simulator.cli:group",
     "muster-dra-driver": "dra_driver.cli:main",
-    "muster-scheduler": "scheduler.cli:group",
+    "muster-scheduler": "scheduler.service.cli:group",
     "muster-gateway": "muster_gateway.cli:group",
     "kubectl-muster": "scheduler.kubectl.cli:group",
 }

@@ -10,7 +10,6 @@ With ``--record``, tests in real time are skipped. A recording is named after it
 
 import argparse
 import difflib
-import os
 import random
 import re
 import sys
@@ -21,7 +20,7 @@ from pathlib import Path
 import orjson
 import pytest
 
-from tests.kube.days import clocks
+from tests.support import clocks
 from tests.testbed.embedded import objects, store
 
 EPOCH = 1_800_000_000.0
@@ -111,7 +110,10 @@ def _differences(before, after):
             yield from (f"+ {line[:WIDTH]}" for line in after[start:end])
             continue
         for old, new in zip(before[low:high], after[start:end], strict=True):
-            cut = max(0, len(os.path.commonprefix([old, new])) - WIDTH // 4)
+            same = next(
+                (at for at, (a, b) in enumerate(zip(old, new, strict=False)) if a != b), min(len(old), len(new))
+            )
+            cut = max(0, same - WIDTH // 4)
             head = f"{' '.join(old.split()[:2])} ..." if cut else ""
             yield from (f"- {head}{old[cut : cut + WIDTH]}", f"+ {head}{new[cut : cut + WIDTH]}")
 

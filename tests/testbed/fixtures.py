@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from tests.testbed import clusters, embedded, versions
 from tests.testbed.fleet import create, presets
 from tests.testbed.machine import cgroups, doctor, process

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 import psutil
 
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from tests.testbed import clusters, homes
 from tests.testbed.controllers import jobset, kueue, lws
 from tests.testbed.fleet import create, presets

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from scheduler.apiserver import client, errors
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import client, errors
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.patience import patient
 from tests.testbed import clusters, fixtures
 from tests.testbed.controllers import controller, jobset, kueue, lws, manifests

@@ -11,11 +11,12 @@ from pathlib import Path
 from typing import Any
 
 from scheduler import policies
+from scheduler.common.http import extender_messages, tls
 from scheduler.model.machine_models import catalog
 from scheduler.placement import scorings
 from scheduler.snapshot import snapshots
-from scheduler.web import server, tls
-from scheduler.web.extender_api import answers, messages
+from scheduler.web import server
+from scheduler.web.extender_api import answers
 from scheduler.web.pod_rules import extended_requests
 from tests.patience import patient
 from tests.placement import fleets
@@ -34,10 +35,12 @@ def decided(count: int = 3, kind: str = "a100-pcie-pairs", policy: str = "muster
     return answers.Answers(snapshots.empty(fleet), score, {}, {}, wanted)
 
 
-def pod(gpus: int | str | None = None, uid: str = "u") -> messages.Pod:
+def pod(gpus: int | str | None = None, uid: str = "u") -> extender_messages.Pod:
     """Return a pod that asks for some GPUs through the extended resource."""
-    resources = messages.Resources() if gpus is None else messages.Resources(limits={RESOURCE: gpus})
-    return messages.Pod(messages.Metadata("w", "ml", uid), messages.PodSpec([messages.Container(resources)]))
+    resources = extender_messages.Resources() if gpus is None else extender_messages.Resources(limits={RESOURCE: gpus})
+    return extender_messages.Pod(
+        extender_messages.Metadata("w", "ml", uid), extender_messages.PodSpec([extender_messages.Container(resources)])
+    )
 
 
 def body(names: Sequence[str], gpus: int | str | None = None, uid: str = "u") -> bytes:

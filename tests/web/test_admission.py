@@ -16,14 +16,14 @@ import pytest
 from hypothesis import strategies
 from prometheus_client import parser
 
-from scheduler import bad_input
-from scheduler.kube.gangs import plans
-from scheduler.kube.writer import pod_patch
+from scheduler.common import bad_input
+from scheduler.common.http import admission_review, extender_messages
 from scheduler.model import names
 from scheduler.model.annotations import Contradiction
-from scheduler.web import admission, review, server, webhook
-from scheduler.web.extender_api import messages
+from scheduler.web import admission, server, webhook
 from scheduler.web.pod_rules import former_places
+from scheduler.workloads import plans
+from scheduler.writer import pod_patch
 from tests.testbed.embedded.requests import patches
 from tests.web import given
 
@@ -84,7 +84,9 @@ def body(obj: Any, **request: Any) -> bytes:
         "oldObject": None,
         "dryRun": False,
     }
-    return json.dumps({"apiVersion": review.API_VERSION, "kind": review.KIND, "request": asked | request}).encode()
+    return json.dumps(
+        {"apiVersion": admission_review.API_VERSION, "kind": admission_review.KIND, "request": asked | request}
+    ).encode()
 
 
 def asked(known: admission.ClusterLookup, obj: Any, **request: Any) -> dict[str, Any]:
@@ -404,7 +406,7 @@ def test_what_the_cluster_refuses_is_refused(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(Cluster, "gang", contradicts)
     assert "Job ml/ring" in asked(Cluster(), pod())["status"]["message"]
     monkeypatch.setattr(Cluster, "gang", unreadable)
-    with pytest.raises(messages.BadRequest, match="pod ml/w-0: quantity 1x"):
+    with pytest.raises(extender_messages.BadRequest, match="pod ml/w-0: quantity 1x"):
         asked(Cluster(), pod())
 
 
@@ -431,7 +433,7 @@ def test_a_pod_without_devices_that_asks_for_a_place_is_refused_in_words() -> No
 
 
 def test_warnings_are_short_and_few() -> None:
-    said = json.loads(review.allowed(UID, warnings=["w" * 500] * 50))["response"]["warnings"]
+    said = json.loads(admission_review.allowed(UID, warnings=["w" * 500] * 50))["response"]["warnings"]
     assert said == ["w" * 120] * 8
 
 
@@ -455,7 +457,7 @@ BAD = {
 
 @pytest.mark.parametrize("name", BAD)
 def test_what_is_no_review_is_refused(name: str) -> None:
-    with pytest.raises(messages.BadRequest) as refused:
+    with pytest.raises(extender_messages.BadRequest) as refused:
         admission.answer(Cluster(), BAD[name])
     assert 10 < len(str(refused.value)) < 400
 
@@ -494,7 +496,10 @@ async def test_over_http_bad_input_is_a_400_and_all_is_counted() -> None:
     async with given.listening(face) as url, aiohttp.ClientSession(url) as session:
         async with session.post("/mutate-pods?timeout=2s", data=body(pod())) as answer:
             assert answer.status == 200 and (await answer.json())["response"]["allowed"] is True
-        for bad, words in ((b"{", "body"), (io.BytesIO(b"x" * (review.MAX_BYTES + 1)), "is larger than 4194304")):
+        for bad, words in (
+            (b"{", "body"),
+            (io.BytesIO(b"x" * (admission_review.MAX_BYTES + 1)), "is larger than 4194304"),
+        ):
             async with session.post("/mutate-pods", data=bad) as answer:
                 assert answer.status == 400 and words in (await answer.json())["Error"]
         async with session.get("/mutate-pods") as answer:

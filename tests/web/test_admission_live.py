@@ -14,13 +14,14 @@ from typing import Any
 import pytest
 import yaml
 
-from scheduler.apiserver import client, errors, paths
-from scheduler.apiserver.json_objects import JsonDict
-from scheduler.kube.gangs import plans
-from scheduler.kube.writer import pod_patch
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.common.http import tls
 from scheduler.model import names
-from scheduler.web import server, tls, webhook
+from scheduler.web import server, webhook
 from scheduler.web.pod_rules import former_places
+from scheduler.workloads import plans
+from scheduler.writer import pod_patch
 from tests.testbed import bodies, clusters
 from tests.testbed.assumptions import world
 from tests.testbed.assumptions.conftest import assumed  # noqa: F401  a fixture

@@ -8,7 +8,8 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from scheduler.web import connection_limits, listeners, server
+from scheduler.common.http import connection_limits, listeners
+from scheduler.web import server
 from tests.patience import patient
 from tests.web import given
 

@@ -10,13 +10,14 @@ import pytest
 from hypothesis import strategies
 
 from scheduler import policies
+from scheduler.common.http import extender_messages
 from scheduler.model import requests
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import device_order, node_slices
 from scheduler.placement import scorings
 from scheduler.placement.pricing import targets
 from scheduler.snapshot import snapshots
-from scheduler.web.extender_api import answers, extenders, first_fit, messages
+from scheduler.web.extender_api import answers, extenders, first_fit
 from scheduler.web.pod_rules import extended_requests
 from tests.web import given
 
@@ -119,7 +120,7 @@ def test_what_a_node_or_the_cluster_needs_may_evict_a_part_of_a_gang(owner: str,
     gang = answers.Holder(("a", "b"), ())
     decided = dataclasses.replace(given.decided(2), held={"a": gang, "b": gang}, plans={"a": "n-0", "b": "n-1"})
     pod = {"metadata": {"uid": "u", "ownerReferences": [{"kind": owner}]}, "spec": {"priority": priority}}
-    asked = messages.read_preemption(json.dumps({"Pod": pod}).encode())
+    asked = extender_messages.read_preemption(json.dumps({"Pod": pod}).encode())
     assert decided.preempt(asked.pod, {"n-0": ["a"]}) == ({"n-0": ["a"]} if evicts else {})
 
 
@@ -147,19 +148,21 @@ def test_prioritize_ranks_as_the_engine_does_scarcity_and_all() -> None:
 
 
 def test_a_candidate_without_victims_stays_where_there_is_room() -> None:
-    request = messages.ExtenderPreemptionArgs(given.pod(1), None, {"n-0": messages.MetaVictims(None, 0)})
+    request = extender_messages.ExtenderPreemptionArgs(
+        given.pod(1), None, {"n-0": extender_messages.MetaVictims(None, 0)}
+    )
     result = extenders.preempted(given.decided(), request)
-    assert result.node_name_to_meta_victims == {"n-0": messages.MetaVictims([], 0)}
+    assert result.node_name_to_meta_victims == {"n-0": extender_messages.MetaVictims([], 0)}
 
 
 def test_no_candidate_loses_all_its_victims() -> None:
     """kube-scheduler drops such a node, or fails the preemption: "expected at least one victim pod"."""
     planned = dataclasses.replace(given.decided(), plans={"u": "n-1"})
-    victims = {name: messages.MetaVictims([messages.MetaPod("v")], 1) for name in NAMES}
-    result = extenders.preempted(planned, messages.ExtenderPreemptionArgs(given.pod(1), None, victims))
+    victims = {name: extender_messages.MetaVictims([extender_messages.MetaPod("v")], 1) for name in NAMES}
+    result = extenders.preempted(planned, extender_messages.ExtenderPreemptionArgs(given.pod(1), None, victims))
     assert result.node_name_to_meta_victims == {}
     short = dataclasses.replace(planned, short={"n-1"})
-    result = extenders.preempted(short, messages.ExtenderPreemptionArgs(given.pod(1), None, victims))
+    result = extenders.preempted(short, extender_messages.ExtenderPreemptionArgs(given.pod(1), None, victims))
     assert result.node_name_to_meta_victims == {"n-1": victims["n-1"]}
 
 
@@ -180,7 +183,7 @@ def test_filter_agrees_with_the_engine(policy: str, gpus: int) -> None:
 
 @pytest.mark.parametrize("amount", ["-1", "x", "", "1.5", "9" * 5000])
 def test_amounts_that_make_no_sense_are_refused(amount: str) -> None:
-    with pytest.raises(messages.BadRequest, match=r"pod ml/w: muster\.dev/gpu"):
+    with pytest.raises(extender_messages.BadRequest, match=r"pod ml/w: muster\.dev/gpu"):
         extended_requests.from_containers(given.pod(amount), given.RESOURCE)
 
 
@@ -192,7 +195,7 @@ def test_amounts_that_make_no_sense_are_refused(amount: str) -> None:
 def test_any_amount_is_decided_or_refused(amount: int | str) -> None:
     try:
         verdict = DECIDED.filter(given.pod(amount), NAMES)
-    except messages.BadRequest:
+    except extender_messages.BadRequest:
         return
     assert {*verdict.feasible, *verdict.failed, *verdict.hopeless} == set(NAMES)
 
@@ -201,15 +204,21 @@ DECIDED = given.decided()
 
 
 def test_init_containers_count_by_their_largest() -> None:
-    of = [messages.Container(messages.Resources(requests={given.RESOURCE: n, "memory": "2Ti"})) for n in (1, 2, 5)]
+    of = [
+        extender_messages.Container(extender_messages.Resources(requests={given.RESOURCE: n, "memory": "2Ti"}))
+        for n in (1, 2, 5)
+    ]
     read = extended_requests.from_containers(
-        messages.Pod(messages.Metadata(), messages.PodSpec(of[:2], of[2:])), given.RESOURCE
+        extender_messages.Pod(extender_messages.Metadata(), extender_messages.PodSpec(of[:2], of[2:])), given.RESOURCE
     )
     assert read is not None and read.gpus == 5 and read.memory_mib == 4 << 20
-    sidecar = messages.Container(messages.Resources(requests={given.RESOURCE: 3}), restart_policy="Always")
+    sidecar = extender_messages.Container(
+        extender_messages.Resources(requests={given.RESOURCE: 3}), restart_policy="Always"
+    )
     for initial, gpus in (([of[2], sidecar], 6), ([sidecar, of[2]], 8)):
         read = extended_requests.from_containers(
-            messages.Pod(messages.Metadata(), messages.PodSpec(of[:2], initial)), given.RESOURCE
+            extender_messages.Pod(extender_messages.Metadata(), extender_messages.PodSpec(of[:2], initial)),
+            given.RESOURCE,
         )
         assert read is not None and read.gpus == gpus, "a sidecar runs beside what starts after it"
 

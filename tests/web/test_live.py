@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from scheduler import policies
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from scheduler.model.machine_models import catalog
 from scheduler.placement import scorings
 from scheduler.snapshot import snapshots

@@ -16,8 +16,8 @@ import hypothesis
 import pytest
 from hypothesis import HealthCheck, settings, strategies
 
-from scheduler.web import request_bodies, server, tls
-from scheduler.web.extender_api import messages
+from scheduler.common.http import extender_messages, request_bodies, tls
+from scheduler.web import server
 from tests.patience import patient, until
 from tests.testbed.machine import ports
 from tests.web import certificates, given
@@ -189,4 +189,4 @@ def test_no_bytes_make_a_500(requests: list[tuple[str, bytes]]) -> None:
 
 
 def test_the_bound_of_the_body_is_16_mib() -> None:
-    assert messages.MAX_BYTES == 16 << 20
+    assert extender_messages.MAX_BYTES == 16 << 20

@@ -7,7 +7,8 @@ import json
 import numpy as np
 from hypothesis import given, strategies
 
-from scheduler.web.extender_api import extenders, messages, node_names
+from scheduler.common.http import extender_messages
+from scheduler.web.extender_api import extenders, node_names
 
 NAMES = strategies.text(strategies.characters(exclude_categories=["Cs"]), min_size=1, max_size=6)
 NAMES |= strategies.sampled_from(["n-0", "n-1", ",", '"', "\\", '",', "\n"])
@@ -59,5 +60,6 @@ def test_names_are_found_whoever_made_them() -> None:
     assert known.rows(["n-1", "x", "n-0", "n-1"]).tolist() == [1, node_names.UNKNOWN, 0, 1]
     assert known.row("n-1") == 1 and known.row("x") == node_names.UNKNOWN
     assert (
-        messages.encode(["n-1", "x"]) == b"[" + b",".join(known.quoted(["n-1", "x"], known.rows(["n-1", "x"]))) + b"]"
+        extender_messages.encode(["n-1", "x"])
+        == b"[" + b",".join(known.quoted(["n-1", "x"], known.rows(["n-1", "x"]))) + b"]"
     )

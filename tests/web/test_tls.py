@@ -11,9 +11,10 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from scheduler import app, bad_input, config
-from scheduler.apiserver import access, client
-from scheduler.web import tls
+from scheduler.common import bad_input
+from scheduler.common.apiserver import access, client
+from scheduler.common.http import tls
+from scheduler.service import app, config
 from tests.patience import patient, until
 from tests.testbed.machine import ports
 from tests.web import certificates, given

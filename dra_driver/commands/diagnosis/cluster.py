@@ -12,8 +12,8 @@ from dra_driver import config, ownership_observer
 from dra_driver.commands.diagnosis import hardware, ownership_checks, runtime_configs, slices
 from dra_driver.commands.diagnosis.findings import Finding, Verdict
 from dra_driver.publish import server
-from scheduler.apiserver import access, client, errors, paths
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver import access, client, errors, paths
+from scheduler.common.apiserver.json_objects import JsonObject
 
 ANSWER_S = 5.0
 """How long the API server may take for the first answers."""

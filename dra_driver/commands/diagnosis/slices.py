@@ -9,7 +9,7 @@ from dra_driver.commands.diagnosis.findings import Finding, Verdict
 from dra_driver.devices import known_devices, naming
 from dra_driver.probe import probes
 from dra_driver.publish import server
-from scheduler.apiserver import client, errors
+from scheduler.common.apiserver import client, errors
 from scheduler.model import reasons
 from scheduler.model.resource_slices import node_slices
 

@@ -13,7 +13,7 @@ from opentelemetry.sdk.trace import TracerProvider, id_generator, sampling
 
 from muster_gateway.workers.spans import request_spans
 from muster_gateway.workers.spans.request_spans import Place, RequestSpan
-from scheduler.tracing import span_exports
+from scheduler.common.telemetry import span_exports
 
 MAX_QUEUE = 20_000
 """Spans that wait to be sent, unless ``OTEL_BSP_MAX_QUEUE_SIZE`` says otherwise; the log brings those of a second at once."""

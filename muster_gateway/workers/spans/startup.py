@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import prometheus_client
 
-from scheduler.tracing import endpoints
+from scheduler.common.telemetry import endpoints
 
 if TYPE_CHECKING:
     from muster_gateway.workers.spans import exports

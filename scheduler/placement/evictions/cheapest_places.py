@@ -12,7 +12,7 @@ import numpy as np
 
 from scheduler.model import gangs, requests
 from scheduler.placement import engine, searches
-from scheduler.placement.evictions import node_rooms, preemption, victim_search
+from scheduler.placement.evictions import node_headroom, preemption, victim_search
 from scheduler.placement.feasibility import domain_capacity, node_capacity, refusals
 from scheduler.snapshot import demands, snapshots
 
@@ -51,7 +51,7 @@ def find(
     most = node_capacity.pods_that_fit(victim_search.without(snapshot, weaker), pod)
     above = search.tree.ancestor[domain_capacity.bounds(search.tree, gang.constraint, roles[0]).required]
     rows = {*plan.placement.nodes, *_promising(snapshot, pod, weaker, np.flatnonzero(most > now))}
-    rooms = node_rooms.of(snapshot, pod, weaker, rows, most)
+    rooms = node_headroom.of(snapshot, pod, weaker, rows, most)
     prices = np.array([victim.price for victim in weaker], dtype=np.int64)
     sets = []
     for domain in sorted({int(above[room.row]) for room in rooms} - {-1}):
@@ -105,7 +105,7 @@ class _Steps:
         By node, for each number of pods that it can gain: the least price of that, and who leaves for it.
     """
 
-    rooms: Sequence[node_rooms.NodeRoom]
+    rooms: Sequence[node_headroom.NodeRoom]
     prices: Ints
     _gone: set[int] = field(default_factory=set)
     _options: dict[int, list[tuple[int, int, list[int]]]] = field(default_factory=dict)
@@ -129,14 +129,14 @@ class _Steps:
                 lacking -= pods[room.row] - before
         return sorted(self._gone)
 
-    def _left(self, room: node_rooms.NodeRoom) -> Ints:
+    def _left(self, room: node_headroom.NodeRoom) -> Ints:
         """Return the set of those that leave a node so far."""
         return np.array([turn in self._gone for turn in room.turns.tolist()], dtype=np.int64)
 
-    def _pods(self, room: node_rooms.NodeRoom) -> int:
+    def _pods(self, room: node_headroom.NodeRoom) -> int:
         return int(room.pods(self._left(room)[None])[0])
 
-    def _of(self, room: node_rooms.NodeRoom, pods: int) -> list[tuple[int, int, list[int]]]:
+    def _of(self, room: node_headroom.NodeRoom, pods: int) -> list[tuple[int, int, list[int]]]:
         if room.row not in self._options:
             left, prices = self._left(room), self.prices[room.turns]
             sets = np.concatenate(list(_sets(room, left, prices))) | left
@@ -152,22 +152,22 @@ class _Steps:
         return self._options[room.row]
 
 
-def _sets(room: node_rooms.NodeRoom, left: Ints, prices: Ints) -> Iterator[Ints]:
+def _sets(room: node_headroom.NodeRoom, left: Ints, prices: Ints) -> Iterator[Ints]:
     """Yield the sets of a node's gangs that are compared: all; or all of one GPU, and the GPUs that cost least to empty."""
     staying = np.flatnonzero(left == 0)
     staying = staying[np.argsort(prices[staying], kind="stable")]
     alone = np.eye(len(left), dtype=np.int64)
     if len(staying) <= OF_NODE:
-        yield node_rooms.every_set(len(staying)) @ alone[staying]
+        yield node_headroom.every_set(len(staying)) @ alone[staying]
         return
     on_gpu = ((room.milli > 0) | (room.slices > 0)).T.astype(np.int64) * (1 - left)
     for there in on_gpu:
         some = staying[there[staying] > 0][:OF_GPU]
-        yield node_rooms.every_set(len(some)) @ alone[some]
+        yield node_headroom.every_set(len(some)) @ alone[some]
     yield np.maximum.accumulate(on_gpu[np.argsort(on_gpu @ prices, kind="stable")])
 
 
-def _completed(room: node_rooms.NodeRoom, sets: Ints, prices: Ints, pods: int) -> Ints:
+def _completed(room: node_headroom.NodeRoom, sets: Ints, prices: Ints, pods: int) -> Ints:
     """Return sets with the gangs beside them that give most cheaply what so many pods lack but GPUs."""
     for amounts, needed in zip(room.amounts.T, room.each * pods - room.free, strict=True):
         lacks = needed - sets @ amounts

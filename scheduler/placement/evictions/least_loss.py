@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from scheduler.model import gangs
 from scheduler.placement import engine, placements, searches
-from scheduler.placement.evictions import cheapest_places, node_rooms, preemption, victim_search
+from scheduler.placement.evictions import cheapest_places, node_headroom, preemption, victim_search
 from scheduler.placement.feasibility import domain_capacity, node_capacity, refusals
 
 Ints = domain_capacity.Ints
@@ -97,7 +97,7 @@ def _cheaper(
     could_fit: Callable[[Ints], NDArray[np.bool_]],
 ) -> Iterator[tuple[victim_search.Running, ...]]:
     """Yield the sets that lose less than the ceiling and could make room, those first that lose least."""
-    sets = node_rooms.every_set(len(movable))[1:]
+    sets = node_headroom.every_set(len(movable))[1:]
     price = sets @ np.array([victim.price for victim in movable], dtype=np.int64)
     broken = sets @ np.array([min(victim.broken, victim_search.BUDGETS // 1000) for victim in movable], dtype=np.int64)
     most = ceiling // victim_search.BUDGETS
@@ -128,8 +128,8 @@ def _roles_could_fit(
             continue
         gains: dict[int, Ints] = {}
         gaining = [row for row in rows if most[row] > now[row] and above[row] >= 0]
-        for room in node_rooms.of(snapshot, pod, movable, gaining, most):
-            table, domain = room.pods(node_rooms.every_set(len(room.turns))) - now[room.row], int(above[room.row])
+        for room in node_headroom.of(snapshot, pod, movable, gaining, most):
+            table, domain = room.pods(node_headroom.every_set(len(room.turns))) - now[room.row], int(above[room.row])
             gains[domain] = gains.get(domain, 0) + table[sets[:, room.turns] @ (1 << np.arange(len(room.turns)))]
         able &= np.any([held[domain] + gain >= count for domain, gain in gains.items()], axis=0)
     return able

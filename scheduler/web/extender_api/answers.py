@@ -10,11 +10,12 @@ from dataclasses import dataclass, field
 import numpy as np
 from numpy.typing import NDArray
 
+from scheduler.common.http import extender_messages
 from scheduler.model import reasons, requests
 from scheduler.placement import scorings, transactions
 from scheduler.placement.score import cost_rows, feasible
 from scheduler.snapshot import demands, snapshots
-from scheduler.web.extender_api import extenders, first_fit, messages, node_names
+from scheduler.web.extender_api import extenders, first_fit, node_names
 
 Ints = NDArray[np.int64]
 
@@ -88,7 +89,7 @@ class Answers:
     score: scorings.Scoring
     plans: Mapping[str, str]
     held: Mapping[str, Holder]
-    wanted: Callable[[messages.Pod], requests.PodRequest | None]
+    wanted: Callable[[extender_messages.Pod], requests.PodRequest | None]
     short: Container[str] = frozenset()
     _rule: cost_rows.Rule = field(init=False)
     _sheet: node_names.NodeAnswers = field(init=False)
@@ -99,7 +100,7 @@ class Answers:
         self._sheet = node_names.NodeAnswers([machine.name for machine in fleet.nodes])
         self._rule = first_fit.rule(scorings.RULES[self.score.policy.spec.pods.rule], fleet)
 
-    def filter(self, pod: messages.Pod, names: Sequence[str]) -> extenders.FilterVerdict:
+    def filter(self, pod: extender_messages.Pod, names: Sequence[str]) -> extenders.FilterVerdict:
         """Return the nodes that can take the pod."""
         planned = self.plans.get(pod.metadata.uid)
         if planned is not None:
@@ -109,12 +110,12 @@ class Answers:
             return extenders.FilterVerdict(names)
         return self._by_devices(self.score.demand(asked), names)
 
-    def ranks(self, pod: messages.Pod, names: Sequence[str]) -> extenders.Ranks:
+    def ranks(self, pod: extender_messages.Pod, names: Sequence[str]) -> extenders.Ranks:
         """Return the nodes' places, best highest; all equal for a pod that asks nothing of us."""
         rows_of = self._sheet.rows(names)
         return extenders.Ranks(names, self._ranked(pod, names, rows_of), rows_of, self._sheet)
 
-    def _ranked(self, pod: messages.Pod, names: Sequence[str], nodes: Ints) -> Ints:
+    def _ranked(self, pod: extender_messages.Pod, names: Sequence[str], nodes: Ints) -> Ints:
         planned = self.plans.get(pod.metadata.uid)
         if planned is not None:
             return self._is(planned, names, nodes).astype(np.int64)
@@ -123,7 +124,7 @@ class Answers:
             return np.zeros(len(names), dtype=np.int64)
         return np.where(nodes == node_names.UNKNOWN, 0, self._order(self.score.demand(asked)).place[nodes])
 
-    def preempt(self, pod: messages.Pod, victims: Mapping[str, Sequence[str]]) -> Mapping[str, Sequence[str]]:
+    def preempt(self, pod: extender_messages.Pod, victims: Mapping[str, Sequence[str]]) -> Mapping[str, Sequence[str]]:
         """Return the candidates that let the pod in, with those who have to go.
 
         Notes

@@ -11,7 +11,8 @@ from typing import Protocol
 
 import numpy as np
 
-from scheduler.web.extender_api import messages, node_names
+from scheduler.common.http import extender_messages
+from scheduler.web.extender_api import node_names
 
 PLUGIN_POINTS = 10_000
 """More than all score plugins together give a node: 100 times the sum of their weights.
@@ -74,7 +75,9 @@ class FilterVerdict:
     def encoded(self) -> bytes:
         """Return the answer of filter."""
         if self.quoted is None or self.causes is None:
-            return messages.encode(messages.ExtenderFilterResult(None, self.feasible, self.failed, self.hopeless))
+            return extender_messages.encode(
+                extender_messages.ExtenderFilterResult(None, self.feasible, self.failed, self.hopeless)
+            )
         groups = [(sentence, self.quoted[self.causes == cause]) for cause, sentence in enumerate(self.sentences)]
         return node_names.filtered(self.quoted[self.causes == FITS], groups[self.passing :], groups[: self.passing])
 
@@ -104,20 +107,22 @@ class Ranks:
         """Return the answer of prioritize; `between` is the score from one place to the next."""
         if self.rows is None or self.known is None:
             scores = (self.places * between).tolist()
-            return messages.encode(list(itertools.starmap(messages.HostPriority, zip(self.names, scores, strict=True))))
+            return extender_messages.encode(
+                list(itertools.starmap(extender_messages.HostPriority, zip(self.names, scores, strict=True)))
+            )
         return self.known.priorities(self.names, self.rows, self.places, between)
 
 
 class Decisions(Protocol):
     """Who decides. Every method is read-only and idempotent, and raises `wire.BadRequest` for a pod that it can't read."""
 
-    def filter(self, pod: messages.Pod, names: Sequence[str]) -> FilterVerdict:
+    def filter(self, pod: extender_messages.Pod, names: Sequence[str]) -> FilterVerdict:
         """Return which nodes can take the pod."""
 
-    def ranks(self, pod: messages.Pod, names: Sequence[str]) -> Ranks:
+    def ranks(self, pod: extender_messages.Pod, names: Sequence[str]) -> Ranks:
         """Return how good the nodes are."""
 
-    def preempt(self, pod: messages.Pod, victims: Mapping[str, Sequence[str]]) -> Mapping[str, Sequence[str]]:
+    def preempt(self, pod: extender_messages.Pod, victims: Mapping[str, Sequence[str]]) -> Mapping[str, Sequence[str]]:
         """Return those candidate nodes on which evicting victims (UIDs) lets the pod in, with those who have to go."""
 
 
@@ -130,30 +135,32 @@ def step(weight: int) -> int:
     return PLUGIN_POINTS // (POINTS_PER_SCORE * weight) + 1
 
 
-def filtered(decisions: Decisions, asked: messages.ExtenderArgs) -> FilterVerdict:
+def filtered(decisions: Decisions, asked: extender_messages.ExtenderArgs) -> FilterVerdict:
     """Answer filter."""
     return decisions.filter(asked.pod, asked.node_names or ())
 
 
-def prioritized(decisions: Decisions, asked: messages.ExtenderArgs, weight: int) -> bytes:
+def prioritized(decisions: Decisions, asked: extender_messages.ExtenderArgs, weight: int) -> bytes:
     """Answer prioritize, encoded."""
     return decisions.ranks(asked.pod, asked.node_names or ()).encoded(step(weight))
 
 
-def preempted(decisions: Decisions, asked: messages.ExtenderPreemptionArgs) -> messages.ExtenderPreemptionResult:
+def preempted(
+    decisions: Decisions, asked: extender_messages.ExtenderPreemptionArgs
+) -> extender_messages.ExtenderPreemptionResult:
     """Answer preempt: the candidates that help, with those of their victims who have to go.
 
     kube-scheduler takes no candidate without victims. From 1.38 on it offers some, to which extenders may add victims:
     these are left as they came, for the next extender.
     """
-    candidates = messages.candidates(asked)
+    candidates = extender_messages.candidates(asked)
     victims = {name: [pod.uid for pod in node_victims.pods or ()] for name, node_victims in candidates.items()}
     kept = decisions.preempt(asked.pod, victims)
-    return messages.ExtenderPreemptionResult(
+    return extender_messages.ExtenderPreemptionResult(
         {name: _listed(candidates[name], uids) for name, uids in kept.items() if uids or not candidates[name].pods}
     )
 
 
-def _listed(victims: messages.MetaVictims, uids: Sequence[str]) -> messages.MetaVictims:
+def _listed(victims: extender_messages.MetaVictims, uids: Sequence[str]) -> extender_messages.MetaVictims:
     pods = [pod for pod in victims.pods or () if pod.uid in uids]
-    return messages.MetaVictims(pods, victims.broken_budgets if pods else 0)
+    return extender_messages.MetaVictims(pods, victims.broken_budgets if pods else 0)

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.web.extender_api import messages
+from scheduler.common.http import extender_messages
 
 Ints = NDArray[np.int64]
 Objects = NDArray[np.object_]
@@ -37,7 +37,7 @@ class NodeAnswers:
 
     def __post_init__(self) -> None:
         self._index = {name: row for row, name in enumerate(_together(self.names))}
-        quoted = list(map(messages.encode, self.names))
+        quoted = list(map(extender_messages.encode, self.names))
         self._quoted = _objects([*quoted, b""])  # the last is what `UNKNOWN` finds
         self._hosts = _objects([*map(_host, quoted), b""])
 
@@ -53,7 +53,7 @@ class NodeAnswers:
         """Return names as JSON."""
         quoted = self._quoted[rows]
         for place in np.flatnonzero(rows == UNKNOWN).tolist():
-            quoted[place] = messages.encode(names[place])
+            quoted[place] = extender_messages.encode(names[place])
         return quoted
 
     def priorities(self, names: Sequence[str], rows: Ints, places: Ints, step: int) -> bytes:
@@ -63,7 +63,7 @@ class NodeAnswers:
         pieces = np.empty(2 * len(rows), dtype=np.object_)
         pieces[::2] = self._hosts[rows]
         for place in np.flatnonzero(rows == UNKNOWN).tolist():
-            pieces[2 * place] = _host(messages.encode(names[place]))
+            pieces[2 * place] = _host(extender_messages.encode(names[place]))
         pieces[1::2] = self._numbers(step)[places]
         encoded = pieces.tolist()
         encoded[0] = b"[" + encoded[0][1:]
@@ -88,7 +88,7 @@ def filtered(
 
 def _reasons(groups: Iterable[tuple[str, Objects]]) -> bytes:
     """Return the members of a map of one sentence by name."""
-    ends = ((b":" + messages.encode(sentence), names.tolist()) for sentence, names in groups)
+    ends = ((b":" + extender_messages.encode(sentence), names.tolist()) for sentence, names in groups)
     return b",".join((end + b",").join(names) + end for end, names in ends if names)
 
 

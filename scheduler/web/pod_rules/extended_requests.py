@@ -5,14 +5,14 @@ Pods with claims are known by their claims, which a request to the extender does
 
 from collections.abc import Iterable
 
+from scheduler.common.http import extender_messages
 from scheduler.model import node_admission, quantities, requests
-from scheduler.web.extender_api import messages
 
 MOST = 1 << 60
 """Quantities above this are cut to it: more than any node has, and no overflow in 64-bit arrays."""
 
 
-def from_containers(pod: messages.Pod, resource: str) -> requests.PodRequest | None:
+def from_containers(pod: extender_messages.Pod, resource: str) -> requests.PodRequest | None:
     """Return the request of a pod for GPUs named `resource`, None where it asks for none.
 
     Notes
@@ -29,7 +29,7 @@ def from_containers(pod: messages.Pod, resource: str) -> requests.PodRequest | N
     if gpus == 0:
         return None
     if gpus % 1000:
-        raise messages.BadRequest(f"pod {pod.key}: {resource} must be a whole number, got {gpus} thousandths")
+        raise extender_messages.BadRequest(f"pod {pod.key}: {resource} must be a whole number, got {gpus} thousandths")
     memory_mib = -(-_wanted(pod, "memory") // (1000 << 20))
     return requests.PodRequest(
         cpu_milli=_wanted(pod, "cpu"),
@@ -39,14 +39,17 @@ def from_containers(pod: messages.Pod, resource: str) -> requests.PodRequest | N
     )
 
 
-def _wanted(pod: messages.Pod, resource: str) -> int:
+def _wanted(pod: extender_messages.Pod, resource: str) -> int:
     """Return how much of a resource a pod needs, in thousandths."""
-    spec = pod.spec or messages.PodSpec()
+    spec = pod.spec or extender_messages.PodSpec()
     return total(pod.key, spec.containers or (), spec.init_containers or (), resource)
 
 
 def total(
-    pod: str, containers: Iterable[messages.Container], initial: Iterable[messages.Container], resource: str
+    pod: str,
+    containers: Iterable[extender_messages.Container],
+    initial: Iterable[extender_messages.Container],
+    resource: str,
 ) -> int:
     """Return how much of a resource the containers of a pod need together, in thousandths.
 
@@ -64,7 +67,7 @@ def total(
     return min(max(together, most), MOST)
 
 
-def amount(pod: str, resources: messages.Resources | None, resource: str) -> int:
+def amount(pod: str, resources: extender_messages.Resources | None, resource: str) -> int:
     """Return the request of one container in thousandths, or its limit where it names no request.
 
     Raises
@@ -77,7 +80,7 @@ def amount(pod: str, resources: messages.Resources | None, resource: str) -> int
     try:
         wanted = quantities.milli(text)
     except ValueError as error:
-        raise messages.BadRequest(f"pod {pod}: {resource}: {error}") from None
+        raise extender_messages.BadRequest(f"pod {pod}: {resource}: {error}") from None
     if wanted < 0:
-        raise messages.BadRequest(f"pod {pod}: {resource} must not be negative, got {text}")
+        raise extender_messages.BadRequest(f"pod {pod}: {resource} must not be negative, got {text}")
     return wanted

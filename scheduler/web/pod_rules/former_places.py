@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names
 
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"

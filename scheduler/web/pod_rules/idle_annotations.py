@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from scheduler import bad_input
+from scheduler.common import bad_input
 from scheduler.model import names
 from scheduler.model.annotations import PLACING
 

@@ -6,9 +6,9 @@ maximum. So the pod keeps the amount 0, and what it asked for is checked here.
 
 from collections.abc import Iterable, Iterator
 
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.common.http import admission_review
 from scheduler.model import quantities
-from scheduler.web import review
 from scheduler.web.pod_rules import extended_requests
 
 LIMITS = "default", "defaultRequest", "max", "min", "maxLimitRequestRatio"
@@ -18,7 +18,7 @@ class Forbidden(ValueError):
     """A pod that a LimitRange does not allow, or one that LimitRanger would refuse whatever it asks for."""
 
 
-def named(ranges: Iterable[JsonObject], pod: review.Pod, resources: Iterable[str]) -> frozenset[str]:
+def named(ranges: Iterable[JsonObject], pod: admission_review.Pod, resources: Iterable[str]) -> frozenset[str]:
     """Return those of some extended resources that the LimitRanges of a namespace name.
 
     Raises
@@ -36,7 +36,7 @@ def named(ranges: Iterable[JsonObject], pod: review.Pod, resources: Iterable[str
     return frozenset(limited)
 
 
-def _check(limit: JsonObject, where: str, pod: review.Pod, resource: str) -> None:
+def _check(limit: JsonObject, where: str, pod: admission_review.Pod, resource: str) -> None:
     """Refuse a pod that asks for more than a maximum; a minimum holds for no pod with claims."""
     for field in ("min", "maxLimitRequestRatio"):
         if quantities.milli((limit.get(field) or {}).get(resource, 0)) > 0:
@@ -52,7 +52,7 @@ def _check(limit: JsonObject, where: str, pod: review.Pod, resource: str) -> Non
             raise Forbidden(f"{where} allows {resource}: {most} per {limit['type']}, got {amount / 1000:g}")
 
 
-def _amounts(kind: str, pod: review.Pod, resource: str) -> Iterator[int]:
+def _amounts(kind: str, pod: admission_review.Pod, resource: str) -> Iterator[int]:
     """Yield what each container asks for, or the whole pod, in thousandths."""
     containers, initial = pod.spec.containers or (), pod.spec.init_containers or ()
     if kind == "Pod":

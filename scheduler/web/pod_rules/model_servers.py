@@ -6,7 +6,7 @@ many pods there are, so the pods get the annotations that make a gang of them.
 
 import re
 
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names
 
 SERVICE, GENERATION = "serving.kserve.io/inferenceservice", "isvc.generation"

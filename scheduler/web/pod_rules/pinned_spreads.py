@@ -7,7 +7,7 @@ is the same for a pod that names no nodes itself.
 
 from collections.abc import Iterator
 
-from scheduler.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names
 
 

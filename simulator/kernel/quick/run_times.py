@@ -6,7 +6,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang.forecasts import due_times, run_times
+from scheduler.gang import deadlines, run_times
 from scheduler.model import gangs
 from simulator.kernel import jit
 
@@ -42,7 +42,7 @@ def new_run_times(declared: Floats, examples: Sequence[gangs.Gang], row: Ints) -
         likes=np.array(likes or [[]], dtype=np.int64),
         runs=np.zeros((len(kinds), run_times.LATEST)),
         learned=np.zeros(len(kinds), dtype=np.int64),
-        unknown_s=due_times.UNKNOWN_S,
+        unknown_s=deadlines.UNKNOWN_S,
     )
 
 

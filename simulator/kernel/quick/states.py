@@ -6,8 +6,8 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import queue_config
-from scheduler.gang.forecasts import better_places, due_times, kept_nodes
+from scheduler.gang import better_placements, deadlines, queue_config
+from scheduler.gang.reservations import reserved_nodes
 from scheduler.model.gangs import Gang
 from simulator.kernel import arrays, gangs, jit, replay, rows, rules, tree
 from simulator.kernel.quick import queues, run_times
@@ -74,14 +74,14 @@ class State(NamedTuple):
 
 def new_rules(config: queue_config.QueueConfig, examples: Sequence[Gang], best: Sequence[int]) -> Rules:
     """Flatten the settings for classes of jobs, by an example and the best bandwidth of each."""
-    bounds = due_times.bounds_of(config)
+    bounds = deadlines.bounds_of(config)
     return Rules(
         stretch=bounds.stretch,
         longest_s=float(bounds.longest_s),
         least_bandwidth=config.least_bandwidth,
-        communication=better_places.COMMUNICATION,
-        rest_s=kept_nodes.REST_S,
-        earlier=np.array([due_times.earlier(gang, config) for gang in examples], dtype=np.float64),
+        communication=better_placements.COMMUNICATION,
+        rest_s=reserved_nodes.REST_S,
+        earlier=np.array([deadlines.earlier(gang, config) for gang in examples], dtype=np.float64),
         best=np.array(best, dtype=np.int64),
     )
 

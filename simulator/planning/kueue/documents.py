@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from scheduler import bad_input, document
+from scheduler.common import bad_input, document
 from scheduler.model import node_admission, quantities
 from simulator.planning.kueue import admission_checks, configurations, objects, pod_sets, workload_documents
 from simulator.planning.kueue.inputs import applied_objects, refused_fields

@@ -12,7 +12,7 @@ from typing import Any
 import orjson
 import psutil
 
-from scheduler.apiserver import client, errors, watch
+from scheduler.common.apiserver import client, errors, watch
 from scheduler.model import claims, names
 
 PODS, GPUS = 500, 2

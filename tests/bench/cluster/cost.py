@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 import psutil
 
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from tests.testbed.machine import process
 
 COUNTED = re.compile(

@@ -16,8 +16,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from scheduler import app
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.service import app
 from scheduler.snapshot import snapshots
 from scheduler.web import server
 from tests.bench import figure

@@ -15,10 +15,9 @@ from pathlib import Path
 import click
 import pytest
 
-from scheduler.gang.forecasts import start_times
-from scheduler.kube.loop import control_loop
-from tests.kube import live
-from tests.kube.days import clocks, towns
+from scheduler.forecast import start_times
+from scheduler.service.loop import control_loop
+from tests.support import clocks, live, towns
 
 NODES = 8
 GPUS = (("four", 4), ("eight", 8))

@@ -14,12 +14,12 @@ from dataclasses import dataclass, field
 
 import psutil
 
-from scheduler import app, config
-from scheduler.apiserver import paths, watch
-from scheduler.apiserver.json_objects import JsonDict
-from scheduler.kube.cluster import world
-from scheduler.kube.loop import control_loop
+from scheduler.cluster import world
+from scheduler.common.apiserver import paths, watch
+from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
+from scheduler.service import app, config
+from scheduler.service.loop import control_loop
 from tests.bench import figure
 from tests.bench.cluster import still
 from tests.testbed.fleet import nodes, presets

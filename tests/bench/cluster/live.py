@@ -22,7 +22,7 @@ import statistics
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from tests.bench import core, figure
 from tests.bench.cluster import burst, cost, extender, product, stock, unclaimed_pods
 from tests.testbed import clusters

@@ -14,12 +14,12 @@ from typing import Any
 import psutil
 from prometheus_client import parser
 
-from scheduler.apiserver import client, watch
-from scheduler.kube.cluster import mirror
+from scheduler.cluster import mirror
+from scheduler.common.apiserver import client, watch
 from tests.bench import figure
 from tests.bench.cluster import stock
-from tests.kube import live
 from tests.live import sites
+from tests.support import live
 from tests.testbed import clusters
 from tests.testbed.controllers import manifests, webhooks
 from tests.testbed.fleet import presets

@@ -13,11 +13,11 @@ from typing import Any, NoReturn
 
 import orjson
 
-from scheduler import app, config
-from scheduler.apiserver import access, client, errors, paths
-from scheduler.apiserver.json_objects import JsonDict
-from scheduler.kube.cluster import world
+from scheduler.cluster import world
+from scheduler.common.apiserver import access, client, errors, paths
+from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import claims, names
+from scheduler.service import app, config
 from tests.bench.cluster import burst
 from tests.live import sites
 from tests.testbed.fleet import nodes, presets

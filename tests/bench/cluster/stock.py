@@ -17,7 +17,7 @@ from typing import TypeVar
 
 import psutil
 
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from tests.bench import figure
 from tests.bench.cluster import burst
 from tests.testbed import build, clusters, versions

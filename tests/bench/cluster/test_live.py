@@ -7,11 +7,12 @@ from typing import cast
 
 import pytest
 
-from scheduler.apiserver import client, errors
-from scheduler.web.extender_api import extenders, messages
+from scheduler.common.apiserver import client, errors
+from scheduler.common.http import extender_messages
+from scheduler.web.extender_api import extenders
 from tests.bench import figure
 from tests.bench.cluster import burst, cost, extender, live, product, still, turns
-from tests.kube.days import clocks
+from tests.support import clocks
 from tests.testbed import clusters
 from tests.testbed.fleet import presets
 from tests.testbed.machine import ports
@@ -114,7 +115,7 @@ async def test_a_still_cluster_is_a_whole_scheduler() -> None:
         deciding = scheduler.decisions()
         assert deciding is not None and scheduler.leading
         for pod, left in ((waits, [names[2]]), (planned, [names[1]])):
-            asked = messages.read_args(extender.Requests(made).of("filter", pod))
+            asked = extender_messages.read_args(extender.Requests(made).of("filter", pod))
             assert extenders.filtered(deciding, asked).feasible == left
 
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 import aiohttp
 
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from tests.bench import figure
 from tests.bench.cluster import burst, cost, product, stock, turns
 from tests.testbed import clusters

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from dra_driver.claims import allocated_claims
 from dra_driver.publish import publisher
-from scheduler.apiserver import paths
+from scheduler.common.apiserver import paths
 from scheduler.model import devices, nodes
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices

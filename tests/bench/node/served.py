@@ -5,7 +5,7 @@ import signal
 import sys
 from pathlib import Path
 
-from scheduler.apiserver import client, paths
+from scheduler.common.apiserver import client, paths
 from tests.testbed import embedded
 
 NODE = "n1"

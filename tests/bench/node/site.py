@@ -18,7 +18,7 @@ from typing import Any
 import psutil
 
 from dra_driver.claims import allocated_claims
-from scheduler.apiserver import client, paths
+from scheduler.common.apiserver import client, paths
 from scheduler.model import claims, nodes
 from tests.bench import figure
 from tests.bench.node import served, synced

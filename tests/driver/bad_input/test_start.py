@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.apiserver import paths
+from scheduler.common.apiserver import paths
 from tests.driver.bad_input import small_disk
 from tests.driver.on_nodes.test_kill import MADE
 from tests.driver.victim import UP_S, Server, Victim, calling, prepared, serving, victim

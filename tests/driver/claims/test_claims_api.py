@@ -11,8 +11,8 @@ import aiohttp
 from dra_driver.claim_lifecycle import claims_api, node_events
 from dra_driver.claims import prepared_claims
 from dra_driver.kubelet import instances, sockets
-from scheduler.apiserver import errors
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import errors
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.driver import conftest, host, objects
 from tests.driver.metrics.samples import background
 from tests.driver.metrics.test_metrics import entry, whole

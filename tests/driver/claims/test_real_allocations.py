@@ -11,11 +11,11 @@ from dra_driver import config
 from dra_driver.commands.diagnosis import findings, slices
 from dra_driver.probe import probes
 from dra_driver.publish import server
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from tests.driver import allocations, host
 from tests.driver.allocations import MPS, Wanted
 from tests.driver.claims.test_allocations import IMEX, TRAY, prepared
-from tests.kube import live
+from tests.support import live
 from tests.testbed import bodies, clusters, fixtures, versions
 from tests.testbed.assumptions import world
 from tests.testbed.parts import kwok

@@ -15,7 +15,7 @@ from dra_driver import cli
 from dra_driver.devices import known_devices, naming
 from dra_driver.health import clearing, kept, model, releases, report, severity, source, taints, watcher
 from dra_driver.probe import probes
-from scheduler.apiserver import paths
+from scheduler.common.apiserver import paths
 from scheduler.model.machine_models import catalog
 from tests.driver.victim import NODE, UP_S, Server, serving, victim
 from tests.driver.zygote import Zygote

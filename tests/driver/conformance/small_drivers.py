@@ -12,7 +12,7 @@ import grpc
 
 from dra_driver.protocols.dra.v1 import dra_v1_pb2, dra_v1_pb2_grpc
 from dra_driver.protocols.pluginregistration import pluginregistration_pb2, pluginregistration_pb2_grpc
-from scheduler.apiserver import client, errors, paths
+from scheduler.common.apiserver import client, errors, paths
 
 NAME, NODE = "test.example.com", "node-0"
 

@@ -12,7 +12,7 @@ import pytest
 
 from dra_driver.commands import conformance
 from dra_driver.conformance import claim_makers, trials
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from tests.driver import victim, zygote
 from tests.driver.conformance import small_drivers
 from tests.driver.on_nodes import live

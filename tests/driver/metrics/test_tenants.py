@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from dra_driver.metrics import tenants
-from scheduler.apiserver import access, client, errors
+from scheduler.common.apiserver import access, client, errors
 from tests.driver.metrics.samples import background
 from tests.patience import until
 from tests.testbed.embedded import server

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Sequence
 
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.driver.on_nodes import live
 from tests.hardware import sysfs
 

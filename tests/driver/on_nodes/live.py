@@ -15,8 +15,8 @@ from typing import Any
 
 import psutil
 
-from scheduler.apiserver import client, paths
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import client, paths
+from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import nodes
 from tests.driver.metrics import samples
 from tests.hardware import library, machine, state, sysfs

@@ -13,11 +13,11 @@ from click import testing
 from dra_driver import cli, config, ownership_observer
 from dra_driver.claims import allocated_claims, device_configs
 from dra_driver.commands import doctor
-from scheduler.apiserver import client, errors, paths
-from scheduler.kube.device_requests import device_catalog
+from scheduler.claims import device_catalog
+from scheduler.common.apiserver import client, errors, paths
 from tests.driver import host
-from tests.kube import fleets
 from tests.patience import patient
+from tests.support import fleets
 from tests.testbed import bodies, clusters
 from tests.testbed.parts import kubeconfig
 

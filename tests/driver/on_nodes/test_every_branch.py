@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.driver.on_nodes import inside, live, test_live
 from tests.hardware import library
 from tests.testbed import clusters, fixtures

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from dra_driver.publish import publisher, server
-from scheduler.apiserver import client, paths
+from scheduler.common.apiserver import client, paths
 from scheduler.model import nodes
 from scheduler.model.machine_models import catalog, gpu_models
 from scheduler.model.resource_slices import fields, node_slices

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from dra_driver import faultpoint
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model.machine_models import catalog
 from tests import patience
 from tests.driver.on_nodes import inside, live, mps_control

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dra_driver import offers, ownership, ownership_observer
-from scheduler.apiserver import paths
+from scheduler.common.apiserver import paths
 from scheduler.model import other_owners
 from tests.driver import victim
 from tests.driver.on_nodes import live

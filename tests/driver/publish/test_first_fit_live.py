@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from scheduler.model import claims
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices

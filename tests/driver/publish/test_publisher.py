@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from dra_driver.publish import pace, plan, publish_locks, publisher, server
-from scheduler.apiserver import errors
+from scheduler.common.apiserver import errors
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
 from tests.model import api_limits

@@ -12,9 +12,10 @@ import pytest
 
 from muster_gateway.admission import api_server_policies
 from muster_gateway.admission.webhooks import Webhooks
-from scheduler.apiserver import client, errors, paths
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.common.http import tls
 from scheduler.model import names
-from scheduler.web import server, tls
+from scheduler.web import server
 from tests.gateway.admission import setups
 from tests.patience import patient
 from tests.testbed import clusters, fixtures

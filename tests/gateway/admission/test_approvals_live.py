@@ -12,8 +12,9 @@ import pytest
 import yaml
 
 from muster_gateway.workers import approval_objects
-from scheduler.apiserver import client, errors, paths, timestamps
-from scheduler.kubectl import approvals, reach
+from scheduler.common import scheduler_client
+from scheduler.common.apiserver import client, errors, paths, timestamps
+from scheduler.kubectl import approvals
 from tests.gateway.admission.test_agreement_live import answering, applied
 from tests.patience import patient
 from tests.testbed import clusters, fixtures
@@ -97,7 +98,7 @@ async def test_only_true_answers_pass(cluster: clusters.Cluster, space: fixtures
         item = await approvals.answered(alice, space.name, "t-agent", "Denied", "too dear")
         assert item["status"]["by"] == "alice"
         assert approval_objects.answer(item)["approved"] is False
-        with pytest.raises(reach.Refused, match="alice has answered"):
+        with pytest.raises(scheduler_client.Refused, match="alice has answered"):
             await approvals.answered(carol, space.name, "t-agent", "Approved", "")
         assert "answered already" in await refusal(answer(carol, space.name, "t-agent", by="carol"))
         path = paths.of("muster.dev/v1alpha1", "approvals", space.name, "t-agent")

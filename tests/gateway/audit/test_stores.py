@@ -7,7 +7,7 @@ from muster_gateway.audit import buckets, checkpoints, integrations, journals, l
 from muster_gateway.audit.reviews import searches, verifications
 from muster_gateway.config import Config
 from muster_gateway.workers import audit_logs
-from scheduler import bad_input
+from scheduler.common import bad_input
 from tests.patience import patient, until
 
 from . import s3_servers

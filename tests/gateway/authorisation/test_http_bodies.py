@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from muster_gateway.authorisation import bodies, http_checks
-from scheduler.web import request_bodies
+from scheduler.common.http import request_bodies
 from tests.gateway.authorisation import setups
 
 SCOPE = {

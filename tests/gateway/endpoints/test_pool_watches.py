@@ -11,7 +11,7 @@ from aiohttp.test_utils import TestServer
 from structlog.testing import capture_logs
 
 from muster_gateway.endpoints import pool_watches
-from scheduler.apiserver import access, client, served_versions, watch
+from scheduler.common.apiserver import access, client, served_versions, watch
 from tests.gateway.endpoints import api_servers, objects
 from tests.patience import patient, until
 

@@ -5,7 +5,7 @@ import time
 from muster_gateway.principals import authentications
 from muster_gateway.principals.trust_documents import Trust
 from muster_gateway.principals.trust_stores import TrustStore
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from tests.gateway.principals.setups import Pods, bearer
 from tests.gateway.principals.test_trust_sources import following
 from tests.testbed.fixtures import Space

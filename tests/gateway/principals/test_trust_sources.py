@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from muster_gateway.principals import authentications, outside_texts, trust_sources
 from muster_gateway.principals.trust_documents import Trust
 from muster_gateway.principals.trust_stores import TrustStore
-from scheduler.apiserver import access, client
+from scheduler.common.apiserver import access, client
 from tests.gateway.principals import authorities, workload_processes
 from tests.gateway.principals.setups import CLUSTER, HOME, OTHER, PLANNER, Pods, bearer
 from tests.patience import until

@@ -14,7 +14,7 @@ from muster_gateway.scaling import (
     scaled_workloads,
     scaler_settings,
 )
-from scheduler.kubectl import reach
+from scheduler.common import scheduler_client
 from tests.chart import manifests
 from tests.testbed import build
 
@@ -39,7 +39,7 @@ def test_its_options_exist() -> None:
     [container] = objects()["Deployment"]["spec"]["template"]["spec"]["containers"]
     options = dict(argument.removeprefix("--").split("=") for argument in container["args"])
     read = scaler_settings.ScalerSettings.model_validate({key.replace("-", "_"): v for key, v in options.items()})
-    assert read.scheduler.replace("$(NAMESPACE)", "muster-system") == reach.SERVICE
+    assert read.scheduler.replace("$(NAMESPACE)", "muster-system") == scheduler_client.SERVICE
     ports = {port["name"]: port["containerPort"] for port in container["ports"]}
     assert ports == {"keda": read.port, "metrics": read.metrics_port}
 

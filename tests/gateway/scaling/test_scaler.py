@@ -26,12 +26,11 @@ from muster_gateway.scaling import (
     scaler_servers,
     scaler_settings,
 )
-from scheduler import bad_input
-from scheduler.apiserver import paths
-from scheduler.kubectl import reach
-from tests.kube import live
-from tests.kube.explainer import questions
-from tests.kube.loop.test_kinds_live import install
+from scheduler.common import bad_input, scheduler_client
+from scheduler.common.apiserver import paths
+from tests.explain import questions
+from tests.scenarios.operators.test_kinds_live import install
+from tests.support import live
 
 DEPLOYMENTS = paths.of("apps/v1", "deployments", "default")
 
@@ -179,7 +178,7 @@ async def test_replicas_count_beside_a_long_queue() -> None:
     assert (await counted([*queue, LLAMA], lambda: 0, most=2)).running == 1
     for gang in queue:
         gang["state"] = "Running"
-    with pytest.raises(reach.Refused, match="too many"):
+    with pytest.raises(scheduler_client.Refused, match="too many"):
         await counted([*queue, LLAMA], lambda: 0, most=2)
 
 
@@ -286,7 +285,7 @@ async def test_a_token_of_the_scheduler_is_renewed_before_it_expires(monkeypatch
         return scaled_workloads.Workload(b"", None)
 
     async def count(*_: object) -> room_counts.Count:
-        asked_with.append(api.added_headers.setdefault(reach.TOKEN, f"made at {now:.0f}"))
+        asked_with.append(api.added_headers.setdefault(scheduler_client.TOKEN, f"made at {now:.0f}"))
         return room_counts.Count(1, 1)
 
     monkeypatch.setattr(scaled_workloads, "read", read)

@@ -15,7 +15,7 @@ import yaml
 
 from muster_gateway.policies import approvals
 from muster_gateway.workers import approval_counts, approval_objects, state_files
-from scheduler.apiserver import client, paths, timestamps
+from scheduler.common.apiserver import client, paths, timestamps
 from tests.gateway.authorisation.setups import Records
 from tests.patience import until
 from tests.testbed.controllers import manifests

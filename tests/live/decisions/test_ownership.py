@@ -11,7 +11,7 @@ import json
 
 import pytest
 
-from scheduler.apiserver import paths
+from scheduler.common.apiserver import paths
 from tests.live import teams, work
 from tests.live.decisions import test_waiting
 

@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from scheduler.apiserver import paths
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import paths
+from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from tests.live import sites, teams, work
 

@@ -14,8 +14,8 @@ import aiohttp
 import pytest
 import yaml
 
-from scheduler.apiserver import client
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import client
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.live import conftest, sites, teams, work
 from tests.testbed import build, clusters, fixtures
 from tests.testbed.controllers import keda, manifests

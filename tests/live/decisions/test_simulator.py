@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 
 from scheduler import policies
-from scheduler.apiserver import paths
+from scheduler.common.apiserver import paths
 from scheduler.model import names
 from scheduler.placement import scorings
 from scheduler.snapshot import topologies

@@ -14,12 +14,12 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from scheduler.apiserver import paths
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import paths
+from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
-from tests.kube import live
 from tests.live import allocations, sightings, sites, teams, work
 from tests.patience import patient
+from tests.support import live
 from tests.testbed.fleet import create, nodes, presets
 
 TOLD_S = 1.0

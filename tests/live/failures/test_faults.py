@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.apiserver import watch
+from scheduler.common.apiserver import watch
 from scheduler.model import names
 from tests.live import sites, teams, witness, work
 from tests.live.decisions import test_waiting

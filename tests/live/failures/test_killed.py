@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from scheduler import faultpoint
-from scheduler.apiserver import paths
-from scheduler.kube.kueue_admission import admission_check
+from scheduler.common import faultpoint
+from scheduler.common.apiserver import paths
+from scheduler.kueue import admission_check
 from scheduler.model import names
-from tests.kube import live
 from tests.live import doomed, sites, teams, work
+from tests.support import live
 from tests.testbed.controllers import kueue, manifests
 from tests.testbed.fleet import create
 
@@ -295,7 +295,7 @@ ALWAYS = ("start", "refill", "lone", "evict", "undo", "kueue")
 """The scenes of which one kill is tried in every run."""
 
 ELSEWHERE = ("claim-unprotected",)
-"""Reached in tests/kube/writer/test_recovery.py; here kube-controller-manager may be quicker to take the finalizer off."""
+"""Reached in tests/writer/test_recovery.py; here kube-controller-manager may be quicker to take the finalizer off."""
 
 KILLS = [(name, point) for name, scene in SCENES.items() for point in scene.kills]
 TRIED = KILLS if EVERY else [(name, SCENES[name].kills[0]) for name in ALWAYS]

@@ -12,8 +12,8 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from scheduler.apiserver import errors, paths
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import errors, paths
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.live import sites, teams, work
 from tests.testbed.fleet import create
 

@@ -13,11 +13,11 @@ from typing import Any
 
 import pytest
 
-from scheduler.apiserver import errors
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import errors
+from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
-from tests.kube import live
 from tests.live import sites, teams, work
+from tests.support import live
 
 LEVELS = "cluster, zone, block, rack, nvlink-domain, node"
 

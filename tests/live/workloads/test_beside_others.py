@@ -6,8 +6,8 @@ import json
 import uuid
 from typing import Any
 
-from scheduler.apiserver import paths
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import paths
+from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from tests.live import teams, work
 from tests.live.conftest import RealSite

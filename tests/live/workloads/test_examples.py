@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from tests.live import sites, teams, work
 from tests.testbed.controllers import manifests

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from scheduler.kube.objects.kueue import read_workload
+from scheduler.objects.kueue import read_workload
 from tests.live import teams, work
 from tests.testbed.controllers import kueue, manifests
 from tests.testbed.fleet import nodes

@@ -2,11 +2,11 @@
 
 import json
 
-from scheduler.apiserver import paths
-from scheduler.kube.writer import fenced_client
+from scheduler.common.apiserver import paths
 from scheduler.model import names
-from tests.kube import live
+from scheduler.writer import fenced_client
 from tests.live import teams, work
+from tests.support import live
 
 
 async def own_claim(team: teams.Team, **devices) -> str:

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from tests.driver.on_nodes import live
 from tests.hardware import machine

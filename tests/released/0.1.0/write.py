@@ -21,10 +21,12 @@ import yaml
 
 sys.path.insert(0, str(Path.cwd()))  # its tests have a node, a kubelet and an API server
 
+import scheduler.cli
+from scheduler.kube import event, fabric_file, gang_record, plan, pod, workload
 from scheduler.model.claim import Allocation
 from scheduler.model.gang import Gang, Role, Segment, Spread, TopologyConstraint
+from tests.kube import live, test_metrics_docs
 
-import scheduler.cli
 import scheduler.kubectl.cli
 import simulator.cli
 from dra_driver import inventory, known
@@ -32,7 +34,6 @@ from dra_driver.health import clearing, kept, model, taints
 from dra_driver.probe import interface
 from scheduler import policies
 from scheduler.gang import config, events, machine
-from scheduler.kube import event, fabric_file, gang_record, plan, pod, workload
 from scheduler.model import admission, machines, names, request
 from scheduler.placement import scoring
 from scheduler.record import journal
@@ -41,7 +42,6 @@ from scheduler.web import server
 from simulator import settings
 from simulator.trace import synthetic
 from tests.driver import conftest, objects
-from tests.kube import live, test_metrics_docs
 from tests.placement import fleets
 
 SHARED = objects.gpu_config(sharing={"strategy": "MPS", "mpsConfig": {"defaultActiveThreadPercentage": 40}})

@@ -22,11 +22,14 @@ sys.path.insert(0, str(Path(__file__).parents[1]))  # public_names.py and schema
 sys.path.insert(0, str(Path.cwd()))  # the release, with its tests
 
 import public_names
+import scheduler.cli
 import schemas
+from scheduler.kube.writer import kubernetes_events
+from tests.kube import live
+from tests.kube.metrics import test_docs
 
 import dra_driver.cli
 import muster_gateway.cli
-import scheduler.cli
 import scheduler.kubectl.cli
 import simulator.cli
 from dra_driver.metrics import server as driver_server
@@ -34,11 +37,8 @@ from muster_gateway.admission import webhooks
 from muster_gateway.authorisation import evaluations
 from muster_gateway.scaling import room_metrics
 from muster_gateway.workers import operations
-from scheduler.kube.writer import kubernetes_events
 from scheduler.model import names
 from scheduler.web import server
-from tests.kube import live
-from tests.kube.metrics import test_docs
 from tests.testbed.machine import ports
 
 assert Path(scheduler.__file__).is_relative_to(Path.cwd()), "run this in the checkout of the release"

@@ -20,6 +20,13 @@ import yaml
 
 sys.path.insert(0, str(Path.cwd()))  # the release, with its tests
 
+from scheduler.gang.forecasts import run_times
+from scheduler.kube.cluster import fabric_file
+from scheduler.kube.gangs import observed_gangs, plans
+from scheduler.kube.objects import pods
+from scheduler.kube.writer import gang_placement
+from scheduler.replica import run_time_records
+from tests.kube import live
 from write import put_json
 
 import simulator.cli
@@ -33,21 +40,14 @@ from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Credentials
 from muster_gateway.workers import approval_files, approval_objects, state_files, tickets
 from scheduler import policies
-from scheduler.gang.forecasts import run_times
-from scheduler.kube.cluster import fabric_file
-from scheduler.kube.gangs import observed_gangs, plans
-from scheduler.kube.objects import pods
-from scheduler.kube.writer import gang_placement
 from scheduler.model import names, requests
 from scheduler.model.claims import Allocation
 from scheduler.model.gangs import Gang, Role
-from scheduler.replica import run_time_records
 from simulator import settings
 from simulator.planning import plan_documents
 from simulator.trace import synthetic
 from tests.driver import conftest, objects
 from tests.gateway.authorisation import setups
-from tests.kube import live
 
 SHARED = objects.gpu_config(sharing={"strategy": "MPS", "mpsConfig": {"defaultActiveThreadPercentage": 40}})
 SLICED = objects.gpu_config(sharing={"strategy": "TimeSlicing", "timeSlicingConfig": {"interval": "Long"}})

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import yaml
 
-from scheduler import bad_input, document
+from scheduler.common import bad_input, document
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
 from simulator.fleet import build, dump, export, fleet_documents, fleets

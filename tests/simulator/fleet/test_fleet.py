@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler import document
+from scheduler.common import document
 from scheduler.model import fabrics
 from simulator.fleet import build, fleet_documents, fleets, presets
 

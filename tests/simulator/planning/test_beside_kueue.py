@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.apiserver import client, paths
+from scheduler.common.apiserver import client, paths
 from simulator.planning.kueue import admissions, documents, objects, quota_trees
 from tests.patience import patient
 from tests.simulator.planning import kueue_cases

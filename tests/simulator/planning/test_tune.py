@@ -8,7 +8,8 @@ import numpy as np
 import pytest
 import yaml
 
-from scheduler import config, policies
+from scheduler import policies
+from scheduler.service import config
 from simulator import compare
 from simulator.planning import tunings
 from tests.simulator import runs, test_cli

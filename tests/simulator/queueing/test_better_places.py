@@ -5,8 +5,7 @@ import dataclasses
 import numpy as np
 import pytest
 
-from scheduler.gang import queue_config
-from scheduler.gang.forecasts import due_times
+from scheduler.gang import deadlines, queue_config
 from scheduler.placement import bandwidths
 from tests.placement import fleets
 from tests.simulator import runs
@@ -28,4 +27,4 @@ def test_a_gang_waits_for_a_better_place_until_it_is_due(
     narrow = bandwidths.Tiers((("block", 40_000),))
     outcome = runs.made(jobs, fleets.racks(2, 2), queue, tiers=narrow).run()
     pair = jobs.gang(4)
-    assert outcome.jobs.start_s[4] == (starts_s or due_times.due(5, pair, 1000))
+    assert outcome.jobs.start_s[4] == (starts_s or deadlines.due(5, pair, 1000))

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from tests.testbed import bodies, clusters, fixtures, versions
 from tests.testbed.assumptions import world
 from tests.testbed.parts import kwok

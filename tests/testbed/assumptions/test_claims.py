@@ -7,7 +7,7 @@ import itertools
 
 import pytest
 
-from scheduler.apiserver import client, errors
+from scheduler.common.apiserver import client, errors
 from tests.testbed import bodies
 from tests.testbed.assumptions import world
 

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from tests.testbed import bodies, clusters
 from tests.testbed.assumptions import world
 from tests.testbed.machine import ports

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from scheduler.apiserver import client, paths
+from scheduler.common.apiserver import client, paths
 from tests.testbed import bodies, clusters, fixtures, versions
 from tests.testbed.machine import process
 

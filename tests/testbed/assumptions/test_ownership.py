@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from scheduler.apiserver import paths
+from scheduler.common.apiserver import paths
 from tests.testbed import bodies
 from tests.testbed.assumptions import world
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from scheduler.apiserver import errors
+from scheduler.common.apiserver import errors
 from tests.testbed import bodies
 from tests.testbed.assumptions import world
 

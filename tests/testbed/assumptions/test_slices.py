@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.apiserver import paths
+from scheduler.common.apiserver import paths
 from tests.testbed import bodies
 from tests.testbed.assumptions import world
 

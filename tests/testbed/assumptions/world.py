@@ -12,8 +12,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from dataclasses import dataclass
 from typing import Any, Self
 
-from scheduler.apiserver import client, errors, paths
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.patience import patient
 from tests.testbed import bodies, clusters
 

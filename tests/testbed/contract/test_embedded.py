@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.apiserver import client, paths
+from scheduler.common.apiserver import client, paths
 from tests.testbed import bodies, embedded, versions
 from tests.testbed.assumptions import world
 from tests.testbed.assumptions.conftest import NODES

@@ -15,8 +15,8 @@ from typing import Any, Protocol
 
 import yaml
 
-from scheduler.apiserver import client
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import client
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.patience import patient
 from tests.testbed import build
 from tests.testbed.controllers import manifests, webhooks

@@ -11,8 +11,8 @@ import base64
 import shutil
 from pathlib import Path
 
-from scheduler.apiserver import client
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import client
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.patience import patient
 from tests.testbed import build, clusters
 from tests.testbed.controllers import keda_programs, manifests

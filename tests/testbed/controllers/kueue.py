@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from scheduler.apiserver import client
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import client
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.testbed.controllers import controller, manifests
 
 VERSION = "kueue.x-k8s.io/v1beta2"

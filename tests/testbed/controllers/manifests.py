@@ -13,8 +13,8 @@ from pathlib import Path
 
 import yaml
 
-from scheduler.apiserver import client, errors
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import client, errors
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.patience import patient
 
 MANAGER = "muster-testbed"  # field manager of everything that the testbed applies

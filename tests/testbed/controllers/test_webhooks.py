@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.testbed.controllers import kueue, manifests, webhooks
 from tests.testbed.machine import ports
 from tests.testbed.parts import pki

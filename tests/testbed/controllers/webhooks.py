@@ -16,8 +16,8 @@ import urllib.request
 from collections.abc import Sequence
 from pathlib import Path
 
-from scheduler.apiserver import client, errors
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver import client, errors
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.patience import patient
 from tests.testbed.controllers import manifests
 from tests.testbed.parts import pki

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.testbed.embedded import claims, failure
 from tests.testbed.embedded.objects import FOREGROUND, Objects
 from tests.testbed.embedded.requests import copies

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any
 
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.testbed.embedded import failure, gates, kinds, owners, pods, validation
 from tests.testbed.embedded.kinds import Kind
 from tests.testbed.embedded.requests import copies, patches

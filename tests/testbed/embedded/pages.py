@@ -9,7 +9,7 @@ from typing import Any
 
 import orjson
 
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.testbed.embedded import failure, objects
 from tests.testbed.embedded.requests import selectors
 from tests.testbed.embedded.requests.paths import Target

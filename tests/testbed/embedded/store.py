@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass
 
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver.json_objects import JsonDict
 
 Key = tuple[str, str]  # namespace ("" where there is none) and name
 FIRST = 1000  # older versions are forgotten from the beginning, as on a server that has been compacted

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.testbed.embedded import claims, failure, pods
 from tests.testbed.embedded.failure import Cause, barred, required, wrong
 from tests.testbed.embedded.kinds import Kind

@@ -7,7 +7,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any
 
-from scheduler.apiserver.json_objects import JsonDict
+from scheduler.common.apiserver.json_objects import JsonDict
 from tests.testbed.embedded import failure, objects, pages
 from tests.testbed.embedded.requests import selectors
 from tests.testbed.embedded.requests.paths import Target

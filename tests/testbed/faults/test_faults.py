@@ -13,7 +13,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from scheduler.apiserver import client, errors, watch
+from scheduler.common.apiserver import client, errors, watch
 from tests.patience import patient
 from tests.testbed.faults import conftest, processes, proxy, rules
 from tests.testbed.machine import process

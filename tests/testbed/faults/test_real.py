@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.apiserver import client, watch
+from scheduler.common.apiserver import client, watch
 from tests.patience import patient
 from tests.testbed import build, clusters, fixtures
 from tests.testbed.faults import proxy, rules

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 import orjson
 
-from scheduler.apiserver import client, errors, watch
+from scheduler.common.apiserver import client, errors, watch
 from tests.testbed.fleet import nodes, presets
 
 T = TypeVar("T")

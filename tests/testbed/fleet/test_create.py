@@ -12,7 +12,7 @@ import pytest
 import yaml
 from aiohttp import web
 
-from scheduler.apiserver import client, errors
+from scheduler.common.apiserver import client, errors
 from tests.patience import patient
 from tests.testbed.fleet import create, nodes, presets
 

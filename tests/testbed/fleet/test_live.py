@@ -7,7 +7,7 @@ from typing import Any
 import orjson
 import pytest
 
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from scheduler.model.machine_models import catalog
 from tests.bench.cluster import burst
 from tests.model import api_limits

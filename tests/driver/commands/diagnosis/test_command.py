@@ -21,7 +21,7 @@ from dra_driver.commands.diagnosis.findings import Verdict
 from dra_driver.device_sharing import mig_records
 from dra_driver.probe import nvml, probes, roots
 from dra_driver.publish import server
-from scheduler.apiserver import client, errors, paths
+from scheduler.common.apiserver import client, errors, paths
 from scheduler.model import devices, nodes
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices

@@ -12,6 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from tests.kube.days import clocks, days, towns
 
 from scheduler.gang import decision_machine, events, queue_config
 from scheduler.model import gangs, requests
@@ -20,7 +21,6 @@ from scheduler.record import journals
 from scheduler.snapshot import snapshots
 from tests.gang import ledger
 from tests.gang import test_machine_stateful as stateful
-from tests.kube.days import clocks, days, towns
 
 RACKS = ([[4, 4, 4], [4, 4], [8, 2]], [[4, 4], [4, 4], [8]], [[4, 4, 4], [2, 4], [8, 2], [4]])
 QUOTAS = (queue_config.Quota("ml", 12, 12), queue_config.Quota("web", 12, 4))

@@ -7,7 +7,7 @@ from typing import Any
 
 import orjson
 
-from scheduler.apiserver import watch
+from scheduler.common.apiserver import watch
 from tests.patience import patient
 from tests.testbed import bodies
 from tests.testbed.assumptions import world

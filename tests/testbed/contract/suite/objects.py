@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from scheduler.apiserver import paths
+from scheduler.common.apiserver import paths
 from tests.testbed.assumptions import world
 
 COUNTED = ("uid", "resourceVersion", "creationTimestamp")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from scheduler.apiserver import client
+from scheduler.common.apiserver import client
 from tests.testbed import bodies
 from tests.testbed.assumptions import world
 from tests.testbed.contract.suite import objects

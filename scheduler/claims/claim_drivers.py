@@ -1,0 +1,270 @@
+"""Whose devices a claim asks for: those that Muster plans, or another driver's, which kube-scheduler allocates.
+
+A claim of another driver beside ours (an IMEX channel, a NIC of dranet) is left to kube-scheduler on the node that the pod is
+pinned to. The plan takes only nodes that publish such devices, and puts no more pods on a node than these suffice for.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import cast
+
+from scheduler.claims import device_catalog, needs, passthrough_requests
+from scheduler.claims.other_drivers import device_shares
+from scheduler.claims.selectors import cel, cel_device
+from scheduler.model import node_admission, quantities, requests
+from scheduler.objects import claims, device_classes, node_selection
+
+Specs = Mapping[str, claims.Spec]
+Classes = Mapping[str, device_classes.DeviceClass]
+
+TOO_FEW = "nodes that publish too few devices of class "
+"""Begins the reason why such nodes are closed to a pod."""
+
+
+def planned(request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> bool | None:
+    """Return whether a request is for devices that Muster plans; None while its class is not known, or not understood."""
+    if request.device_class not in classes:
+        return None
+    selectors = device_classes.selectors_of(request, classes)
+    named = any(driver in text for driver in catalog.drivers for text in selectors)
+    is_passthrough = named and passthrough_requests.are_meant(selectors)
+    if named and not is_passthrough:
+        return True
+    try:
+        return catalog.match(device_catalog.DeviceFilter(selectors)).most > 0
+    except device_catalog.SelectorError:
+        return False if is_passthrough else None
+
+
+def split(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> tuple[Specs, Specs]:
+    """Return the claims that Muster plans, and those that it leaves to kube-scheduler.
+
+    Raises
+    ------
+    RequestError
+        One claim asks for devices of both.
+    """
+    left: dict[str, claims.Spec] = {}
+    for name, spec in specs.items():
+        asked = [
+            choice for request in spec.requests for choice in request.alternatives or (request,) if not choice.admin
+        ]
+        foreign = [choice for choice in asked if planned(choice, classes, catalog) is False]
+        if foreign and len(foreign) == len(asked):
+            left[name] = spec
+        elif foreign:
+            ours = next(choice for choice in asked if choice not in foreign)
+            raise needs.RequestError(f"claim {name}", _of_two_drivers(spec, foreign, ours))
+    return {name: spec for name, spec in specs.items() if name not in left}, left
+
+
+def _of_two_drivers(spec: claims.Spec, foreign: Sequence[claims.Request], ours: claims.Request) -> str:
+    """Say why a claim for devices of Muster's and of another driver is refused, and what to write instead."""
+    remedy, other = "use a claim for each driver", foreign[0]
+    if spec.constraints:
+        remedy += "; no constraint can then tie the devices of one to those of the other"
+    for request in spec.requests:
+        theirs = [choice for choice in request.alternatives if choice in foreign]
+        if theirs and (own := [choice for choice in request.alternatives if choice not in foreign]):
+            ours, other, remedy = own[0], theirs[0], "keep only the alternatives of one driver in firstAvailable"
+    return (
+        f"request {ours.name} is for devices that Muster plans and request {other.name} for those of another driver; "
+        f"Muster allocates a claim whole, and no devices of other drivers: {remedy}"
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """Where the devices of other drivers suffice for a pod.
+
+    Attributes
+    ----------
+    closed : tuple of Requirement
+        Nodes that lack such devices, by their class.
+    most : int
+        How many pods of its kind every other node can have, 0 for any.
+    resources : tuple of (str, int)
+        The devices of single nodes that it takes: so many are left to the pods of other gangs. Sorted.
+    """
+
+    closed: tuple[node_admission.Requirement, ...] = ()
+    most: int = 0
+    resources: tuple[tuple[str, int], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class DeviceKind:
+    """What decides which devices suit a request."""
+
+    device_class: str
+    selectors: tuple[str, ...] = ()
+    tolerations: tuple[node_admission.Toleration, ...] = ()
+    capacity: tuple[tuple[str, str], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Supply:
+    """The devices of other drivers that suit a kind of request.
+
+    Attributes
+    ----------
+    counts : mapping of node to int
+        `device_catalog.MANY` where they suffice for any number of pods; empty where it is kube-scheduler's to judge.
+    devices : mapping of node to set of (driver, device)
+    groups : tuple of ForeignDevices
+        Those that have such devices.
+    each : int
+        What the richest node has, with the tainted ones.
+    resource : str
+        What the machine counts them as; "" where it does not.
+    tainted : bool
+        Taints keep the request from some devices.
+    divided : tuple of SharedDevice
+        Those that have consumable capacity, or are shared and take counters.
+    able : mapping of node to int, or None
+        How many could serve the request if they were free; None unless all are `divided`.
+    shares : tuple of Shares
+        What the machine then counts in the place of `resource`.
+    """
+
+    counts: Mapping[str, int]
+    devices: Mapping[str, frozenset[tuple[str, str]]]
+    groups: tuple[device_catalog.ForeignDevices, ...] = ()
+    each: int = 0
+    resource: str = ""
+    tainted: bool = False
+    divided: tuple[device_shares.SharedDevice, ...] = ()
+    able: Mapping[str, int] | None = None
+    shares: tuple[device_shares.Shares, ...] = ()
+
+
+def kind_of(request: claims.Request) -> DeviceKind:
+    """Return the kind of a request that has no alternatives."""
+    tolerations = node_selection.device_tolerations(request.tolerations)
+    return DeviceKind(request.device_class, request.selectors, tolerations, request.capacity)
+
+
+def limits(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> Limits:
+    """Return where a pod finds what its claims ask of other drivers.
+
+    Devices that belong to no node, or are shared without a capacity, suffice for any number of pods on the nodes that can
+    use them.
+    """
+    wanted: Counter[tuple[DeviceKind, bool]] = Counter()
+    closed: list[node_admission.Requirement] = []
+    resources = Counter[str]()
+    for request in (request for spec in specs.values() for request in spec.requests):
+        if request.alternatives:
+            each = (_lacking(supply(kind_of(way), classes, catalog), way.count) for way in request.alternatives)
+            closed += _closed(set.intersection(*each), " or ".join(way.device_class for way in request.alternatives))
+        elif request.admin:
+            continue
+        elif (there := supply(kind_of(request), classes, catalog)).able is not None:
+            lacking = {
+                node for node in there.counts if there.able.get(node, 0) < request.count
+            }  # each is another device
+            closed += _closed(lacking, request.device_class, there.tainted)
+            resources.update({shares.resource: shares.takes * request.count for shares in there.shares})
+        else:
+            wanted[kind_of(request), request.mode == "All"] += request.count
+    most = 0
+    for (kind, every), number in wanted.items():
+        there, count = supply(kind, classes, catalog), 1 if every else number
+        closed += _closed(_lacking(there, count), kind.device_class, there.tainted)
+        numbers = {devices for devices in there.counts.values() if count <= devices < device_catalog.MANY}
+        counted = bool(there.resource) and (not every or numbers == {there.each})
+        if numbers:
+            room = 1 if every else (max(numbers) if counted else min(numbers)) // count
+            most = min(room, most or room)
+        if counted:
+            resources[there.resource] += there.each if every else number
+    return Limits(tuple(closed), most, tuple(sorted(resources.items())))
+
+
+def _lacking(there: Supply, count: int) -> set[str]:
+    return {node for node, devices in there.counts.items() if devices < count}
+
+
+def _closed(nodes: set[str], name: str, tainted: bool = False) -> Iterator[node_admission.Requirement]:
+    """Yield that some nodes lack the devices of a class, if any do."""
+    if nodes:
+        why = f"{TOO_FEW}{name}{' without a taint' if tainted else ''}"
+        yield node_admission.Requirement(node_admission.NAME, "NotIn", tuple(sorted(nodes)), field=True, passing=why)
+
+
+def supply(kind: DeviceKind, classes: Classes, catalog: device_catalog.Catalog) -> Supply:
+    """Return the devices of other drivers that suit a class, a request's own selectors and its tolerations."""
+    selectors = device_classes.selectors_of(kind, classes)
+    if (selectors, kind) not in catalog.supplies:
+        catalog.supplies[selectors, kind] = _supply(kind, selectors, classes, catalog)
+    return cast(Supply, catalog.supplies[selectors, kind])
+
+
+def _supply(kind: DeviceKind, selectors: tuple[str, ...], classes: Classes, catalog: device_catalog.Catalog) -> Supply:
+    counts, published, unclear = dict.fromkeys(catalog.nodes, 0), Counter[str](), False
+    devices: dict[str, frozenset[tuple[str, str]]] = {}
+    groups, asker = [], node_admission.Admission(tolerations=kind.tolerations)
+    try:
+        asked = [(name, quantities.parse(amount)) for name, amount in kind.capacity]
+    except quantities.QuantityError:
+        return Supply({}, {})
+    divided: list[device_shares.SharedDevice] = []
+    whole = narrowed = False
+    for group in catalog.foreign:
+        answers = [_suits(selectors, device) for device in group.devices]
+        unclear |= None in answers
+        selected = [device for device, suits in zip(group.devices, answers, strict=True) if suits]
+        suiting = [each for each in selected if each.name in group.divided or device_catalog.has_capacity(each, asked)]
+        narrowed |= len(suiting) < len(selected)
+        barred = {name for name, taint in group.taints if not asker.tolerates([(taint.key, taint.value, taint.effect)])}
+        usable = [device for device in suiting if device.name not in barred]
+        shared = any(group.remote or device.multiple for device in usable)
+        names = frozenset((device.driver, device.name) for device in usable)
+        groups += [group] if usable else []
+        whole |= any(device.name not in group.divided for device in suiting)
+        divided += _divided(group, suiting, barred)
+        for node in group.nodes if suiting else ():
+            counts[node] = counts.get(node, 0) + (device_catalog.MANY if shared else len(usable))
+            published[node] += device_catalog.MANY if shared else len(suiting)
+            devices[node] = devices[node] | names if node in devices else names
+    if unclear and not published:
+        return Supply({}, {})
+    each = max(published.values(), default=0)
+    tolerated = (f"toleration of {toleration.key or 'any taint'}" for toleration in kind.tolerations)
+    least = (f"at least {amount} {name}" for name, amount in kind.capacity if narrowed)
+    called = " with ".join((kind.device_class, *kind.selectors, *tolerated, *least))
+    resource = requests.devices_of_class(called, each) if 0 < each < device_catalog.MANY else ""
+    tainted = any(counts[node] < number for node, number in published.items())
+    there = Supply(counts, devices, tuple(groups), each, resource, tainted, tuple(divided))
+    if whole or not divided:
+        return there
+    plain = DeviceKind(kind.device_class)
+    every = there.divided if kind == plain else supply(plain, classes, catalog).divided
+    capacities = device_shares.of_capacities(kind.device_class, every, divided, asked)
+    # Of fewer devices only requests of this kind count: no eviction would free what others hold under another name.
+    own = device_shares.of_capacities(called, divided, divided, asked) if len(divided) < len(every) else ()
+    shares = (
+        *capacities,
+        *(replace(each, names={}) for each in own),
+        *device_shares.of_counters(called, divided),
+    )
+    return replace(there, able=device_shares.able(divided, asked), shares=shares)
+
+
+def _divided(
+    group: device_catalog.ForeignDevices, suiting: Sequence[cel_device.Device], barred: set[str]
+) -> Iterator[device_shares.SharedDevice]:
+    for device in (device for device in suiting if device.name in group.divided):
+        name, usable = (device.driver, device.name), device.name not in barred
+        yield device_shares.SharedDevice(
+            name, group.divided[device.name], group.nodes, usable, device.name in group.counted
+        )
+
+
+def _suits(selectors: tuple[str, ...], device: cel_device.Device) -> bool | None:
+    """Return whether a device suits, None where that can't be evaluated here."""
+    try:
+        return all(cel.compile_expression(text).holds(device) for text in selectors)
+    except cel_device.CelError:
+        return None

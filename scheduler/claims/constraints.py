@@ -1,0 +1,282 @@
+"""Constraints of claims: devices that agree, or differ, in an attribute.
+
+Where every choice that a plan can make fulfils a constraint, nothing is left to do. Otherwise the plan chooses devices that
+fulfil it, by the attributes that the engine knows. A constraint on only some GPUs of a pod is left to `gpu_layouts`.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from scheduler.claims import device_catalog, needs
+from scheduler.claims.selectors import cel_device
+from scheduler.model import reasons, requests
+from scheduler.model.devices import WHOLE_GPU_MILLI
+from scheduler.objects import claims, device_classes, node_devices, resource_slices
+
+Values = list[Any]
+
+PLANNED = {"pcieRoot": "pcie_root", "numaNode": "numa", "productName": "model", "parentUUID": "gpu"}
+"""Published attributes with the names that `requests.DEVICE_ATTRIBUTES` has for them."""
+
+Devices = tuple[str, bool, int, int]
+"""Attribute, whether devices differ in it, and the numbers of GPUs and NICs that it is about."""
+
+
+@dataclass(frozen=True, slots=True)
+class Narrowing:
+    """A constraint that not every choice of devices fulfils, with the needs that it is about."""
+
+    claim: str
+    constraint: Mapping[str, Any]
+    concerned: tuple[needs.Need, ...]
+
+    @property
+    def attribute(self) -> str:
+        """Return the published name of the attribute."""
+        return _attribute(self.constraint)
+
+    @property
+    def distinct(self) -> bool:
+        """Return whether the devices have to differ in it."""
+        return bool(self.constraint.get("distinctAttribute"))
+
+
+def check(name: str, spec: claims.Spec, wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> None:
+    """Check that plans can fulfil the constraints of a claim.
+
+    Raises
+    ------
+    RequestError
+    """
+    of({name: spec}, wanted, catalog)
+
+
+def of(
+    specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
+) -> tuple[requests.DeviceConstraint, ...]:
+    """Return what the engine has to keep to so that a pod's devices fulfil the constraints of its claims.
+
+    Raises
+    ------
+    RequestError
+        A constraint is about an attribute that plans do not know, or about some of the pod's NICs or partitions only.
+    """
+    every = _narrowing(specs, wanted, catalog)
+    apart = _apart(every, wanted)
+    sets = Counter(
+        _devices(each.claim, each.constraint, each.concerned, catalog) for each in every if each not in apart
+    )
+    gpus = sum(need.count for need in wanted if need.kind in ("gpu", "mig"))
+    nics = sum(need.count for need in wanted if need.kind == "nic")
+    for (attribute, distinct, some_gpus, some_nics), count in sets.items():
+        if (some_gpus and some_gpus * count != gpus) or (some_nics and some_nics * count != nics):
+            raise needs.RequestError(
+                f"claims {', '.join(specs)}: constraints on {attribute}",
+                f"are for {some_gpus * count} of the pod's {gpus} GPUs and {some_nics * count} of its "
+                f"{reasons.counted(nics, 'NIC')}: Muster "
+                "plans equal groups of all of them; write the constraint for every device, or use two pods",
+            )
+        if distinct and count > 1:
+            raise needs.RequestError(
+                f"claims {', '.join(specs)}: constraints on {attribute}",
+                "each claim wants distinct values by itself: put the devices into one claim",
+            )
+    return tuple(
+        sorted(
+            requests.DeviceConstraint(attribute, distinct, some_gpus > 0, some_nics > 0, count)
+            for (attribute, distinct, some_gpus, some_nics), count in sets.items()
+        )
+    )
+
+
+def for_layouts(
+    specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
+) -> list[Narrowing]:
+    """Return the constraints that `of` leaves out: a layout has to say which GPUs suit for each request."""
+    return _apart(_narrowing(specs, wanted, catalog), wanted)
+
+
+def _narrowing(
+    specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
+) -> list[Narrowing]:
+    return [
+        Narrowing(name, constraint, concerned)
+        for name, spec in specs.items()
+        for constraint in spec.constraints
+        for concerned in (tuple(need for need in wanted if need.claim == name and concerns(constraint, need.request)),)
+        if not _always(constraint, concerned, catalog)
+    ]
+
+
+def _apart(every: Sequence[Narrowing], wanted: Sequence[needs.Need]) -> list[Narrowing]:
+    """Return those on GPUs alone that the engine can't keep to, where any is about only some GPUs of the pod."""
+    gpus = [need for need in wanted if need.kind in ("gpu", "mig")]
+    if any(need.kind == "mig" or not need.claim for need in gpus):
+        return []
+    own = [
+        each
+        for each in every
+        if each.attribute.rpartition("/")[2] in PLANNED and all(need.kind == "gpu" for need in each.concerned)
+    ]
+    some = [each for each in own if len(each.concerned) < len(gpus)]
+    if not some or (len(some) == len(every) and _are_equal_sets(some, gpus)):
+        return []
+    return [each for each in own if each.distinct or each in some]
+
+
+def _are_equal_sets(some: Sequence[Narrowing], gpus: Sequence[needs.Need]) -> bool:
+    """Return whether constraints deal whole GPUs that are alike to equal sets, the same ones for each attribute."""
+    sets = {each.concerned for each in some}
+    return (
+        not any(each.distinct for each in some)
+        and {(need.milli, need.models, need.closed) for need in gpus}
+        == {(WHOLE_GPU_MILLI, gpus[0].models, gpus[0].closed)}
+        and Counter(need for concerned in sets for need in concerned) == Counter(gpus)
+        and len({sum(need.count for need in concerned) for concerned in sets}) == 1
+        and len(some) == len({(each.attribute, each.concerned) for each in some})
+        and set(Counter(each.attribute for each in some).values()) == {len(sets)}
+    )
+
+
+def with_attributes(
+    name: str, spec: claims.Spec, classes: needs.Classes, catalog: device_catalog.Catalog
+) -> claims.Spec:
+    """Return a claim whose requests select no device that lacks the attribute of a constraint: it could not fulfil it.
+
+    Raises
+    ------
+    RequestError
+        No device of a request has the attribute (`passing`), or the claim computes it by itself.
+    """
+
+    def narrowed(request: claims.Request, only: bool = True) -> claims.Request:
+        if request.alternatives:
+            return replace(request, alternatives=tuple(narrowed(each, only=False) for each in request.alternatives))
+        where, own = needs.place(name, request.name), classes.get(request.device_class)
+        for attribute in filter(None, (_attribute(each) for each in spec.constraints if concerns(each, request.name))):
+            if attribute in request.derived:
+                problem = f"derivedAttributes {attribute}: can't be planned by Muster; use a published attribute"
+                raise needs.RequestError(where, problem)
+            has_it = _published(device_classes.selectors_of(request, classes), attribute, catalog) if own else set()
+            if only and has_it == {False}:
+                problem = f"none of the devices that suit has {attribute}, which a constraint needs"
+                raise needs.RequestError(where, problem, passing=True)
+            if False in has_it:
+                domain, _, short = attribute.rpartition("/")
+                request = replace(
+                    request, selectors=(*request.selectors, f"{short!r} in device.attributes[{domain!r}]")
+                )
+        return request
+
+    return replace(spec, requests=tuple(map(narrowed, spec.requests))) if spec.constraints else spec
+
+
+def _published(selectors: tuple[str, ...], attribute: str, catalog: device_catalog.Catalog) -> set[bool]:
+    """Return whether the devices that some selectors mean have an attribute: both answers where they differ."""
+    try:
+        match = catalog.match(device_catalog.DeviceFilter(selectors))
+    except device_catalog.SelectorError:
+        return set()  # `needs` says what is wrong with them
+    domain, _, short = attribute.rpartition("/")
+    return {
+        short in shape.devices[device].seen.attributes.get(domain or shape.driver, {})
+        for shape, devices in zip(catalog.shapes, match.devices, strict=True)
+        for device in devices
+    }
+
+
+def _attribute(constraint: Mapping[str, Any]) -> str:
+    return str(constraint.get("matchAttribute") or constraint.get("distinctAttribute") or "")
+
+
+def on_one_gpu(specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need]) -> bool:
+    """Return whether a pod asks for partitions of several profiles and no other GPUs, all with the same parent."""
+    gpus = [need for need in wanted if need.kind in ("gpu", "mig")]
+    if {need.kind for need in gpus} != {"mig"} or len({need.sort for need in gpus}) == 1:
+        return False
+    return any(
+        all(need.claim == name and concerns(constraint, need.request) for need in gpus)
+        for name, spec in specs.items()
+        for constraint in spec.constraints
+        if str(constraint.get("matchAttribute")).endswith("/parentUUID")
+    )
+
+
+def concerns(constraint: Mapping[str, Any], request: str) -> bool:
+    """Return whether a constraint is about a request, or an alternative of one."""
+    named = constraint.get("requests") or ()
+    return not named or request in named or request.partition("/")[0] in named
+
+
+def fulfilled(
+    constraint: Mapping[str, Any],
+    shape: device_catalog.Shape,
+    own: node_devices.NodeDevices,
+    devices: Sequence[str],
+    total: int,
+) -> bool:
+    """Return whether all choices of `total` among some devices of a node fulfil a constraint."""
+    same, different = constraint.get("matchAttribute"), constraint.get("distinctAttribute")
+    if not same and not different:
+        return False
+    values = [value(shape, own, device, str(same or different)) for device in devices]
+    if any(published is None for published in values):
+        return False
+    if total <= 1:
+        return True
+    pairs = ((a, b) for i, a in enumerate(values) for b in values[:i])
+    return all(cel_device.same(a, b) is bool(same) for a, b in pairs)
+
+
+def value(shape: device_catalog.Shape, own: node_devices.NodeDevices, device: str, attribute: str) -> Any:
+    """Return the value of an attribute of a device of a node, None where it has none."""
+    domain, _, short = attribute.rpartition("/")
+    published = shape.devices[device].seen.attributes.get(domain or shape.driver, {}).get(short)
+    if published is cel_device.IDENTITY:
+        return own.identities.get((device, short))
+    return None if published is cel_device.BROKEN else published
+
+
+def _devices(
+    name: str, constraint: Mapping[str, Any], concerned: Sequence[needs.Need], catalog: device_catalog.Catalog
+) -> Devices:
+    """Return what a constraint is about, as the engine knows it."""
+    attribute = _attribute(constraint)
+    planned = PLANNED.get(attribute.rpartition("/")[2])
+    kinds = Counter(dict.fromkeys(("gpu", "mig", "nic"), 0))
+    for need in concerned:
+        kinds[need.kind] += need.count
+    if planned is None or kinds["accelerator"]:
+        known = ", ".join(sorted(PLANNED))
+        what = "accelerators" if planned else "it"
+        problem = f"{what} can't be planned by Muster, which chooses GPUs and NICs by {known}"
+        raise needs.RequestError(
+            f"claim {name}: constraint on {attribute or 'no attribute'}", f"{problem}; leave it out"
+        )
+    return planned, bool(constraint.get("distinctAttribute")), kinds["gpu"] + kinds["mig"], kinds["nic"]
+
+
+def _always(constraint: Mapping[str, Any], concerned: Sequence[needs.Need], catalog: device_catalog.Catalog) -> bool:
+    """Return whether every choice on every node fulfils a constraint."""
+    attribute = _attribute(constraint)
+    total = sum(need.count for need in concerned)
+    possible = _possible(concerned, catalog, attribute)
+    return not concerned or all(fulfilled(constraint, shape, own, devices, total) for shape, own, devices in possible)
+
+
+def _possible(
+    concerned: Sequence[needs.Need], catalog: device_catalog.Catalog, attribute: str
+) -> Iterator[tuple[device_catalog.Shape, node_devices.NodeDevices, list[str]]]:
+    """Yield the nodes that have enough devices for all concerned requests, with the devices that suit.
+
+    Nodes of one shape differ in identities only: one of them stands for all where another attribute is meant.
+    """
+    matches = [(catalog.match(need.wanted).devices, need.count) for need in concerned]
+    single = attribute.rpartition("/")[2] not in resource_slices.IDENTITIES
+    for row, shape in enumerate(catalog.shapes):
+        if matches and all(len(devices[row]) >= count for devices, count in matches):
+            suit = sorted({name for devices, _ in matches for name in devices[row]})
+            for own in catalog.machines[row][:1] if single else catalog.machines[row]:
+                yield shape, own, suit

@@ -1,0 +1,345 @@
+"""Allocation rows: the devices of a grant dealt to the requests of a pod's claims."""
+
+import itertools
+import math
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+
+from scheduler.claims import (
+    claim_drivers,
+    constraints,
+    device_catalog,
+    gpu_layouts,
+    needs,
+    pod_requests,
+    request_policies,
+)
+from scheduler.claims.selectors import cel, cel_device
+from scheduler.model import claims, devices, nodes, reasons
+from scheduler.objects import node_devices
+from scheduler.placement.feasibility import matchings
+
+
+@dataclass(slots=True, eq=False)
+class _Deal:
+    """What is left of a grant.
+
+    Attributes
+    ----------
+    gpus, partitions, nics : list of str
+        Device names in the order in which they are dealt.
+    accelerators : dict of kind to list of str
+    share_ids : list of str
+    matched : dict of (claim, request) to list of str
+        The GPUs of each request of a pod with a layout, which then has no `gpus`.
+    """
+
+    gpus: list[str]
+    partitions: list[str]
+    nics: list[str]
+    accelerators: dict[str, list[str]]
+    share_ids: list[str] = field(default_factory=list)
+    matched: dict[tuple[str, str], list[str]] = field(default_factory=dict)
+
+    def pile(self, need: needs.Need) -> list[str]:
+        """Return the devices of the kind that a need is about.
+
+        Raises
+        ------
+        RequestError
+            The grant has too few left.
+        """
+        gpus = self.matched.get((need.claim, need.request), self.gpus)
+        pile = {"gpu": gpus, "mig": self.partitions, "nic": self.nics}.get(need.kind)
+        pile = self.accelerators.get(need.sort, []) if pile is None else pile
+        if len(pile) < need.rows:
+            problem = f"it needs {reasons.counted(need.rows, 'device')} of type {need.kind}, and the plan has {len(pile)} left"
+            raise needs.RequestError(need.where, problem, passing=True)
+        return pile
+
+    @staticmethod
+    def take(pile: list[str], suits: Callable[[str], bool]) -> str:
+        """Take the next device that suits, or else the next."""
+        return pile.pop(next((place for place, name in enumerate(pile) if suits(name)), 0))
+
+    def rest(self) -> list[str]:
+        """Return what no request asked for; accelerators are only counted in grants, so none of them is left over."""
+        return [*self.gpus, *self.partitions, *self.nics]
+
+
+@dataclass(frozen=True, slots=True)
+class Granted:
+    """What a pod gets on its node.
+
+    Attributes
+    ----------
+    share_ids : sequence of str
+        At least `most_shares` UUIDs; used for GPUs that are published for several allocations.
+    taken : collection of str
+        Accelerators of the node that are held already; grants only count accelerators.
+    """
+
+    grant: claims.Holding
+    share_ids: Sequence[str]
+    taken: Collection[str] = ()
+
+
+def most_shares(specs: pod_requests.Specs, grant: claims.Holding) -> int:
+    """Return how many share ids a pod can need: each request may have a share of each GPU."""
+    return len(grant.gpus) * sum(len(spec.requests) for spec in specs.values())
+
+
+def assign(
+    specs: pod_requests.Specs,
+    classes: needs.Classes,
+    catalog: device_catalog.Catalog,
+    own: node_devices.NodeDevices,
+    granted: Granted,
+) -> dict[str, tuple[claims.Allocation, ...]]:
+    """Return the rows of every claim of a pod: together exactly the devices of its grant.
+
+    Parameters
+    ----------
+    specs : dict of claim name to Spec
+        From `pod_requests.asked`; the same that the request was made of.
+    own : NodeDevices
+        The node of the grant.
+
+    Returns
+    -------
+    dict of claim name to rows
+        GPUs in the grant's rank order over all claims. Claims without rows of ours, those of admin access and of other
+        drivers, are left out: kube-scheduler allocates them.
+
+    Raises
+    ------
+    RequestError
+        The grant does not fit the requests, or a device does not suit: the fleet changed since it was planned (`passing`).
+    """
+    shape = catalog.shape(own)
+    if shape is None:
+        raise needs.RequestError(f"node {own.topology.name}", "publishes no devices", passing=True)
+    planned, _ = claim_drivers.split(specs, classes, catalog)
+    node = _Node(shape, own, planned)
+    problem: needs.RequestError | None = None
+    for wanted in pod_requests.choices(planned, classes, catalog):
+        try:
+            return _rows(node, wanted, _dealt(node, granted, wanted, gpu_layouts.of(planned, wanted, catalog)))
+        except needs.RequestError as error:
+            problem = problem or error
+    raise problem or needs.RequestError(f"node {own.topology.name}", "no request is left to serve", passing=True)
+
+
+@dataclass(frozen=True, slots=True)
+class _Node:
+    """A node with the claims for which its devices are dealt."""
+
+    shape: device_catalog.Shape
+    own: node_devices.NodeDevices
+    specs: pod_requests.Specs
+
+    def agrees(self, need: needs.Need, name: str, rows: Sequence[claims.Allocation]) -> bool:
+        """Return whether a device suits a need beside those that its claim has already."""
+        if name not in self.shape.devices or not _selected(need, self.shape.devices[name].seen, self.own):
+            return False
+        for constraint in self.specs[need.claim].constraints:
+            if constraints.concerns(constraint, need.request):
+                others = [row.device for row in rows if constraints.concerns(constraint, row.request)]
+                if not constraints.fulfilled(constraint, self.shape, self.own, [*others, name], len(others) + 1):
+                    return False
+        return True
+
+
+def _rows(node: _Node, wanted: Sequence[needs.Need], deal: _Deal) -> dict[str, tuple[claims.Allocation, ...]]:
+    """Deal devices to needs.
+
+    Raises
+    ------
+    RequestError
+    """
+    rows: dict[str, list[claims.Allocation]] = {name: [] for name in node.specs}
+    for need in wanted:
+        # The plan may be older than the node: a number that means all devices elsewhere means only some here.
+        if node.own.topology.name in need.closed:
+            raise needs.RequestError(need.where, "other devices suit on this node than the plan has", passing=True)
+        own_rows, pile = rows[need.claim], deal.pile(need)
+        for _ in range(need.rows):
+            name = deal.take(pile, partial(node.agrees, need, rows=own_rows))
+            _check_suits(need, node.shape, node.own, name)
+            own_rows.append(_row(need, node.shape, node.own, name, deal.share_ids))
+    if deal.rest():
+        problem = f"the plan has {', '.join(deal.rest())}, which no request asks for"
+        raise needs.RequestError(f"node {node.own.topology.name}", problem, passing=True)
+    for name, spec in node.specs.items():
+        _check_constraints(name, spec.constraints, node.shape, node.own, rows[name])
+    return {name: tuple(given) for name, given in rows.items() if given}
+
+
+def _selected(need: needs.Need, device: cel_device.Device, own: node_devices.NodeDevices) -> bool:
+    try:
+        return all(_holds(text, device, own) for text in need.wanted.selectors)
+    except cel_device.CelError:
+        return False
+
+
+def _holds(text: str, device: cel_device.Device, own: node_devices.NodeDevices) -> bool:
+    """Return whether a selector holds for a device of a node.
+
+    Raises
+    ------
+    CelError
+    """
+    expression = cel.compile_expression(text)
+    try:
+        return expression.holds(device)
+    except cel_device.IdentityRead:
+        return expression.holds(cel_device.identified(device, own.identities))
+
+
+def _dealt(
+    node: _Node,
+    granted: Granted,
+    wanted: Sequence[needs.Need],
+    layouts: Sequence[gpu_layouts.Layout],
+) -> _Deal:
+    """Lay a grant out by device names."""
+    machine, grant = node.own.topology, granted.grant
+    gpus = [] if grant.partitions else [machine.gpus[index].name for index in grant.gpus]
+    for need in () if layouts else wanted:
+        if need.kind == "gpu" and need.milli != grant.milli:
+            problem = f"{need.milli} milli of each GPU are needed, and the plan has {grant.milli}"
+            raise needs.RequestError(need.where, problem, passing=True)
+    free: dict[str, list[str]] = {}
+    for accelerator in machine.accelerators:
+        if accelerator.device_name not in granted.taken:
+            free.setdefault(accelerator.kind, []).append(accelerator.device_name)
+    try:
+        parts = _partitions(machine, grant, wanted)
+    except claims.ClaimError as error:
+        raise needs.RequestError(f"node {machine.name}", str(error), passing=True) from error
+    return _Deal(
+        gpus=[] if layouts else gpus,
+        partitions=[next((name for name in part.names if name in node.shape.devices), part.name) for part in parts],
+        nics=[nic.device_name for nic in machine.nics if grant.nic_mask >> nic.index & 1],
+        accelerators=free,
+        share_ids=list(granted.share_ids),
+        matched=_matched(node, gpus, grant.milli, layouts) if layouts else {},
+    )
+
+
+def _matched(
+    node: _Node, gpus: Sequence[str], milli: int, layouts: Sequence[gpu_layouts.Layout]
+) -> dict[tuple[str, str], list[str]]:
+    """Return the GPUs of each request, by the layout that a grant was planned for.
+
+    Raises
+    ------
+    RequestError
+    """
+
+    def suits(name: str, load: gpu_layouts.Load) -> bool:
+        device = node.shape.devices.get(name)
+        if device is None or (gpu_layouts.is_shared(load) and not device.seen.multiple):
+            return False
+        if name in gpu_layouts.closed_on(load, node.own.topology.name):
+            return False
+        able = (need for need in load if need.models is None or device.sort in need.models)
+        return sum(_selected(need, device.seen, node.own) for need in able) == len(load)
+
+    for layout in (each for each in layouts if (len(each.loads), each.milli) == (len(gpus), milli)):
+        wishes = [[place for place, name in enumerate(gpus) if suits(name, load)] for load in layout.loads]
+        for places in matchings.match(wishes, 1, [1] * len(gpus)) or ():
+            matched: dict[tuple[str, str], list[str]] = {}
+            for place, load in sorted(zip(places, layout.loads, strict=True)):
+                for need in load:
+                    matched.setdefault((need.claim, need.request), []).append(gpus[place])
+            return matched
+    problem = f"the plan has {milli} milli of {', '.join(gpus) or 'no GPU'}, which does not serve the pod's requests"
+    raise needs.RequestError(f"node {node.own.topology.name}", problem, passing=True)
+
+
+def _partitions(
+    machine: nodes.NodeTopology, grant: claims.Holding, wanted: Sequence[needs.Need]
+) -> list[claims.Partition]:
+    """Return the partitions of a grant, which only has their slices.
+
+    Raises
+    ------
+    ClaimError
+    """
+    profiles = [each for need in wanted if need.kind == "mig" for each in need.sort.split(devices.BESIDE) * need.count]
+    places = list(grant.partitions)
+    if len(set(profiles)) < 2 or not places:
+        return [claims.find_partition(machine, gpu, next(iter(profiles), ""), slices) for gpu, slices in places]
+    possible = {
+        profile: [
+            part
+            for gpu in sorted({gpu for gpu, _ in places})
+            for part in claims.partitions_of(machine.gpus[gpu])
+            if part.profile.name == profile and (gpu, part.slices) in places
+        ]
+        for profile in profiles
+    }
+    # Profiles can have the same slices, as 3g and 4g do, so a place may suit several.
+    each = (itertools.combinations(possible[profile], count) for profile, count in Counter(profiles).items())
+    for picks in itertools.product(*each):
+        parts = [part for pick in picks for part in pick]
+        if sorted((part.gpu.index, part.slices) for part in parts) == sorted(places):
+            return parts
+    raise claims.ClaimError(f"the planned slices are not those of partitions {', '.join(profiles)}")
+
+
+def _row(
+    need: needs.Need, shape: device_catalog.Shape, own: node_devices.NodeDevices, name: str, share_ids: list[str]
+) -> claims.Allocation:
+    """Return the row of one device."""
+    share_id, consumed = "", {}
+    if shape.devices[name].seen.multiple:
+        if not share_ids:
+            raise ValueError(f"{name} of node {own.topology.name}: no share id is left for it")
+        share_id, consumed = share_ids.pop(0), dict(_consumed(need, shape.devices[name])) | {claims.MILLI: need.milli}
+    elif need.kind == "gpu" and need.milli < devices.WHOLE_GPU_MILLI:
+        raise needs.RequestError(
+            need.where, f"{name} of node {own.topology.name} is given out whole only", passing=True
+        )
+    amounts = tuple(sorted(consumed.items()))
+    return claims.Allocation(own.driver, own.topology.name, name, need.request, share_id, amounts)
+
+
+def _consumed(need: needs.Need, device: device_catalog.PublishedDevice) -> Iterator[tuple[str, int]]:
+    """Yield what a need takes of the capacities of a device, as kube-scheduler would count it, in whole units."""
+    taken = request_policies.consumed(device.divided, need.consumed) or {}
+    return ((name, math.ceil(amount)) for name, amount in taken.items() if amount)
+
+
+def _check_suits(need: needs.Need, shape: device_catalog.Shape, own: node_devices.NodeDevices, name: str) -> None:
+    """Check a device against the selectors of its class and request."""
+    device = shape.devices.get(name)
+    if device is None:
+        raise needs.RequestError(need.where, f"node {own.topology.name} does not publish {name}", passing=True)
+    for text in need.wanted.selectors:
+        try:
+            suits = _holds(text, device.seen, own)
+        except cel_device.CelError as error:
+            raise needs.RequestError(need.where, f"{text}: {error}") from error
+        if not suits:
+            problem = f"{name} of node {own.topology.name} does not suit {text!r}"
+            raise needs.RequestError(need.where, problem, passing=True)
+
+
+def _check_constraints(
+    name: str,
+    rules: Sequence[Mapping[str, object]],
+    shape: device_catalog.Shape,
+    own: node_devices.NodeDevices,
+    rows: Sequence[claims.Allocation],
+) -> None:
+    """Check the exact devices of a claim against its constraints."""
+    for constraint in rules:
+        concerned = [row.device for row in rows if constraints.concerns(constraint, row.request)]
+        if concerned and not constraints.fulfilled(constraint, shape, own, concerned, len(concerned)):
+            attribute = constraint.get("matchAttribute") or constraint.get("distinctAttribute")
+            problem = f"{', '.join(concerned)} of node {own.topology.name} do not fulfil it"
+            raise needs.RequestError(f"claim {name}: constraint on {attribute}", problem, passing=True)

@@ -1,0 +1,494 @@
+"""What one request of a claim means to a plan: how many GPUs of which models, which partitions, NICs, accelerators."""
+
+import itertools
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from fractions import Fraction
+
+from scheduler.claims import device_catalog, request_policies
+from scheduler.model import devices, node_admission, quantities
+from scheduler.model.claims import DRIVER, MAX_RESULTS, MILLI, Partition
+from scheduler.objects import claims, device_classes
+
+Classes = Mapping[str, device_classes.DeviceClass]
+
+UNSUITED = "no device of the cluster suits its class and selectors"
+
+CLOSED = ("gpu", "mig", "nic")
+"""Kinds of which plans leave single devices out: of partitions, those of one GPU."""
+
+PLAIN = {"gpu": {"type"}, "mig": {"type", "profile"}, "nic": {"type"}, "accelerator": {"type", "kind"}}
+"""Attributes that a selector may read and still mean every model."""
+
+
+class RequestError(ValueError):
+    """A request can't be planned by Muster; the message names the object, the field and the remedy.
+
+    Attributes
+    ----------
+    passing : bool
+        The request itself is fine, and the cluster lacks something (a class, a device) that may still come.
+    """
+
+    def __init__(self, where: str, problem: str, passing: bool = False) -> None:
+        super().__init__(f"{where}: {problem}")
+        self.passing = passing
+
+
+@dataclass(frozen=True, slots=True)
+class Need:
+    """Devices of one request.
+
+    Attributes
+    ----------
+    claim, request : str
+        The request is named as allocation results name it: ``request`` or ``request/alternative``.
+    kind : str
+        ``gpu``, ``mig``, ``nic`` or ``accelerator``.
+    models : tuple of str or None
+        GPU models that suit, sorted; None for any.
+    sort : str
+        MIG profile, or kind of accelerator. Several profiles, joined by `devices.BESIDE`, are one in `count`.
+    milli : int
+        Of each GPU.
+    consumed : tuple of (str, Fraction)
+        Other consumable capacity asked of each device.
+    wanted : Wanted
+        What makes a device suit.
+    closed : tuple of str
+        Nodes where no device suits, or where it is another number of devices that the request means; and GPUs that do not
+        suit among others of their model, as `node_admission.gpus_of` names them.
+    sized : bool
+        Whether the request itself says how much of each device it means.
+    """
+
+    claim: str
+    request: str
+    kind: str
+    count: int
+    models: tuple[str, ...] | None
+    sort: str
+    milli: int
+    consumed: tuple[tuple[str, Fraction], ...]
+    wanted: device_catalog.DeviceFilter
+    closed: tuple[str, ...] = ()
+    sized: bool = True
+
+    @property
+    def rows(self) -> int:
+        """Return how many devices it means."""
+        return self.count * (self.sort.count(devices.BESIDE) + 1 if self.kind == "mig" else 1)
+
+    @property
+    def where(self) -> str:
+        """Return what error messages begin with."""
+        return place(self.claim, self.request)
+
+
+def place(claim_name: str, request: str) -> str:
+    """Return how messages name a request."""
+    return f"claim {claim_name}: request {request}" if claim_name else f"extended resource {request}"
+
+
+def listed(wanted: Sequence[Need], remark: Callable[[Need], str] = lambda _: "") -> str:
+    """Return how messages name several requests, and each of their claims once."""
+    said = []
+    for claim, own in itertools.groupby(sorted(wanted, key=lambda need: need.where), lambda need: need.claim):
+        first, *rest = own
+        said.append(first.where + remark(first))
+        said += [(f"request {need.request}" if claim else need.where) + remark(need) for need in rest]
+    return " and ".join(said)
+
+
+def of_spec(name: str, spec: claims.Spec, classes: Classes, catalog: device_catalog.Catalog) -> tuple[Need, ...]:
+    """Return what a claim needs, request by request; of a prioritised list what is preferred.
+
+    Raises
+    ------
+    RequestError
+    """
+    return tuple(choices[0] for choices in choices_of(name, spec, classes, catalog))
+
+
+def choices_of(
+    name: str, spec: claims.Spec, classes: Classes, catalog: device_catalog.Catalog
+) -> tuple[tuple[Need, ...], ...]:
+    """Return for every request of a claim what will do, best first; admin access needs nothing, and kube-scheduler allocates it.
+
+    Raises
+    ------
+    RequestError
+    """
+    if len({request.admin for request in spec.requests}) > 1:
+        problem = "mixes admin access with devices of its own: can't be planned by Muster; use two claims"
+        raise RequestError(f"claim {name}", problem)
+    each = tuple(_choices(name, request, classes, catalog) for request in spec.requests if not request.admin)
+    fewest = [min(need.rows for need in choices) for choices in each]
+    least = sum(fewest)
+    if least > MAX_RESULTS:
+        raise RequestError(f"claim {name}", f"{least} devices, a claim can have {MAX_RESULTS}: use several claims")
+    # The API server takes no longer allocation. kube-scheduler passes over such an alternative, but fails on such a node.
+    return tuple(
+        tuple(need for need in choices if least - own + need.rows <= MAX_RESULTS)
+        for choices, own in zip(each, fewest, strict=True)
+    )
+
+
+def _choices(name: str, request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> tuple[Need, ...]:
+    """Return what serves a request: every alternative of a prioritised list that some node could serve, in its order.
+
+    An alternative that can't be planned is an error where it comes before one that can: it would be preferred.
+    """
+    if not request.alternatives:
+        return exact_choices(name, request, classes, catalog)
+    possible: list[Need] = []
+    lacking: list[str] = []
+    for alternative in request.alternatives:
+        try:
+            choices = exact_choices(name, alternative, classes, catalog)
+        except RequestError as error:
+            if not (error.passing or possible):
+                raise
+            lacking.append(f"; {str(error).removeprefix(place(name, ''))}")
+            continue
+        possible += [need for need in choices if catalog.match(need.wanted).most >= need.count]
+    if not possible:
+        tried = ", ".join(alternative.name for alternative in request.alternatives)
+        problem = f"no node of the cluster can serve any of {tried}{''.join(lacking)}"
+        raise RequestError(place(name, request.name), problem, passing=True)
+    return tuple(possible)
+
+
+def of_exact(name: str, request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> Need:
+    """Return the need of a request of one class; of all devices of a node, where these are most."""
+    return exact_choices(name, request, classes, catalog)[0]
+
+
+def exact_choices(
+    name: str, request: claims.Request, classes: Classes, catalog: device_catalog.Catalog
+) -> tuple[Need, ...]:
+    """Return the needs of a request of one class.
+
+    There is one; or one for each number of devices that "all of a node" means, for each size of a share, or for each MIG
+    profile that suits.
+
+    Raises
+    ------
+    RequestError
+    """
+    where = place(name, request.name)
+    own = classes.get(request.device_class)
+    if own is None:
+        problem = f"there is no DeviceClass {request.device_class}; create it, or name another in deviceClassName"
+        raise RequestError(where, problem, passing=True)
+    milli, rest = _shares(where, request)
+    wanted = device_catalog.DeviceFilter(device_classes.selectors_of(request, classes), rest)
+    try:
+        match = catalog.match(wanted)
+    except device_catalog.SelectorError as error:
+        owner = f"DeviceClass {own.name}" if error.expression in own.selectors else "selectors"
+        shown = error.expression if len(error.expression) <= 200 else error.expression[:197] + "..."
+        raise RequestError(
+            where, f"can't be planned by Muster; {owner}: {shown!r}: {error}; write it otherwise"
+        ) from error
+    if len(match.profiles) < 2:
+        return _of_filter(name, request, wanted, milli, catalog)
+    each = (_of_filter(name, request, replace(wanted, profile=profile), milli, catalog) for profile in match.profiles)
+    alike = tuple(itertools.chain.from_iterable(each))
+    return tuple(_all_partitions(alike, wanted, catalog)) if request.mode == "All" else alike
+
+
+def _all_partitions(
+    alike: Sequence[Need], wanted: device_catalog.DeviceFilter, catalog: device_catalog.Catalog
+) -> Iterator[Need]:
+    """Yield the needs for all partitions of a node, from those for all of each profile.
+
+    Raises
+    ------
+    RequestError
+    """
+    match, mixed = catalog.match(wanted), dict[tuple[str, int], set[str]]()
+    for shape, names, machines in zip(catalog.shapes, match.devices, catalog.machines, strict=True):
+        nodes: dict[frozenset[str], list[str]] = {}
+        for node in (machine.topology.name for machine in machines):
+            nodes.setdefault(match.own.get(node, names), []).append(node)
+        for partitions, several in nodes.items():
+            if layout := _mixed_layout(alike[0].where, shape, partitions, several[0]):
+                mixed.setdefault(layout, set()).update(several)
+    for (profiles, gpus), own in sorted(mixed.items()):
+        closed = tuple(sorted(set(catalog.nodes) - own))
+        yield replace(alike[0], count=gpus, sort=profiles, models=None, wanted=wanted, closed=closed)
+    for need in alike:
+        others = set(need.closed).union(*mixed.values())
+        suiting = zip(catalog.match(need.wanted).devices, catalog.machines, strict=True)
+        if any(machine.topology.name not in others for names, machines in suiting if names for machine in machines):
+            yield replace(need, closed=tuple(sorted(others)))
+
+
+def _mixed_layout(where: str, shape: device_catalog.Shape, names: frozenset[str], node: str) -> tuple[str, int] | None:
+    """Return the profiles of each GPU, and for how many GPUs, where partitions of several profiles of a node suit.
+
+    Raises
+    ------
+    RequestError
+        A plan gives a pod the same partitions of each of its GPUs, and tells none of one GPU apart.
+    """
+    parts = {name: device.real for name, device in shape.devices.items() if isinstance(device.real, Partition)}
+    profiles = sorted({parts[name].profile.name for name in names})
+    if len(profiles) < 2:
+        return None
+    by_gpu: dict[str, set[tuple[str, int]]] = {}
+    for part in parts.values():
+        by_gpu.setdefault(part.gpu.name, set()).add((part.profile.name, part.slices))
+    first, *rest = by_gpu.values()
+    if any(slices & others for (_, slices), (_, others) in itertools.combinations(first, 2)):
+        why = "which overlap"
+    elif len(names) < len(parts) or any(layout != first for layout in rest):
+        why = "and Muster plans several only as all partitions of GPUs that are partitioned alike"
+    else:
+        return devices.BESIDE.join(sorted(profile for profile, _ in first)), len(by_gpu)
+    problem = f"allocationMode All means MIG profiles {', '.join(profiles)} on node {node}, {why}"
+    raise RequestError(where, f"{problem}; give a count, or select one by device.attributes[...].profile == '...'")
+
+
+def _of_filter(
+    name: str, request: claims.Request, wanted: device_catalog.DeviceFilter, milli: int, catalog: device_catalog.Catalog
+) -> tuple[Need, ...]:
+    """Return the needs of a request whose partitions, if it is for any, are of one profile.
+
+    Raises
+    ------
+    RequestError
+    """
+    where, match = place(name, request.name), catalog.match(wanted)
+    if wanted not in catalog.meanings:
+        _check_capacity(where, request, wanted, catalog)
+        catalog.meanings[wanted] = _meaning(where, match, catalog)
+    kind, sorts, profile, closed = catalog.meanings[wanted]
+    if milli and kind != "gpu":
+        raise RequestError(
+            where, f"capacity.requests.{MILLI}: only whole GPUs can be shared, not devices of type {kind}"
+        )
+    need = Need(
+        claim=name,
+        request=request.name,
+        kind=kind,
+        count=request.count,
+        models=None if kind in ("nic", "accelerator") else sorts,
+        sort=profile,
+        milli=milli or devices.WHOLE_GPU_MILLI,
+        consumed=wanted.capacity,
+        wanted=wanted,
+        closed=closed,
+    )
+    is_all = request.mode == "All"
+    # Without any capacity, "all" means whole GPUs also on a node that has only one.
+    need = replace(need, sized=bool(milli) or (is_all and not wanted.capacity))
+    counted = _all_of_a_node(need, match, catalog) if is_all else (need,)
+    if 0 < milli < devices.WHOLE_GPU_MILLI:
+        return tuple(share for each in counted for share in _shares_by_model(each, milli, catalog))
+    return tuple(counted)
+
+
+def _check_capacity(
+    where: str, request: claims.Request, wanted: device_catalog.DeviceFilter, catalog: device_catalog.Catalog
+) -> None:
+    """Refuse a request that only its capacities keep from all devices: its user would search the selectors in vain."""
+    if not wanted.capacity or any(catalog.match(wanted).devices):
+        return
+    if any(catalog.match(replace(wanted, capacity=())).devices):
+        amounts = ", ".join(f"{name}: {text}" for name, text in request.capacity if name in dict(wanted.capacity))
+        problem = f"{UNSUITED} and can also give capacity.requests {{{amounts}}}; ask for less, or leave that out"
+        raise RequestError(where, problem, passing=True)
+
+
+def as_published(choices: Sequence[Need], catalog: device_catalog.Catalog, only: bool = True) -> tuple[Need, ...]:
+    """Return the choices of a request, with shares in the place of GPUs where their driver says so.
+
+    A request takes of each capacity what the request policy says. Our driver's policy for milli says: everything. A request
+    that names no capacity gets its GPUs whole, unless it is for one and the `only` one of its pod.
+    """
+    shared: list[Need] = []
+    for need in choices:
+        divided = need.kind == "gpu" and not need.sized and (need.consumed or (only and need.count == 1))
+        shared += _shares_by_model(need, 0, catalog) if divided else (need,)
+    return tuple(shared)
+
+
+def _shares(where: str, request: claims.Request) -> tuple[int, tuple[tuple[str, Fraction], ...]]:
+    """Return the share of each GPU in milli, 0 where none is asked for, and the other capacities."""
+    milli, rest = 0, []
+    for name, text in request.capacity:
+        try:
+            amount = quantities.parse(text)
+        except quantities.QuantityError as error:
+            raise RequestError(where, f"capacity.requests.{name}: {error}") from error
+        if name in (MILLI, f"{DRIVER}/{MILLI}"):
+            milli = max(1, -int(-amount // 1))
+        else:
+            rest.append((name, amount))
+    if milli > devices.WHOLE_GPU_MILLI:
+        raise RequestError(where, f"capacity.requests.{MILLI}: {milli}, a GPU has {devices.WHOLE_GPU_MILLI}")
+    return milli, tuple(rest)
+
+
+def _share_sizes(need: Need, milli: int, catalog: device_catalog.Catalog) -> dict[str, int]:
+    """Return how many milli a request takes of each GPU model; it names some itself, or 0.
+
+    A plan counts one number for each GPU. So a share is the same part of all that its GPU has: the largest part that it takes.
+    """
+    asked = (*need.consumed, (MILLI, Fraction(milli))) if milli else need.consumed
+    sizes: dict[str, int] = {}
+    for shape, names in zip(catalog.shapes, catalog.match(need.wanted).devices, strict=True):
+        for device in (shape.devices[name] for name in names):
+            if device.divided or not milli:
+                part = request_policies.largest_part(device.divided, asked)
+            else:  # no share is planned on it; the size is for the reason why the pod waits
+                part = max(device.part(shape.driver, capacity, amount) for capacity, amount in asked)
+            size = min(math.ceil(part * devices.WHOLE_GPU_MILLI), devices.WHOLE_GPU_MILLI)
+            sizes[device.sort] = max(1, milli, size, sizes.get(device.sort, 0))
+    return sizes
+
+
+def _shares_by_model(need: Need, milli: int, catalog: device_catalog.Catalog) -> Iterator[Need]:
+    """Yield a need for each size of a share that also has the memory asked for, the largest first: it takes the smallest GPUs."""
+    if (need.wanted, milli) not in catalog.shares:
+        catalog.shares[need.wanted, milli] = _share_sizes(need, milli, catalog)
+    sizes = catalog.shares[need.wanted, milli]
+    distinct = sorted(set(sizes.values()), reverse=True)
+    for size in distinct:
+        models = tuple(sorted(model for model, own in sizes.items() if own == size))
+        yield replace(need, milli=size, models=need.models if len(distinct) == 1 else models)
+
+
+def _all_of_a_node(need: Need, match: device_catalog.Match, catalog: device_catalog.Catalog) -> Iterator[Need]:
+    """Yield a need for each number of suiting devices that nodes have, the largest first, closed to nodes with another."""
+    nodes: dict[int, list[str]] = {}
+    for names, machines in zip(match.devices, catalog.machines, strict=True):
+        for node in (machine.topology.name for machine in machines):
+            if suiting := match.own.get(node, names):
+                nodes.setdefault(len(suiting), []).append(node)
+    for count in sorted(nodes, reverse=True):
+        others = (name for other, names in nodes.items() if other != count for name in names)
+        yield replace(need, count=count, closed=tuple(sorted({*need.closed, *others})))
+
+
+def _meaning(
+    where: str, match: device_catalog.Match, catalog: device_catalog.Catalog
+) -> tuple[str, tuple[str, ...] | None, str, tuple[str, ...]]:
+    """Return what the devices that suit are: kind, models (None for all), profile or kind of accelerator; and what is closed."""
+    suit = [shape.devices[n] for shape, names in zip(catalog.shapes, match.devices, strict=True) for n in sorted(names)]
+    if not suit:
+        none = not any(shape.devices for shape in catalog.shapes)
+        why = ": no node publishes any; does the driver run on the GPU nodes?" if none else ""
+        raise RequestError(where, f"{UNSUITED}{why}", passing=True)
+    kinds = sorted({device.kind for device in suit})
+    if len(kinds) > 1:
+        raise RequestError(
+            where, f"means devices of types {' and '.join(kinds)}: select one by device.attributes[...].type"
+        )
+    (kind,) = kinds
+    profile = next(iter(match.profiles), "")
+    taken, left = _sorted(where, kind, profile, match, catalog)
+    if kind == "accelerator":
+        if len(taken) > 1:
+            raise RequestError(where, f"means accelerators of kinds {', '.join(taken)}: select one by kind")
+        return kind, None, taken[0], ()
+    everything = not left and not (kind == "gpu" and catalog.plugged) and match.read <= PLAIN[kind]
+    closed: tuple[str, ...] = ()
+    if kind in CLOSED and not everything:
+        closed = tuple(sorted(_closed(where, Kind(kind, taken, profile), match, catalog)))
+    return kind, None if everything else taken, profile, closed
+
+
+@dataclass(frozen=True, slots=True)
+class Kind:
+    """Devices among which a plan would choose: of one kind, of some GPU models, and of one MIG profile where it is set."""
+
+    kind: str
+    models: tuple[str, ...]
+    profile: str = ""
+
+
+def _closed(where: str, kind: Kind, match: device_catalog.Match, catalog: device_catalog.Catalog) -> Iterator[str]:
+    """Yield the devices that do not suit, or whose partitions do not, among those of a kind, and the nodes where none does.
+
+    Raises
+    ------
+    RequestError
+        Of one GPU some partitions suit and some don't: a plan tells only whole GPUs apart.
+    """
+    for shape, names, machines in zip(catalog.shapes, match.devices, catalog.machines, strict=True):
+        alike: dict[str, set[str]] = {}
+        for name, rival in _rivals(shape, kind.kind, kind.profile):
+            if rival.sort in kind.models:
+                alike.setdefault(rival.real.gpu.name if isinstance(rival.real, Partition) else name, set()).add(name)
+        if kind.kind == "gpu":
+            alike |= {name: {name} for name, model in shape.unpublished.items() if model in kind.models}
+        if all(several <= names for several in alike.values()) and not match.own:
+            continue
+        for node in (machine.topology.name for machine in machines):
+            suiting = match.own.get(node, names)
+            for several in alike.values():
+                if several & suiting and several - suiting:
+                    first = f"{min(several & suiting)} of node {node} suits and {min(several - suiting)} does not"
+                    problem = f"its selectors tell apart partitions of one GPU ({first}): can't be planned by Muster"
+                    raise RequestError(where, f"{problem}; select them by profile, or by what their GPU is")
+            others = {name for name, several in alike.items() if not several & suiting}
+            if others:
+                yield node if others == alike.keys() else node_admission.gpus_of(node, others)
+
+
+def _sorted(
+    where: str, kind: str, profile: str, match: device_catalog.Match, catalog: device_catalog.Catalog
+) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the models of which devices suit, and those of which none does.
+
+    Raises
+    ------
+    RequestError
+        Of one kind of accelerators some suit and some don't, and plans only count them.
+    """
+    yes: dict[str, str] = {}
+    no: dict[str, str] = {}
+    for shape, names in zip(catalog.shapes, match.devices, strict=True):
+        for name, rival in _rivals(shape, kind, profile):
+            (yes if name in names else no).setdefault(rival.sort, f"{name} of node {shape.example}")
+        if kind == "gpu":
+            no |= dict.fromkeys(shape.unpublished.values(), "")
+    both = sorted(yes.keys() & no.keys())
+    if both and kind not in CLOSED:
+        what, first = both[0] or "this kind", f"{yes[both[0]]} suits and {no[both[0]]} does not"
+        problem = f"its selectors tell apart devices of {what} ({first}): can't be planned by Muster"
+        raise RequestError(where, f"{problem}; select by what all of them are")
+    return tuple(sorted(yes)), tuple(sorted(no))
+
+
+def _rivals(
+    shape: device_catalog.Shape, kind: str, profile: str
+) -> Iterator[tuple[str, device_catalog.PublishedDevice]]:
+    """Yield the devices of a shape among which a plan would choose."""
+    for name, device in shape.devices.items():
+        if device.kind == kind and (not isinstance(device.real, Partition) or device.real.profile.name == profile):
+            yield name, device
+
+
+def narrowed(needs: Sequence[Need]) -> tuple[str, ...] | None:
+    """Return the GPU models that suit several needs at once, None for any.
+
+    Raises
+    ------
+    RequestError
+        There are none.
+    """
+    common: set[str] | None = None
+    for need in needs:
+        if need.models is not None:
+            common = set(need.models) if common is None else common & set(need.models)
+            if not common:
+                models = ", ".join(need.models)
+                raise RequestError(
+                    need.where, f"wants {models}, and another request of the pod another model: use two pods"
+                )
+    return None if common is None else tuple(sorted(common))

@@ -1,0 +1,312 @@
+"""What a pod asks of one node, from its claims, their templates and its extended resources."""
+
+import itertools
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import Protocol
+
+from scheduler.claims import claim_drivers, constraints, device_catalog, gpu_layouts, needs, passthrough_requests
+from scheduler.claims.needs import RequestError
+from scheduler.model import devices, levels, names, node_admission, requests
+from scheduler.model.claims import Partition
+from scheduler.model.resource_slices import extended_resources
+from scheduler.objects import device_classes, node_selection, pods
+from scheduler.objects.claims import Claim, Request, Spec
+
+Key = tuple[str, str]
+"""Namespace and name, as `mirror` has it."""
+
+Specs = Mapping[str, Spec]
+
+
+class Fleet(Protocol):
+    """What of a fleet is asked; `fleet.Fleet` is one."""
+
+    def catalog(self) -> device_catalog.Catalog:
+        """Return the distinct published devices."""
+
+    def offered(self, resource: str) -> int:
+        """Return the least of an extended resource that a node with GPUs has."""
+
+
+def asked(pod: pods.Pod, claims: Mapping[Key, Claim], templates: Mapping[Key, Spec]) -> dict[str, Spec]:
+    """Return what the claims of a pod ask for, by claim name, in the pod's order.
+
+    A claim that the claim controller has not made yet is taken from its template, under the name of the pod's entry.
+
+    Raises
+    ------
+    RequestError
+        Neither claim nor template exists (`passing`).
+    """
+    specs: dict[str, Spec] = {}
+    for ref in pod.claims:
+        made = claims.get((pod.namespace, ref.claim)) if ref.claim else None
+        if made is not None:
+            specs[ref.claim] = made.spec
+        elif ref.template and (pod.namespace, ref.template) in templates:
+            specs[ref.claim or ref.name] = templates[pod.namespace, ref.template]
+        else:
+            what = f"ResourceClaimTemplate {ref.template}" if ref.template else f"ResourceClaim {ref.claim}"
+            raise RequestError(f"pod {pod.key}", f"spec.resourceClaims {ref.name}: there is no {what}", passing=True)
+    return specs
+
+
+MAX_CHOICES = 32
+"""Combinations of alternatives that are tried for one pod; prioritised lists have at most eight."""
+
+
+def of(
+    pod: pods.Pod, specs: Specs, classes: Mapping[str, device_classes.DeviceClass], fleet: Fleet
+) -> requests.PodRequest:
+    """Return what a pod asks of its node; where its claims have prioritised lists, with what will do as well.
+
+    Parameters
+    ----------
+    specs : dict of claim name to Spec
+        From `asked`, in the pod's order.
+    classes : dict of name to DeviceClass
+
+    Raises
+    ------
+    RequestError
+        Names the claim, the request and the remedy. Where its `passing` is true, the cluster lacks something that may
+        still come; otherwise the pod has to change.
+    """
+    catalog = fleet.catalog()
+    planned, left = claim_drivers.split(specs, classes, catalog)
+    passthrough_requests.check_apart(planned, left, classes, catalog)
+    limits = claim_drivers.limits(left, classes, catalog)
+    plugged, counted = _of_resources(pod, classes, fleet)
+    pod = _bounded(replace(pod, resources=tuple(sorted((*pod.resources, *counted)))), limits)
+    merged: list[requests.PodRequest] = []
+    for wanted in choices(planned, classes, catalog):
+        try:
+            rules = constraints.of(planned, wanted, catalog)
+            together = _together(wanted) if constraints.on_one_gpu(planned, wanted) else wanted
+            layouts = gpu_layouts.of(planned, [*together, *plugged], catalog)
+            merged += [_laid_out(pod, together, rules, layout) for layout in layouts]
+            merged += [] if layouts else [_merged(pod, [*together, *plugged], rules)]
+        except RequestError:
+            if not merged:
+                raise
+    tolerated = device_tolerations(planned)
+    ways = itertools.islice(dict.fromkeys(merged), MAX_CHOICES)
+    preferred, *others = (replace(way, device_tolerations=tolerated) for way in ways)
+    return replace(preferred, alternatives=tuple(others), mixes=True) if others else preferred
+
+
+def device_tolerations(specs: Specs) -> tuple[node_admission.Toleration, ...]:
+    """Return the device taints that all requests of a pod tolerate, without our mark of ownership."""
+    asked = [
+        alternative
+        for spec in specs.values()
+        for request in spec.requests
+        for alternative in request.alternatives or (request,)
+    ]
+    several = [node_selection.device_tolerations(request.tolerations) for request in asked if not request.admin]
+    return tuple(each for each in node_admission.tolerated_by_each(several) if each.key != names.OWNED)
+
+
+def of_claims(
+    specs: Specs, classes: Mapping[str, device_classes.DeviceClass], catalog: device_catalog.Catalog
+) -> tuple[needs.Need, ...]:
+    """Return what claims need, request by request; the alternative of a prioritised list is in the request's name.
+
+    Raises
+    ------
+    RequestError
+    """
+    return choices(specs, classes, catalog)[0]
+
+
+def choices(
+    specs: Specs, classes: Mapping[str, device_classes.DeviceClass], catalog: device_catalog.Catalog
+) -> tuple[tuple[needs.Need, ...], ...]:
+    """Return the combinations of needs that serve claims, in the order in which kube-scheduler would try them.
+
+    Raises
+    ------
+    RequestError
+    """
+    able = {name: constraints.with_attributes(name, spec, classes, catalog) for name, spec in specs.items()}
+    each = [request for name, spec in able.items() for request in needs.choices_of(name, spec, classes, catalog)]
+    of_gpus = [place for place, ways in enumerate(each) if any(need.kind in ("gpu", "mig") for need in ways)]
+    for place in of_gpus:
+        each[place] = needs.as_published(each[place], catalog, only=len(of_gpus) == 1)
+    every = itertools.islice(_combinations(specs, each, catalog), MAX_CHOICES**2)
+    possible = (way for way in every if gpu_layouts.are_possible(way, catalog))
+    return tuple(itertools.islice(possible, MAX_CHOICES)) or (tuple(ways[0] for ways in each),)
+
+
+def _combinations(
+    specs: Specs, each: Sequence[Sequence[needs.Need]], catalog: device_catalog.Catalog
+) -> Iterable[tuple[needs.Need, ...]]:
+    """Return the ways to take one need of each request, in order, without MIG profiles that no plan can have together.
+
+    These are dropped request by request: four requests for any profile have thousands of combinations, and few of use.
+    """
+    if not any(need.wanted.profile for ways in each for need in ways):
+        return itertools.product(*each)
+    parts = (device.real for shape in catalog.shapes for device in shape.devices.values() if len(each) > 1)
+    models = {id(part.gpu.model): part.gpu.model for part in parts if isinstance(part, Partition)}.values()
+    begun: list[tuple[needs.Need, ...]] = [()]
+    for ways in each:
+        distinct: dict[frozenset[tuple[object, int]], tuple[needs.Need, ...]] = {}
+        for way in ((*before, need) for before in begun for need in ways):
+            if (key := _unordered(way)) not in distinct and _profiles_agree(specs, way, models):
+                distinct[key] = way
+        begun = list(distinct.values())[: MAX_CHOICES**2]
+    return begun
+
+
+def _unordered(wanted: Sequence[needs.Need]) -> frozenset[tuple[object, int]]:
+    """Return what is equal where requests for any of several profiles have only swapped them."""
+    kinds = ((need.sort, need.count, need.models, need.closed) if need.wanted.profile else need for need in wanted)
+    return frozenset(Counter(kinds).items())
+
+
+def _profiles_agree(specs: Specs, wanted: Sequence[needs.Need], models: Iterable[devices.GpuModel]) -> bool:
+    """Return whether a plan can have the MIG profiles that were chosen for requests which several suit."""
+    parts = [need for need in wanted if need.kind == "mig"]
+    if not any(need.wanted.profile for need in parts) or len({need.sort for need in parts}) == 1:
+        return True
+    return constraints.on_one_gpu(specs, wanted) and any(model.layouts(_beside(parts)) for model in models)
+
+
+def _beside(parts: Sequence[needs.Need]) -> str:
+    """Return the profiles of some partitions as those of one GPU."""
+    return devices.BESIDE.join(sorted(need.sort for need in parts for _ in range(need.count)))
+
+
+def _bounded(pod: pods.Pod, limits: claim_drivers.Limits) -> pods.Pod:
+    """Return a pod that keeps to what nodes have of other drivers' devices."""
+    selector = tuple(sorted({*pod.nodes.selector, *limits.closed}))
+    caps = dict(pod.caps)
+    if limits.most:
+        caps[levels.HOSTNAME] = min(limits.most, caps.get(levels.HOSTNAME, limits.most))
+    return replace(
+        pod,
+        nodes=replace(pod.nodes, selector=selector) if limits.closed else pod.nodes,
+        caps=tuple(sorted(caps.items())),
+        resources=tuple(sorted((*pod.resources, *limits.resources))),
+    )
+
+
+def _of_resources(
+    pod: pods.Pod, classes: Mapping[str, device_classes.DeviceClass], fleet: Fleet
+) -> tuple[list[needs.Need], list[tuple[str, int]]]:
+    """Return what extended resources need: devices of a class or of a device plugin, and what nodes have a number of.
+
+    Raises
+    ------
+    RequestError
+    """
+    devices_of: list[needs.Need] = []
+    counted: list[tuple[str, int]] = []
+    for resource, count in pod.extended:
+        own, plugged = device_classes.of_resource(classes.values(), resource), fleet.catalog().plugged
+        if not count:
+            continue
+        if own is not None:
+            devices_of.append(needs.of_exact("", Request(resource, own.name, count=count), classes, fleet.catalog()))
+        elif resource == extended_resources.GPU_RESOURCE and plugged:
+            whole = devices.WHOLE_GPU_MILLI
+            wanted = device_catalog.DeviceFilter(())
+            devices_of.append(needs.Need("", resource, "gpu", count, plugged, "", whole, (), wanted))
+        else:
+            counted.append((resource, count))
+    return devices_of, counted
+
+
+def _together(wanted: Sequence[needs.Need]) -> list[needs.Need]:
+    """Return needs in which the partitions count as one, whose profile names them all."""
+    parts = [need for need in wanted if need.kind == "mig"]
+    closed = tuple(sorted({name for need in parts for name in need.closed}))
+    joined = replace(parts[0], count=1, sort=_beside(parts), models=needs.narrowed(parts), closed=closed)
+    return [joined, *(need for need in wanted if need.kind != "mig")]
+
+
+def _laid_out(
+    pod: pods.Pod,
+    wanted: Sequence[needs.Need],
+    rules: tuple[requests.DeviceConstraint, ...],
+    layout: gpu_layouts.Layout,
+) -> requests.PodRequest:
+    """Put the needs of a pod together, with its GPUs as a layout has them.
+
+    Raises
+    ------
+    RequestError
+    """
+    gpus, parts = [need for need in wanted if need.kind == "gpu"], layout.parts
+    problem = ""
+    if len(parts) > requests.MAX_PARTS:
+        problem = f"are for more than {requests.MAX_PARTS} different sets of GPUs: name several in one request"
+    elif any(rule.gpus and (rule.distinct or rule.sets > 1) for rule in rules):
+        problem = "can be planned by Muster only with a matchAttribute for all of them: leave other constraints out"
+    if problem:
+        raise RequestError(f"pod {pod.key}", f"the GPUs of {needs.listed(gpus)} {problem}, or use two pods")
+    rest = _merged(pod, [need for need in wanted if need.kind != "gpu"], ())
+    closed = {*rest.nodes.closed, *(name for need in gpus for name in need.closed if "/" not in name)}
+    models = {model for part in parts for model in part.models} if all(part.models for part in parts) else ()
+    return replace(
+        rest,
+        gpus=len(layout.loads),
+        gpu_milli=layout.milli,
+        gpu_models=tuple(sorted(models)),
+        gpu_parts=parts,
+        nodes=replace(rest.nodes, closed=tuple(sorted(closed))),
+        device_constraints=rules,
+    )
+
+
+def _merged(
+    pod: pods.Pod, wanted: list[needs.Need], rules: tuple[requests.DeviceConstraint, ...]
+) -> requests.PodRequest:
+    """Put the needs of a pod together.
+
+    Raises
+    ------
+    RequestError
+        Partitions of several kinds or beside GPUs, or requests for different NICs, which a plan can't express.
+    """
+    gpus = [need for need in wanted if need.kind in ("gpu", "mig")]
+    kinds = {(need.kind, need.sort, need.milli) for need in gpus}
+    count, models = sum(need.count for need in gpus), needs.narrowed(gpus)
+    if len(kinds) > 1:
+        listed = needs.listed(gpus, lambda need: f" ({_described(need)})")
+        remedy = "use one kind, or two pods"
+        if all(need.kind == "mig" for need in gpus):
+            remedy += ", or keep them on one GPU by one claim with matchAttribute on parentUUID"
+        raise RequestError(f"pod {pod.key}", f"{listed} can't be planned by Muster in one pod: {remedy}")
+    for alike, name_of in ((gpus, "GPUs"), ([need for need in wanted if need.kind == "nic"], "NICs")):
+        if len({tuple(name for name in need.closed if "/" in name) for need in alike}) > 1:
+            problem = f"{needs.listed(alike)} are for different {name_of} of a node: can't be planned by Muster"
+            raise RequestError(f"pod {pod.key}", f"{problem}; write one request for all of them, or use two pods")
+    kind, profile, milli = next(iter(kinds), ("", "", devices.WHOLE_GPU_MILLI))
+    closed = {node for need in wanted for node in need.closed}
+    kinds_of = sorted({need.sort for need in wanted if need.kind == "accelerator"})
+    return requests.PodRequest(
+        cpu_milli=pod.cpu_milli,
+        memory_mib=pod.memory_mib,
+        gpus=count,
+        gpu_milli=milli,
+        mig=profile if kind == "mig" else "",
+        nics=sum(need.count for need in wanted if need.kind == "nic"),
+        gpu_models=models or (),
+        accelerators=tuple(
+            (sort, sum(n.count for n in wanted if (n.kind, n.sort) == ("accelerator", sort))) for sort in kinds_of
+        ),
+        nodes=replace(pod.nodes, closed=tuple(sorted({*pod.nodes.closed, *closed}))) if closed else pod.nodes,
+        resources=pod.resources,
+        caps=pod.caps,
+        device_constraints=rules,
+    )
+
+
+def _described(need: needs.Need) -> str:
+    if need.kind == "mig":
+        return f"partitions {need.sort}"
+    return "whole GPUs" if need.milli == devices.WHOLE_GPU_MILLI else f"{need.milli} milli of a GPU"

@@ -1,0 +1,1 @@
+"""Device selectors: an interpreter of CEL as the API server accepts it."""

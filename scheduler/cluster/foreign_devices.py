@@ -1,0 +1,167 @@
+"""What the machine has to know of other drivers' devices beside what planned pods ask for.
+
+It counts each kind of request as a resource of which all nodes have as many as the richest. The rest is reported as held:
+what a node does not publish, what taints close, and what claims have that no pod counts under that name. A device that
+several nodes publish under one name is gone on all of them once a claim has it. So is a device for which those of
+claims leave too few counters.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
+
+from scheduler.claims import claim_drivers
+from scheduler.claims.other_drivers import shared_counters
+from scheduler.cluster import world
+from scheduler.model import gangs, requests
+from scheduler.objects import claims, pods
+
+Counted = Callable[[str], tuple[tuple[str, int], ...]]
+"""Returns the resources that the machine counts with a pod, by its UID."""
+
+Device = tuple[str, str, str]
+"""Driver, pool and name."""
+
+
+def missing(known: world.World, counted: Counted) -> dict[str, Counter[str]]:
+    """Return by node how much of each such resource no pod can get."""
+    by_node = dict[str, Counter[str]]()
+    supplies = list(_supplies(known))
+    staying = list(_staying(known)) if supplies else []
+    blocked = list(_blocked(known, (claim for claim, _ in staying)))
+
+    def uncounted(resource: str) -> Iterator[claims.Claim]:
+        return (claim for claim, users in staying if not any(resource in dict(counted(uid)) for uid in users))
+
+    def note(resource: str, totals: Mapping[str, int], taken: Counter[str]) -> None:
+        each = requests.unstated(resource)
+        for node, count in totals.items():
+            if count and (lacking := each - count + taken[node]):
+                by_node.setdefault(node, Counter())[resource] = lacking
+
+    for supply in (supply for supply in supplies if supply.resource):
+        taken = _gone(supply, blocked)
+        taken.update(node for _, node in _copies(supply, known))
+        for claim in uncounted(supply.resource):
+            taken[claim.node] += _devices_of(claim, supply)
+        note(supply.resource, supply.counts, taken)
+    for supply, shares in {shares.resource: (each, shares) for each in supplies for shares in each.shares}.values():
+        taken = Counter[str]()
+        if shares.capacity:
+            for claim in uncounted(shares.resource):
+                taken[claim.node] += sum(shares.taken_by(claim.node, row) for row in claim.rows or ())
+        else:
+            taken.update({node: count * requests.DEVICE_PARTS for node, count in _gone(supply, blocked).items()})
+        note(shares.resource, shares.totals, taken)
+    return by_node
+
+
+def ending(known: world.World, counted: Counted) -> dict[tuple[str, str], Counter[str]]:
+    """Return by pod UID and node how much of such resources the claims of pods have that are about to end."""
+    held, supplies = dict[tuple[str, str], Counter[str]](), list(_supplies(known))
+    for claim in known.foreign_claims.values() if supplies else ():
+        users = _users(claim, known)
+        living = [pod.uid for pod in users if not pod.finished]
+        if not (living and claim.node) or any(map(_stays, users)):
+            continue
+        has = {supply.resource: _devices_of(claim, supply) for supply in supplies if supply.resource}
+        for shares in (shares for supply in supplies for shares in supply.shares if shares.capacity):
+            has[shares.resource] = sum(shares.taken_by(claim.node, row) for row in claim.rows or ())
+        with_pods = {resource for uid in living for resource, _ in counted(uid)}
+        if uncounted := {resource: amount for resource, amount in has.items() if amount and resource not in with_pods}:
+            held.setdefault((min(living), claim.node), Counter()).update(uncounted)
+    return held
+
+
+def _devices_of(claim: claims.Claim, supply: claim_drivers.Supply) -> int:
+    suiting = supply.devices.get(claim.node, ())
+    return sum((row.driver, row.device) in suiting for row in claim.rows or ())
+
+
+def _gone(supply: claim_drivers.Supply, blocked: Iterable[tuple[str, str, frozenset[str]]]) -> Counter[str]:
+    """Return by node how many suiting devices are among the blocked ones."""
+    there = supply.devices
+    return Counter(node for node, driver, names in blocked for name in names if (driver, name) in there.get(node, ()))
+
+
+def doubles_text(known: world.World, gang: gangs.Gang) -> str:
+    """Say that a claim has a device which a gang may need, and which other nodes publish too; "" for none."""
+    copies = (device for supply in _asked(known, gang) for device, _ in _copies(supply, known))
+    return f"; {_is_one(first)}" if (first := min(copies, default=None)) else ""
+
+
+def awaited(known: world.World, gang: gangs.Gang) -> str:
+    """Say that a gang needs more devices than there are, since several nodes publish the same; "" if it does not."""
+    for supply in _asked(known, gang) if gang.minimum > 1 else ():
+        first = (role.request for rank, role, _ in gang.ranks() if rank < gang.minimum)
+        needed = sum(dict(request.resources).get(supply.resource, 0) for request in first)
+        suited = {device: _suited(supply, device, nodes) for device, nodes in known.live.catalog().doubles.items()}
+        copies = {device: len(nodes) - 1 for device, nodes in suited.items() if len(nodes) > 1}
+        if copies and needed > sum(supply.counts.values()) - sum(copies.values()):
+            return f"more devices of another driver: {_is_one(min(copies))}"
+    return ""
+
+
+def _is_one(device: Device) -> str:
+    remedy = "have its driver name a pool for each node"
+    return f"several nodes publish {'/'.join(device)}, which is one device to Kubernetes: {remedy}"
+
+
+def _asked(known: world.World, gang: gangs.Gang) -> list[claim_drivers.Supply]:
+    """Return what other drivers have for a gang; nothing unless several nodes publish one device."""
+    asked = {name for role in gang.roles for name, _ in role.request.resources}
+    doubles = asked and known.live.catalog().doubles
+    return [supply for supply in _supplies(known) if supply.resource in asked] if doubles else []
+
+
+def _supplies(known: world.World) -> Iterator[claim_drivers.Supply]:
+    """Yield what other drivers have for each kind of request that the machine counts."""
+    catalog = known.live.catalog()
+    classes = {name: each for (_, name), each in known.store["classes"].items()}
+    for kind in list(known.device_kinds) if catalog.foreign else ():
+        request = claims.Request("", kind.device_class, selectors=kind.selectors)
+        supply = claim_drivers.supply(kind, classes, catalog)
+        if (supply.shares or supply.resource) and claim_drivers.planned(request, classes, catalog) is False:
+            yield supply
+
+
+def _copies(supply: claim_drivers.Supply, known: world.World) -> Iterator[tuple[Device, str]]:
+    """Yield the suiting devices that claims have, with each other node that publishes them too."""
+    doubles = known.live.catalog().doubles
+    for claim in known.foreign_claims.values() if doubles else ():
+        for device in ((row.driver, row.pool, row.device) for row in claim.rows or ()):
+            yield from (
+                (device, node) for node in _suited(supply, device, doubles.get(device, ())) if node != claim.node
+            )
+
+
+def _suited(supply: claim_drivers.Supply, device: Device, nodes: Iterable[str]) -> list[str]:
+    driver, _, name = device
+    return [node for node in nodes if (driver, name) in supply.devices.get(node, ())]
+
+
+def _staying(known: world.World) -> Iterator[tuple[claims.Claim, list[str]]]:
+    """Yield the claims of other drivers that keep their devices, with the UIDs of their pods that stay."""
+    for claim in known.foreign_claims.values():
+        users = _users(claim, known)
+        staying = [pod.uid for pod in users if _stays(pod)]
+        if staying or not (users or claim.owner.kind == "Pod"):  # else it is `ending`, or freed in a moment
+            yield claim, staying
+
+
+def _users(claim: claims.Claim, known: world.World) -> list[pods.Pod]:
+    return [pod for pod in map(known.pod, known.gangs.users(claim)) if pod is not None]
+
+
+def _stays(pod: pods.Pod) -> bool:
+    return not (pod.finished or pod.deleting or pod.evicted)
+
+
+def _blocked(known: world.World, holders: Iterable[claims.Claim]) -> Iterator[tuple[str, str, frozenset[str]]]:
+    """Yield node, driver and names of the devices for which those of some claims leave too few counters."""
+    layouts, held = known.live.catalog().layouts, dict[tuple[str, str, str], set[str]]()
+    for claim in holders if layouts else ():
+        for row in claim.rows or ():
+            held.setdefault((claim.node, row.driver, row.pool), set()).add(row.device)
+    for key in held.keys() & layouts.keys():
+        node, driver, _ = key
+        yield node, driver, shared_counters.blocked(layouts[key], frozenset(held[key]))

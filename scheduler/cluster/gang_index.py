@@ -1,0 +1,526 @@
+"""Which pods make which gang, which claims they have, and which gangs a change concerns."""
+
+import operator
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, fields, replace
+from functools import cache
+from typing import Any, TypeVar
+
+from scheduler.cluster import mirror
+from scheduler.cluster.indexes import pod_terms
+from scheduler.model import names
+from scheduler.objects import claims, kueue, pods
+from scheduler.workloads import identities, observed_gangs, outlines, well_known
+from scheduler.workloads.operators import group_labels, group_rules, linked_groups
+
+Entry = TypeVar("Entry")
+
+OWNERS = ("jobsets", "jobs", "leaderworkersets", "workloads.raw")
+"""Kinds that describe gangs; a change of one concerns the gangs that name it."""
+
+QUEUES, NETWORKS = "queues.scheduling.volcano.sh", "clusternetworktopologies"
+
+BATCH_GROUPS = {
+    well_known.VOLCANO_POD_GROUP: "podgroups.volcano.sh",
+    well_known.KAI_POD_GROUP: "podgroups.run.ai",
+    well_known.KOORDINATOR_POD_GROUP: "podgroups.sigs.k8s.io",
+}
+
+GROUPS = {
+    well_known.POD_GROUP: "podgroups",
+    well_known.COMPOSITE_POD_GROUP: "compositepodgroups",
+    well_known.JOB: "jobs",
+    well_known.SIGS_POD_GROUP: "podgroups.x-k8s.io",
+    **BATCH_GROUPS,
+}
+"""Kinds that say of which gang the pods of a PodGroup are, with their stores."""
+
+nothing = outlines.nothing
+"""The lookup of an index without a mirror."""
+
+
+@dataclass(slots=True, eq=False)
+class GangIndex:
+    """Pods by gang.
+
+    Attributes
+    ----------
+    dirty : dict of key to Identity
+        Gangs to look at again, in the order of what happened.
+    starting : dict of key to dict of UID to Pod
+        Pods that run, and of which nothing has changed but `pods.PROGRESS`. Their gangs are what they were.
+    sensitive : set of key
+        Gangs whose places depend on other pods.
+    mounting : set of key
+        Gangs whose places depend on volumes, and so on the pods that have any.
+    by_node : set of key
+        Gangs that ask for what each node has another number of: all devices of a node, or those of other drivers.
+    yielding : set of key
+        Gangs that keep off devices while pods of other allocators wait for them.
+    competition : int
+        Goes up whenever there may be other such pods.
+    objects : callable
+        Finds the objects of `GROUPS`.
+    tiers : Counter of (int, str)
+        Volcano's HyperNodes by number and name of their tiers.
+    levels : frozenset of str
+        All spellings of the fleet's levels.
+    """
+
+    dirty: dict[str, observed_gangs.Identity] = field(default_factory=dict)
+    sensitive: set[str] = field(default_factory=set)
+    by_node: set[str] = field(default_factory=set)
+    objects: outlines.Objects = nothing
+    tiers: Counter[tuple[int, str]] = field(default_factory=Counter)
+    levels: frozenset[str] = frozenset()
+    starting: dict[str, dict[str, pods.Pod]] = field(default_factory=dict)
+    mounting: set[str] = field(default_factory=set, kw_only=True)
+    yielding: set[str] = field(default_factory=set, kw_only=True)
+    competition: int = field(default=0, kw_only=True)
+    _grouped: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
+    _sharing: dict[mirror.Key, Counter[str]] = field(default_factory=dict)
+    _linking: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
+    _single: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
+    _revisions: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
+    _identity: dict[mirror.Key, observed_gangs.Identity] = field(default_factory=dict)
+    _members: dict[str, dict[mirror.Key, pods.Pod]] = field(default_factory=dict)
+    _known: dict[str, observed_gangs.Identity] = field(default_factory=dict)
+    _named: dict[tuple[str, str], set[str]] = field(default_factory=lambda: defaultdict(set))
+    _users: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
+    _granted: dict[mirror.Key, set[tuple[str, int]]] = field(default_factory=lambda: defaultdict(set))
+    _heeded: dict[str, observed_gangs.Identity] = field(default_factory=dict)  # `_known` without bystanders
+    _terms: dict[str, set[pod_terms.Term]] = field(default_factory=dict)  # on which `sensitive` gangs depend
+    _depending: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)  # the same by term, as ("", gang)
+
+    def change(self, change: mirror.Change) -> None:
+        """Take note of a change of any kind."""
+        match change.kind:
+            case "pods":
+                self._pod(change.key, change.before, change.after)
+                if competes(change.before) != competes(change.after):
+                    self._mark_yielding()
+            case "claims" if not _alike(change.before, change.after, "version", "finalizers"):
+                self._claim(change)
+            case "templates":
+                self._mark(self._of_template(*change.key))
+                self._mark_yielding()
+            case "namespaces" if change.before != change.after:
+                self._mark(self._heeded_in(change.key[1]))
+                self.mark_sensitive()  # terms of pods elsewhere may select it by its labels
+                self._mark_yielding()
+            case "inferencepools" if _policy(change.before) != _policy(change.after):
+                self._mark(self._heeded_in(change.key[0]))
+            case kueue.WORKLOADS:
+                self._workload(change)
+            case "podgroups":
+                self._regroup(self._grouped.get(change.key, ()))
+            case "compositepodgroups":
+                grouped = [keys for group, keys in self._grouped.items() if group[0] == change.key[0]]
+                self._regroup({key for keys in grouped for key in keys})
+            case "jobs" if (own := group_rules.share(change.after))[0] and own != group_rules.share(change.before):
+                self._regroup(self._grouped.get((change.key[0], own[0]), ()))
+                self._mark(self._named.get(change.key, ()))
+            case kind if kind == "podgroups.x-k8s.io" or kind in BATCH_GROUPS.values():
+                self._pod_group(change)
+            case "priorityclasses" | "topologies.kai.scheduler":  # a PodGroup may name it
+                self._mark_grouped()
+            case kind if kind in (QUEUES, NETWORKS) and change.before != change.after:
+                self._mark_grouped()
+            case "hypernodes":
+                self._hyper_node(change)
+            case "statefulsets" if change.before is not None and change.before != change.after:
+                self._mark(self._ending_in(change.key[0]))
+            case "revisions":
+                self._revision(change)
+            case kind if kind in OWNERS:
+                self._mark(self._named.get(change.key, ()))
+
+    def _workload(self, change: mirror.Change) -> None:
+        """Take note of a Workload of Kueue. An elastic job has one for each size, and its pods may name an old one."""
+        (namespace, name), before, after = change.key, change.before, change.after
+        if before and _concerns_pods(before, after):
+            self._mark(self._heeded_in(namespace))
+        had, has = _elastic_pods(before), _elastic_pods(after)
+        if had:
+            _discard(self._granted, (namespace, before.owner.uid), (name, had))
+        if has:
+            self._granted[namespace, after.owner.uid].add((name, has))
+        if had != has:
+            self._mark(self._named.get((namespace, (after or before).owner.name), ()))
+
+    def _mark_grouped(self) -> None:
+        self._mark(sorted({self._identity[key].key for keys in self._grouped.values() for key in keys}))
+
+    def _hyper_node(self, change: mirror.Change) -> None:
+        """Count a HyperNode; the first and the last of a tier may change what the number in a PodGroup means."""
+        before = self.tiers
+        self.tiers = before + Counter(filter(None, [change.after])) - Counter(filter(None, [change.before]))
+        if self.tiers.keys() != before.keys():
+            self._mark_grouped()
+
+    def note_levels(self, spellings: Iterable[str]) -> None:
+        """Take the levels of the fleet: a tier or a layer may be one now, or no more."""
+        before, self.levels = self.levels, frozenset(spellings)
+        if before != self.levels:
+            self._mark_grouped()
+
+    def served(self, kind: str) -> None:
+        """Take note that a kind is watched from now on, or no more: pods that name such a PodGroup may be other gangs."""
+        if kind in BATCH_GROUPS.values():
+            self._regroup({key for keys in self._grouped.values() for key in keys})
+
+    def naming(self, namespace: str, group: str) -> list[pods.Pod]:
+        """Return the pods that name a group of another scheduler, also those that start alone."""
+        return [self._members[self._identity[key].key][key] for key in sorted(self._naming(namespace, group))]
+
+    def members(self, gang: str) -> list[pods.Pod]:
+        """Return the pods of a gang that exist, in the order of their names."""
+        return [pod for _, pod in sorted(self._members.get(gang, {}).items())]
+
+    def identities(self) -> list[observed_gangs.Identity]:
+        """Return all gangs that have pods, by name."""
+        return [identity for _, identity in sorted(self._known.items())]
+
+    def heeded(self) -> list[observed_gangs.Identity]:
+        """Return the same without the lone pods that ask nothing of Muster; most pods of a cluster are such."""
+        return [identity for _, identity in sorted(self._heeded.items())]
+
+    def mark(self, gang: str) -> None:
+        """Have a gang looked at again."""
+        self._mark((gang,))
+
+    def mark_all(self) -> None:
+        """Have every gang looked at again."""
+        self._mark(list(self._heeded))
+
+    def mark_sensitive(self, mounting: bool = True) -> None:
+        """Have the gangs looked at again whose places depend on other pods, and with `mounting` on volumes."""
+        self._mark(sorted(self.sensitive | self.mounting if mounting else self.sensitive))
+
+    def mark_mounting(self) -> None:
+        """Have the gangs looked at again whose places depend on volumes."""
+        self._mark(sorted(self.mounting))
+
+    def depend(self, gang: str, terms: Iterable[pod_terms.Term]) -> None:
+        """Take note that the place of a gang depends on the pods that some terms select, and on those that have them."""
+        self.sensitive.add(gang)
+        had = self._terms.setdefault(gang, set())
+        new = set(terms) - had
+        self._depending.change(("", gang), set(), new)
+        had |= new
+
+    def mark_depending(self, pod: pods.Pod, namespace_labels: Mapping[str, str]) -> None:
+        """Have the gangs looked at again whose places depend on a pod."""
+        if self._depending:
+            terms = self._depending.about(pod, namespace_labels) | pod_terms.of(pod)
+            self._mark(sorted({gang for term in terms for _, gang in self._depending.get(term, ())}))
+
+    def is_sensitive(self, gang: str) -> bool:
+        """Return whether the place of a gang depends on other pods or on volumes."""
+        return gang in self.sensitive or gang in self.mounting
+
+    def settle(self, gang: str) -> None:
+        """Take note that it does so no more."""
+        self.sensitive.discard(gang)
+        self.mounting.discard(gang)
+        if terms := self._terms.pop(gang, None):
+            self._depending.change(("", gang), terms, set())
+
+    def mark_waiting(self, new_kinds: bool) -> None:
+        """Have gangs with a pod that has no node looked at again, for which other devices may suit now.
+
+        Parameters
+        ----------
+        new_kinds : bool
+            Otherwise only the gangs `by_node` are.
+        """
+        self._mark_unbound(list(self._heeded) if new_kinds else sorted(self.by_node))
+
+    def _mark_yielding(self) -> None:
+        self.competition += 1
+        self._mark_unbound(sorted(self.yielding))
+
+    def _mark_unbound(self, gangs: list[str]) -> None:
+        self._mark(gang for gang in gangs if any(not pod.node for pod in self._members.get(gang, {}).values()))
+
+    def for_question(self) -> "GangIndex":
+        """Return a copy for reading gangs that do not exist; it can't follow changes."""
+        identity, members = dict(self._identity), dict(self._members)
+        return replace(
+            self,
+            dirty={},
+            sensitive=set(),
+            mounting=set(),
+            by_node=set(),
+            yielding=set(),
+            _identity=identity,
+            _members=members,
+            _terms={},
+            _depending=pod_terms.PodTerms(),
+        )
+
+    def suppose(self, gang: observed_gangs.Identity, members: Iterable[pods.Pod]) -> None:
+        """Have a copy `for_question` take some pods for all pods of a gang."""
+        self._members[gang.key] = {(pod.namespace, pod.name): pod for pod in members}
+        self._identity.update(dict.fromkeys(self._members[gang.key], gang))
+
+    def gang_of(self, key: mirror.Key) -> observed_gangs.Identity | None:
+        """Return the gang of a pod by the pod's key."""
+        return self._identity.get(key)
+
+    def single(self, namespace: str, group: str) -> str:
+        """Return the name of a pod that Kueue counts in a pod group, and that is placed alone; "" for none."""
+        return min(self._single.get((namespace, group), ()), default="")
+
+    def sharing(self, namespace: str, group: str) -> list[list[pods.Pod]]:
+        """Return the pods of a group by gang, if they are of several; `group` as `group_rules.key_of` says it."""
+        gangs = self._sharing.get((namespace, group), ())
+        several = sorted(gangs) if len(gangs) > 1 else []
+        return [[pod for pod in self._members[gang].values() if group_rules.key_of(pod) == group] for gang in several]
+
+    def revisions(self, namespace: str, owner: str) -> list[mirror.Key]:
+        """Return the ControllerRevisions of a LeaderWorkerSet."""
+        return sorted(self._revisions.get((namespace, owner), ()))
+
+    def granted(self, namespace: str, uid: str) -> int:
+        """Return for how many pods an elastic job has quota in Kueue; 0 for another job."""
+        return max((count for _, count in self._granted.get((namespace, uid), ())), default=0)
+
+    def users(self, claim: claims.Claim) -> list[mirror.Key]:
+        """Return the pods that name a claim, and the one that it was made for."""
+        users = {*self._users.get((claim.namespace, claim.name), ())}
+        return sorted(users | ({(claim.namespace, claim.owner.name)} if claim.owner.kind == "Pod" else set()))
+
+    def _naming(self, namespace: str, group: str) -> set[mirror.Key]:
+        spellings = group_rules.sigs(group), group_rules.marked(group)
+        return {key for each in spellings for key in self._grouped.get((namespace, each), ())}
+
+    def _pod_group(self, change: mirror.Change) -> None:
+        """Take note of a PodGroup of another scheduler; the coscheduling plugin rewrites the status for each pod."""
+        before, after = (
+            item and (item.get("spec"), outlines.annotations(item), outlines.labels(item))
+            for item in (change.before, change.after)
+        )
+        if before != after:
+            self._regroup(self._naming(*change.key))
+        self._mark(sorted({*self._named.get(change.key, ()), *self._linking.get(change.key, ())}))
+
+    def _heeded_in(self, namespace: str) -> list[str]:
+        return [key for key, identity in self._heeded.items() if identity.namespace == namespace]
+
+    def _ending_in(self, namespace: str) -> list[str]:
+        """Return the gangs of a namespace of which a pod is being deleted."""
+        there = self._heeded_in(namespace)
+        return [key for key in there if any(pod.deleting for pod in self._members.get(key, {}).values())]
+
+    def _mark(self, gangs: Iterator[str] | list[str] | tuple[str, ...] | set[str]) -> None:
+        for gang in gangs:
+            if gang in self._known:
+                self.dirty[gang] = self._known[gang]
+
+    def _pod(self, key: mirror.Key, before: pods.Pod | None, after: pods.Pod | None) -> None:
+        old, new = self._identity.pop(key, None), None
+        if after is not None:  # it exists, so its set has numbered it or never will
+            new = group_rules.gang_of(after, self.objects) or identities.lone(*key)
+        if old is not None and before is not None:  # what is known of its start is outdated
+            self.starting.get(old.key, {}).pop(before.uid, None)
+        had, has = _for_quorum(before), _for_quorum(after)
+        if had:
+            _discard(self._grouped, (key[0], had[0]), key)
+        if has:
+            self._grouped[key[0], has[0]].add(key)
+        if old != new or had != has:
+            self._count_sharing(before, old, -1)
+            self._count_sharing(after, new, +1)
+            for group in {each[0].partition("/")[2] for each in (had, has) if each}:
+                self._mark(sorted(self._linking.get((key[0], group), ())))
+        if old is not None and old != new:
+            self._members[old.key].pop(key, None)
+            if old.key in self._heeded:
+                self.dirty[old.key] = old
+            self._forget_empty(old)
+        self._count_single(before if old is not None and old.kind == "Pod" else None, False)
+        self._count_single(after if new is not None and new.kind == "Pod" else None, True)
+        for ref in before.claims if before else ():
+            _discard(self._users, (key[0], ref.claim), key)
+        if before is None or after is None or (before.gone, before.annotations) != (after.gone, after.annotations):
+            self._beside(key[0], after or before)
+        if after is None or new is None:
+            return
+        self._identity[key] = new
+        self._known[new.key] = new
+        self._named[new.namespace, new.owner].add(new.key)
+        for link in _links(new):
+            self._linking[link].add(new.key)
+        self._members.setdefault(new.key, {})[key] = after
+        for ref in after.claims:
+            if ref.claim:
+                self._users[key[0], ref.claim].add(key)
+        if new.kind == "Pod" and _is_bystander(after) and (before is None or (old == new and _is_bystander(before))):
+            return
+        self._heeded[new.key] = new
+        runs = bool(after.node) and not (after.finished or after.deleting)
+        cools = names.VOLCANO_COOLDOWN in after.labels or names.VOLCANO_COOLDOWN in after.annotations  # from its start
+        if old != new or not _alike(before, after, "version", *(pods.PROGRESS if runs and not cools else ())):
+            self.dirty[new.key] = new
+        elif runs:
+            self.starting.setdefault(new.key, {})[after.uid] = after
+
+    def _count_sharing(self, pod: pods.Pod | None, gang: observed_gangs.Identity | None, change: int) -> None:
+        """Count a pod of a group, and have the other gangs of that group looked at again: its minimum is for all."""
+        if pod is None or gang is None or gang.kind == "Pod" or not (name := group_rules.key_of(pod)):
+            return
+        group = pod.namespace, name
+        gangs = self._sharing.setdefault(group, Counter())
+        gangs[gang.key] += change
+        if gangs[gang.key] <= 0:
+            del gangs[gang.key]
+        if not gangs:
+            del self._sharing[group]
+        self._mark([other for other in gangs if other != gang.key])
+
+    def _count_single(self, pod: pods.Pod | None, exists: bool) -> None:
+        """Take note of a lone pod of a pod group of Kueue; the gang of the others depends on whether there is any."""
+        name = identities.kueue_group_of(pod) if pod is not None else ""
+        if pod is None or not name:
+            return
+        group = pod.namespace, name
+        if exists:
+            self._single[group].add(pod.name)
+        else:
+            _discard(self._single, group, pod.name)
+        if group not in self._single or len(self._single[group]) == 1:
+            self._mark(self._named.get(group, ()))
+
+    def _revision(self, change: mirror.Change) -> None:
+        """Take note of a revision of a LeaderWorkerSet, and have the replicas of that set looked at again."""
+        had, has = (
+            (change.key[0], outlines.labels(item or {}).get(well_known.LWS_NAME, ""))
+            for item in (change.before, change.after)
+        )
+        _discard(self._revisions, had, change.key)
+        if change.after is not None:
+            self._revisions[has].add(change.key)
+        self._mark(self._named.get(has if change.after is not None else had, ()))
+
+    def _regroup(self, keys: Collection[mirror.Key]) -> None:
+        """Find out anew of which gangs some pods are, and have these looked at again."""
+        for key in sorted(keys):
+            pod = self._members[self._identity[key].key][key]
+            self._pod(key, pod, pod)
+            self._mark((self._identity[key].key,))
+
+    def _of_template(self, namespace: str, template: str) -> set[str]:
+        """Return the gangs with a pod whose claim is made from a template."""
+        return {
+            key
+            for key in self._heeded_in(namespace)
+            for pod in self._members[key].values()
+            for ref in pod.claims
+            if ref.template == template
+        }
+
+    def _beside(self, namespace: str, pod: pods.Pod | None) -> None:
+        """Have the gangs looked at again whose pods name a claim that a pod which came, went or changed names too."""
+        common = [ref.claim for ref in pod.claims if pod.group or not ref.template] if pod else []
+        for claim in filter(None, common):
+            for user in self._users.get((namespace, claim), ()):
+                identity = self._identity.get(user)
+                if identity is not None:
+                    self.dirty[identity.key] = identity
+
+    def _forget_empty(self, gang: observed_gangs.Identity) -> None:
+        if not self._members.get(gang.key):
+            self._members.pop(gang.key, None)
+            self._known.pop(gang.key, None)
+            self._heeded.pop(gang.key, None)
+            self.settle(gang.key)
+            self.by_node.discard(gang.key)
+            self.yielding.discard(gang.key)
+            self.starting.pop(gang.key, None)
+            _discard(self._named, (gang.namespace, gang.owner), gang.key)
+            for group in _links(gang):
+                _discard(self._linking, group, gang.key)
+
+    def _claim(self, change: mirror.Change) -> None:
+        """Have the gangs of a claim looked at again; a new one counts for its pod only when that names it."""
+        key, claim = change.key, change.after or change.before
+        owners = () if change.before is None and claim.rows is None else ((key[0], claim.owner.name),)
+        for user in (*self._users.get(key, ()), *owners):
+            identity = self._identity.get(user)
+            if identity is not None:
+                self.dirty[identity.key] = identity
+
+
+def competes(pod: pods.Pod | None) -> bool:
+    """Return whether a pod waits for a node, and a scheduler other than Muster may allocate devices for it."""
+    if pod is None or not (pod.claims or pod.extended):
+        return False
+    return not (pod.node or pod.gone or pod.gates or pod.released)
+
+
+def _is_bystander(pod: pods.Pod | None) -> bool:
+    """Return whether a pod asks nothing of Muster, whatever becomes of it; most pods of a cluster are such."""
+    if pod is None or pod.claims or pod.extended or pod.gates:
+        return False
+    return not any(key.startswith(names.PREFIX) for key in pod.annotations)
+
+
+def _links(gang: observed_gangs.Identity) -> list[mirror.Key]:
+    """Return the linked groups that a gang is made of."""
+    linked = gang.kind == well_known.MARKED_GROUP and linked_groups.JOINT in gang.owner
+    return [(gang.namespace, name) for name in gang.owner.split(linked_groups.JOINT)] if linked else []
+
+
+def _policy(pool: Any) -> Any:
+    """Return what decides about the replicas of a pool: whom it selects and keeps; None for one that is not there."""
+    return pool and (
+        (pool.get("spec") or {}).get("selector"),
+        (pool["metadata"].get("annotations") or {}).get(names.WARM),
+    )
+
+
+def _discard(index: dict[mirror.Key, set[Entry]], key: mirror.Key, entry: Entry) -> None:
+    """Take an entry out of an index, and its key with the last one."""
+    users = index.get(key, set())
+    users.discard(entry)
+    if not users:
+        index.pop(key, None)
+
+
+def _alike(before: Any, after: Any, *but: str) -> bool:
+    """Return whether an object is what it was but for some fields, which say nothing about its gang."""
+    if before is None or after is None:
+        return False
+    kind: type = type(before)
+    rest = _fields_but(kind, but)
+    return bool(rest(before) == rest(after))
+
+
+@cache
+def _fields_but(kind: type, but: tuple[str, ...]) -> Callable[[Any], Any]:
+    return operator.attrgetter(*(each.name for each in fields(kind) if each.compare and each.name not in but))
+
+
+def _for_quorum(pod: pods.Pod | None) -> tuple[str, bool, bool] | None:
+    """Return the group of a pod, and what other gangs of that group read of it; None for a pod of no group."""
+    if pod is None:
+        return None
+    group = group_rules.key_of(pod) or group_rules.marked(group_labels.written_name(pod.labels, pod.annotations))
+    return (group, pod.finished, bool(pod.place)) if group else None
+
+
+def _elastic_pods(workload: kueue.Workload | None) -> int:
+    """Return the pods of an elastic Workload with quota, else 0. Kueue lets them in before its checks have answered."""
+    if workload is None or workload.annotations.get(well_known.KUEUE_ELASTIC) != "true":
+        return 0
+    return sum(podset.count for podset in workload.podsets) if workload.reserved else 0
+
+
+def _concerns_pods(before: kueue.Workload, after: kueue.Workload | None) -> bool:
+    """Return whether a Workload has got another priority, or has lost the quota on which its pods run."""
+    if after is None:
+        return before.admitted and "Finished" not in before.true
+    lost = before.admitted and after.without_quota and not before.without_quota
+    return before.priority != after.priority or lost or (after.ended and not before.ended)

@@ -1,0 +1,129 @@
+"""Reads a pod that asks nothing of Muster as a copy of its twin: the pods of a workload differ in little but name and node."""
+
+import functools
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import fields
+from typing import Any
+
+import msgspec
+
+from scheduler.objects import pod_resources, pods
+
+Read = Callable[[dict[str, Any]], pods.Pod]
+
+TOKEN = re.compile(rb'kube-api-access-[a-z0-9]{5}(?=","(?:projected":\{|readOnly":true))')
+"""The random name of the volume that the API server adds to each pod, and of its mounts; no label is followed by that."""
+
+SPEC_BYTES = 32 << 10
+"""Of the largest spec that is remembered."""
+
+OWN = ("name", "uid", "version", "annotations", "node", "created", "started")
+"""Fields of a `Pod` in which twins differ."""
+
+SINGULAR = (b'"ephemeral":', b'"persistentVolumeClaim":', b'"hostname":', b'"matchFields":')
+"""Keys in the spec of a pod that has volumes of its own, or that a StatefulSet, an Indexed Job or a DaemonSet has made."""
+
+_SHARED = tuple((each.name, each.default) for each in fields(pods.Pod) if each.name not in OWN)
+
+
+class _Metadata(msgspec.Struct, rename="camel", gc=False):
+    name: str
+    namespace: str = ""
+    uid: str = ""
+    resource_version: str = ""
+    creation_timestamp: str = ""
+    deletion_timestamp: str = ""
+    labels: msgspec.Raw = msgspec.Raw(b"{}")
+    annotations: dict[str, str] = {}
+    owner_references: msgspec.Raw = msgspec.Raw(b"[]")
+
+
+class _Condition(msgspec.Struct, omit_defaults=True, gc=False):
+    type: str
+    status: str
+    reason: str = ""
+    message: str = ""
+
+
+class _Container(msgspec.Struct, rename="camel", omit_defaults=True, gc=False):
+    name: str
+    resources: msgspec.Raw = msgspec.Raw()
+    allocated_resources: msgspec.Raw = msgspec.Raw()
+
+
+class _Status(msgspec.Struct, rename="camel", omit_defaults=True, gc=False):
+    """What `pods.read` reads of a bound pod without claims that has not ended; the rest has times and addresses."""
+
+    phase: str = ""
+    start_time: str = ""
+    conditions: tuple[_Condition, ...] = ()
+    container_statuses: tuple[_Container, ...] = ()
+    init_container_statuses: tuple[_Container, ...] = ()
+    resources: msgspec.Raw = msgspec.Raw()
+    allocated_resources: msgspec.Raw = msgspec.Raw()
+    resource_claim_statuses: msgspec.Raw = msgspec.Raw()
+    extended_resource_claim_status: msgspec.Raw = msgspec.Raw()
+    node_allocatable_resource_claim_statuses: msgspec.Raw = msgspec.Raw()
+
+
+class _Object(msgspec.Struct, gc=False):
+    metadata: _Metadata
+    spec: msgspec.Raw
+    status: _Status
+
+
+class _Event(msgspec.Struct, gc=False):
+    object: _Object
+
+
+_decode = msgspec.json.Decoder(_Event).decode
+
+
+def read(line: bytes, skimmed: Mapping[str, Any], whole: Read) -> pods.Pod | None:
+    """Return what `whole` makes of the pod in a watch event; None for a pod that has no twins.
+
+    Parameters
+    ----------
+    skimmed : pods.Skimmed
+        Of the same event.
+    """
+    node = (skimmed.get("spec") or {}).get("nodeName")
+    if not (node and pods.can_wait(skimmed)):
+        return None
+    try:
+        item = _decode(line).object
+    except msgspec.DecodeError:
+        return None
+    metadata, status, spec = item.metadata, item.status, bytes(item.spec)
+    if metadata.deletion_timestamp or status.phase in pods.FINISHED or len(spec) > SPEC_BYTES:
+        return None
+    before, *after = TOKEN.sub(b"token", spec).split(b'"nodeName":"%s"' % node.encode())
+    if len(after) != 1:  # a selector has the same words
+        return None
+    spec = b'%s"nodeName":"any"%s' % (before, after[0])
+    started, status.start_time = status.start_time, ""
+    trimmed = msgspec.json.encode((metadata.namespace, metadata.labels, metadata.owner_references, status))
+    if (shared := _shared(trimmed, spec, whole)) is None:
+        return None
+    return pods.Pod(
+        name=metadata.name,
+        uid=metadata.uid,
+        version=metadata.resource_version,
+        annotations=metadata.annotations,
+        node=node,
+        created=metadata.creation_timestamp,
+        started=started,
+        **shared,
+    )
+
+
+@functools.lru_cache(maxsize=pod_resources.KNOWN)
+def _shared(trimmed: bytes, spec: bytes, whole: Read) -> Mapping[str, Any] | None:
+    """Return the fields that twins share and that are not the default; None for a pod of a kind that has no twins."""
+    if any(key in spec for key in SINGULAR):
+        return None
+    namespace, labels, owners, status = msgspec.json.decode(trimmed)
+    metadata = {"namespace": namespace, "name": "", "labels": labels, "ownerReferences": owners}
+    pod = whole({"metadata": metadata, "spec": msgspec.json.decode(spec), "status": status})
+    return {name: value for name, default in _SHARED if (value := getattr(pod, name)) != default}

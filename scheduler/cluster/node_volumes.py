@@ -1,0 +1,64 @@
+"""Which pods with volumes and which VolumeAttachments each node has, and on which nodes that changed."""
+
+from dataclasses import dataclass, field
+
+from scheduler.cluster import mirror
+from scheduler.objects import volumes
+
+Attached = dict[str, dict[mirror.Key, list[mirror.Key]]]
+"""The volumes of a node by storage driver, each with the pods there that use it."""
+
+
+@dataclass(slots=True, eq=False)
+class NodeVolumes:
+    """Users of volumes by node.
+
+    Attributes
+    ----------
+    pods : dict of node to set of key
+        Pods with volumes that run there, or will by their plans.
+    attachments : dict of node to dict of name to VolumeAttachment
+    attached : dict of node to Attached
+        As far as that was asked since the node last changed.
+    moved : set of str
+        Nodes that changed since their volumes were last reported.
+    """
+
+    pods: dict[str, set[mirror.Key]] = field(default_factory=dict)
+    attachments: dict[str, dict[str, volumes.VolumeAttachment]] = field(default_factory=dict)
+    attached: dict[str, Attached] = field(default_factory=dict)
+    moved: set[str] = field(default_factory=set)
+    _nodes: dict[mirror.Key, str] = field(default_factory=dict)
+
+    def put(self, pod: mirror.Key, node: str) -> None:
+        """Take note of the node of a pod with volumes, "" for none."""
+        if before := self._nodes.pop(pod, ""):
+            self.pods[before].discard(pod)
+            if not self.pods[before]:
+                del self.pods[before]
+            self._touch(before)
+        if node:
+            self._nodes[pod] = node
+            self.pods.setdefault(node, set()).add(pod)
+            self._touch(node)
+
+    def attach(self, change: mirror.Change) -> None:
+        """Take note of a VolumeAttachment that came or went."""
+        if change.before is not None:
+            node = change.before.node
+            self.attachments[node].pop(change.key[1])
+            if not self.attachments[node]:
+                del self.attachments[node]
+            self._touch(node)
+        if change.after is not None:
+            self.attachments.setdefault(change.after.node, {})[change.key[1]] = change.after
+            self._touch(change.after.node)
+
+    def touch_all(self) -> None:
+        """Take note that any volume may be of another storage driver now."""
+        self.attached.clear()
+        self.moved.update(self.pods, self.attachments)
+
+    def _touch(self, node: str) -> None:
+        self.attached.pop(node, None)
+        self.moved.add(node)

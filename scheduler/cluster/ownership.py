@@ -1,0 +1,378 @@
+"""Applies `ownership_rules` to the pods and claims of a cluster: which are Muster's, and what keeps others from its devices."""
+
+import functools
+import operator
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
+from typing import cast
+
+from scheduler.claims import claim_drivers, device_catalog, needs, passthrough_requests
+from scheduler.cluster import gang_index, ownership_rules, world
+from scheduler.model import names, node_admission
+from scheduler.model.claims import DRIVER
+from scheduler.model.resource_slices import extended_resources
+from scheduler.objects import claims, device_classes, node_selection, pods
+
+
+def concerns(spec: claims.Spec, known: world.World) -> bool | None:
+    """Return whether a claim asks for devices of a driver that we plan; None for a class that is not known yet."""
+    answers = [
+        _ours(exact, known)
+        for request in spec.requests
+        for exact in (request.alternatives or (request,))
+        if not exact.admin
+    ]
+    if any(answers):
+        return True
+    return None if None in answers else False
+
+
+def _ours(request: claims.Request, known: world.World) -> bool | None:
+    """Return it for one request: its selectors name a driver of ours, or select devices that one has published."""
+    device_class: device_classes.DeviceClass | None = known.store["classes"].get(("", request.device_class))
+    classes = {} if device_class is None else {device_class.name: device_class}
+    return claim_drivers.planned(request, classes, known.live.catalog())
+
+
+def planned_claims(pod: pods.Pod, known: world.World) -> list[pods.ClaimRef]:
+    """Return the claims of a pod that Muster allocates, or may have to: not those that are certainly another driver's."""
+    refs = []
+    for ref in pod.claims:
+        claim = known.claim(pod.namespace, ref.claim) if ref.claim else None
+        if claim is None or concerns(claim.spec, known) is not False:
+            refs.append(ref)
+    return refs
+
+
+OTHER_SCHEDULERS = (*names.KAI_SCHEDULERS, "volcano", "yunikorn")
+"""Schedulers that place whole gangs themselves, by ``schedulerName``: their pods are neither gated nor pinned."""
+
+
+def foreign(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether a pod is not Muster's to place."""
+    return wants_other_devices(pod, known) or not (is_given(pod, known) or _is_adopted(pod, known))
+
+
+def wants_other_devices(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether none of a pod's claims asks for devices that Muster plans, or another scheduler places the pod."""
+    if not pod.claims or pod.scheduler in OTHER_SCHEDULERS:
+        return True
+    specs = []
+    for ref in pod.claims:
+        made = known.claim(pod.namespace, ref.claim) if ref.claim else None
+        spec = made.spec if made else known.store["templates"].get((pod.namespace, ref.template))
+        if spec is None:
+            return False
+        specs.append(spec)
+    return all(concerns(spec, known) is False for spec in specs)
+
+
+def is_given(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether a pod was handed to Muster: by the label of its namespace, or by the gate."""
+    return names.GATE in pod.gates or known.managed(pod.namespace)
+
+
+def _is_adopted(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether Muster allocates for a pod of an unmanaged namespace, or has done so."""
+    if pod.released or pod.uid in known.planned:
+        return True
+    made = [known.claim(pod.namespace, ref.claim) if ref.claim else None for ref in planned_claims(pod, known)]
+    allocated = [claim for claim in made if claim is not None and claim.rows is not None]
+    if allocated and len(allocated) == len(made):
+        return any(claim.uuids or names.TERM in (claim.annotations or ()) for claim in allocated)
+    gang = known.gangs.gang_of((pod.namespace, pod.name))
+    if gang is not None:
+        known.gangs.by_node.add(gang.key)  # the answer changes when a node changes hands
+    wanted = planned_requests(pod, known)
+    nodes = _candidates((request for request in wanted if not ownership_rules.tolerates(request)), known)
+    if pod.node:  # no scheduler looks at such a pod, and no other node can serve it
+        return pod.node in nodes.owned
+    if nodes.owned and nodes.unowned:
+        nodes = ownership_rules.Candidates(_selected(nodes.owned, pod, known), _selected(nodes.unowned, pod, known))
+    return ownership_rules.adopts(nodes, bool(pod.unbound) and _is_all_unschedulable(pod, known))
+
+
+def _is_all_unschedulable(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether kube-scheduler has found a node for no pod of a pod's gang that has claims."""
+    gang = known.gangs.gang_of((pod.namespace, pod.name))
+    if gang is None:
+        return True
+
+    def find() -> bool:
+        members = (other for other in known.gangs.members(gang.key) if other.claims and not other.gone)
+        return all(other.unbound or other.released for other in members)
+
+    return known.once(("unschedulable", gang.key), find)
+
+
+def _candidates(wanted: Iterable[claims.Request], known: world.World) -> ownership_rules.Candidates:
+    """Return the nodes with devices that suit any of some requests."""
+    unowned, catalog = known.live.unowned(), known.live.catalog()
+    each = []
+    for request in wanted:
+        if device_class := known.store["classes"].get(("", request.device_class)):
+            selectors = device_classes.selectors_of(request, {device_class.name: device_class})
+            if (key := ("candidates", selectors)) not in catalog.supplies:
+                suiting = _suiting_nodes(selectors, catalog)
+                others = frozenset(node for node in suiting if node in unowned)
+                catalog.supplies[key] = ownership_rules.Candidates(frozenset(suiting) - others, others)
+            each.append(cast(ownership_rules.Candidates, catalog.supplies[key]))
+    return functools.reduce(operator.or_, each) if each else ownership_rules.Candidates()
+
+
+def _selected(nodes: frozenset[str], pod: pods.Pod, known: world.World) -> frozenset[str]:
+    """Return those of some nodes that the node selector and affinity of a pod admit."""
+    if not (terms := node_selection.asked_by(pod.nodes)):
+        return nodes
+    present = filter(None, map(known.live.node, nodes))
+    return frozenset(node.name for node in present if node_selection.selects(terms, node.name, dict(node.labels)))
+
+
+def _suiting_nodes(selectors: tuple[str, ...], catalog: device_catalog.Catalog) -> list[str]:
+    try:
+        match = catalog.match(device_catalog.DeviceFilter(selectors))
+    except device_catalog.SelectorError:
+        return []
+    alike = (machines for machines, devices in zip(catalog.machines, match.devices, strict=True) if devices)
+    nodes = (machine.topology.name for machines in alike for machine in machines)
+    return [node for node in nodes if match.own.get(node, True)]
+
+
+def asks_for_owned(spec: claims.Spec, known: world.World) -> bool:
+    """Return whether a claim asks for devices that were handed to Muster: owned ones, or those of its own driver."""
+    wanted = [way for request in spec.requests for way in request.alternatives or (request,) if not way.admin]
+    nodes = _candidates(wanted, known)
+    machines = map(known.live.machine, nodes.unowned)
+    return bool(nodes.owned) or any(machine is not None and machine.driver == DRIVER for machine in machines)
+
+
+def requirements(pod: pods.Pod, known: world.World) -> tuple[node_admission.Requirement, ...]:
+    """Return what keeps a waiting pod off the nodes where Muster would compete with another allocator."""
+    is_template = not pod.uid  # its pods may yet get the gate
+    if not known.live.unowned() or not pod.claims or is_template or pod.node or pod.released:
+        return ()
+    nodes = _candidates(planned_requests(pod, known), known).unowned
+    why = f"nodes whose devices are left to kube-scheduler outside namespaces with the label {names.MANAGED}=true"
+    if is_given(pod, known):
+        shared, awaited = _shared_nodes(known)
+        if not nodes.isdisjoint(shared) and (gang := known.gangs.gang_of((pod.namespace, pod.name))):
+            known.gangs.yielding.add(gang.key)
+            known.gangs.by_node.add(gang.key)
+        nodes &= awaited
+        why = (
+            "nodes whose devices pods of unmanaged namespaces wait for, so that kube-scheduler goes first "
+            "(the chart value ownedNodes hands nodes to Muster)"
+        )
+    excluded = node_admission.Requirement(node_admission.NAME, "NotIn", tuple(sorted(nodes)), field=True, passing=why)
+    return (excluded,) if nodes else ()
+
+
+def _shared_nodes(known: world.World) -> tuple[frozenset[str], frozenset[str]]:
+    """Return the nodes on which Muster yields to other allocators, and those of them that a pod of these waits for."""
+    kept, key = known.live.catalog().supplies, ("shared nodes",)
+    last = cast(tuple[int, frozenset[str], frozenset[str]] | None, kept.get(key))
+    if last is None or last[0] != known.gangs.competition:
+        machines = filter(None, map(known.live.machine, known.live.unowned()))
+        shared = frozenset(machine.topology.name for machine in machines if ownership_rules.yields(machine.driver))
+        waiting = known.indexed.of(known.indexed.waiting) if shared else ()
+        others = (pod for pod in waiting if gang_index.competes(pod) and not is_given(pod, known))
+        distinct = {(_wanted_nodes(pod, known) & shared, pod.nodes): pod for pod in others}
+        awaited = frozenset().union(*(_selected(nodes, pod, known) for (nodes, _), pod in distinct.items()))
+        last = kept[key] = known.gangs.competition, shared, awaited
+    return last[1], last[2]
+
+
+def _wanted_nodes(pod: pods.Pod, known: world.World) -> frozenset[str]:
+    """Return the nodes with unowned devices that suit a pod's claims, or the extended resources that a class stands for."""
+    classes = (device_classes.of_resource(known.store["classes"].values(), resource) for resource, _ in pod.extended)
+    by_limit = [claims.Request(own.name, own.name) for own in classes if own is not None]
+    return _candidates((*planned_requests(pod, known), *by_limit), known).unowned
+
+
+def backed(pod: pods.Pod, known: world.World) -> tuple[str, device_classes.DeviceClass] | None:
+    """Return the extended resource of a pod for which only devices of ours can stand, with its class; None for none."""
+    classes = [device_class for _, device_class in sorted(known.store["classes"].items())]
+    for resource, count in pod.extended:
+        own = _missed(pod, resource, known) or (None if pod.node else device_classes.of_resource(classes, resource))
+        if own is None or not count or _served(pod, resource, known):
+            continue
+        request = claims.Request(resource, own.name, count=count)
+        if _ours(request, known) and (is_given(pod, known) or _candidates((request,), known).only_owned):
+            return resource, own
+    return None
+
+
+def _served(pod: pods.Pod, resource: str, known: world.World) -> bool:
+    """Return whether others than Muster may give a pod an extended resource, or have done so.
+
+    A device plugin does on nodes that name the resource. A pod that names its node itself has only that one.
+    """
+    if not pod.node:
+        return known.live.anywhere(resource)
+    node = known.live.node(pod.node)
+    return node is None or resource in dict(node.extended) or resource in pod.claimed
+
+
+def _missed(pod: pods.Pod, resource: str, known: world.World) -> device_classes.DeviceClass | None:
+    """Return the class of the claim that the webhook would have made of an extended resource; None where it makes none."""
+    if not known.managed(pod.namespace):
+        return None
+    device_class: device_classes.DeviceClass | None = known.store["classes"].get(
+        ("", known.options.claimed.get(resource, ""))
+    )
+    return device_class
+
+
+def class_of(resource: str, known: world.World) -> str:
+    """Return the class of the claim that an extended resource becomes although no option lists it; "" for none.
+
+    No device plugin can offer the implicit name of a class. So a claim means the same while the class is still to come,
+    whichever driver it will be for. The names of NVIDIA's plugin need the option: its nodes may be scaled to zero.
+    """
+    if name := device_classes.implied(resource):
+        return "" if _ours(claims.Request(resource, name), known) is False else name
+    own = device_classes.of_resource(known.store["classes"].values(), resource)
+    if own is None or extended_resources.of_gpus(resource) or not _ours(claims.Request(resource, own.name), known):
+        return ""
+    return "" if known.live.anywhere(resource) else own.name
+
+
+def missed(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether a pod can never start, since the webhook, which would make claims for it now, has made none."""
+    resource_class = None if pod.node or not known.managed(pod.namespace) else backed(pod, known)
+    if resource_class is None:
+        return False
+    return _missed(pod, resource_class[0], known) is not None or bool(class_of(resource_class[0], known))
+
+
+def watched(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Request]]:
+    """Yield the requests for admin access to devices of ours, with the name of their claim or template.
+
+    Such a request takes no device away: kube-scheduler allocates it.
+    """
+    return ((claim, request) for claim, request in _requests(pod, known) if request.admin)
+
+
+def planned_requests(pod: pods.Pod, known: world.World) -> list[claims.Request]:
+    """Return the requests of a pod that take devices which Muster plans, alternatives one by one."""
+    return [request for _, request in _requests(pod, known) if not request.admin]
+
+
+def _requests(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Request]]:
+    """Yield the requests of a pod that mean devices of ours, alternatives one by one, with their claim or template."""
+    ways = ((claim, way) for claim, request in _all_requests(pod, known) for way in request.alternatives or (request,))
+    return ((claim, way) for claim, way in ways if _ours(way, known))
+
+
+def _all_requests(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Request]]:
+    for ref in pod.claims:
+        made = known.claim(pod.namespace, ref.claim) if ref.claim else None
+        spec = made.spec if made else known.store["templates"].get((pod.namespace, ref.template))
+        yield from ((ref.template or ref.claim, request) for request in (spec.requests if spec else ()))
+
+
+def barred(pod: pods.Pod, known: world.World) -> str:
+    """Say why a pod that Muster does not place is kept off all devices that suit it; "" for one that is not.
+
+    kube-scheduler respects taints for admin access too, and the spec of a claim can't be changed.
+    """
+    if pod.node:
+        return ""
+    for claim, request in _requests(pod, known):
+        elsewhere = pod.scheduler in OTHER_SCHEDULERS
+        if not (request.admin or elsewhere) or ownership_rules.tolerates(request):
+            continue
+        if not _candidates((request,), known).only_owned:
+            continue
+        if elsewhere:
+            return (
+                f"spec.schedulerName: {pod.scheduler} places pods itself and may ignore the taint {TAINT} on Muster's "
+                f"devices: the ValidatingAdmissionPolicy {names.OWNED_POLICY} refuses its allocations, and without that policy "
+                "it can take devices that Muster is allocating, or faulty ones; write schedulerName: default-scheduler, since "
+                "an operator may fill in an empty one, or ask for devices of another class"
+            )
+        return (
+            f"claim {claim}, request {request.name}: adminAccess has no effect without a toleration of the taint "
+            f"{TAINT}; {TOLERATE}"
+        )
+    for claim, request in _all_requests(pod, known):
+        if all(_lacks_toleration(way, known) for way in request.alternatives or (request,)):
+            return (
+                f"claim {claim}, request {request.name}: kube-scheduler allocates GPUs for virtual machines, and all of "
+                f"them have the taint {TAINT}; {TOLERATE}"
+            )
+    return ""
+
+
+def _lacks_toleration(request: claims.Request, known: world.World) -> bool:
+    """Return whether a request is for GPUs for virtual machines, and only the ownership taint keeps it from all of them."""
+    device_class: device_classes.DeviceClass | None = known.store["classes"].get(("", request.device_class))
+    classes = {device_class.name: device_class} if device_class else {}
+    if not classes or not passthrough_requests.are_meant(device_classes.selectors_of(request, classes)):
+        return False
+    tolerant = replace(request, tolerations=(*request.tolerations, {"key": names.OWNED, "operator": "Exists"}))
+    kinds = map(claim_drivers.kind_of, (request, tolerant))
+    plain, tolerating = (claim_drivers.supply(kind, classes, known.live.catalog()).groups for kind in kinds)
+    return bool(tolerating) and not plain
+
+
+def check_claims(pod: pods.Pod, known: world.World) -> None:
+    """Refuse a pod that asks for GPUs otherwise than by claims, for which no plan could be written.
+
+    So is one that kube-scheduler would bind nowhere for another claim of it: it would hold its devices for nothing.
+
+    Raises
+    ------
+    RequestError
+        Names the resource and the remedy.
+    """
+    if problem := barred(pod, known):
+        raise needs.RequestError(f"pod {pod.key}", problem)
+    resource_class = backed(pod, known)
+    if resource_class is not None:
+        resource, own = resource_class
+        if _missed(pod, resource, known) is not None:
+            raise needs.RequestError(
+                f"pod {pod.key}: resources.requests {resource}",
+                "did not become a claim, since Muster's webhook was not asked when the pod was made: delete the pod, and the "
+                "next one gets its devices",
+            )
+        remedy = (
+            f"make the pod anew in a namespace with the label {names.MANAGED}=true, where Muster's webhook gives it a claim"
+            if class_of(resource, known)
+            else f"have {resource}={own.name} added to the scheduler's --extended-resources for new pods of managed namespaces"
+        )
+        raise needs.RequestError(
+            f"pod {pod.key}: resources.requests {resource}",
+            f"stands for DeviceClass {own.name}, and Muster plans claims: name a ResourceClaimTemplate with a request of "
+            f"class {own.name} in spec.resourceClaims instead, or {remedy}",
+        )
+    if pod.claims and not pod.node and dict(pod.extended).get(extended_resources.GPU_RESOURCE):
+        raise needs.RequestError(
+            f"pod {pod.key}: resources.requests {extended_resources.GPU_RESOURCE}",
+            "GPUs of a device plugin beside claims can't be planned by Muster: ask for all of them by claims",
+        )
+
+
+def left_alone(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether an ungated pod leaves its devices to kube-scheduler: all its requests tolerate the ownership taint."""
+    made = [known.claim(pod.namespace, ref.claim) for ref in pod.claims if ref.claim]
+    specs = [claim.spec for claim in made if claim is not None]
+    if names.GATE in pod.gates or not specs or len(specs) < len(pod.claims):
+        return False
+    asked = [exact for spec in specs for request in spec.requests for exact in (request.alternatives or (request,))]
+    return all(map(ownership_rules.tolerates, asked))
+
+
+TAINT = f"{names.OWNED}:NoSchedule"
+
+TOLERATE = f"write a claim or template with tolerations: [{{key: {names.OWNED}, operator: Exists}}] in the request"
+
+
+@dataclass(slots=True, eq=False)
+class Owned:
+    """Which published devices lack the ownership taint."""
+
+    def missing(self, known: world.World) -> dict[str, tuple[str, ...]]:
+        """Return the devices of planned drivers that neither their slice nor a rule taints, by node, both sorted."""
+        return dict(sorted(known.live.unowned().items()))

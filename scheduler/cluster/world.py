@@ -1,0 +1,690 @@
+"""All that the scheduler knows of the cluster: mirrored objects, the fleet, gangs by pod, and what changed."""
+
+import asyncio
+import contextlib
+import functools
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any, TypeVar
+
+from scheduler.claims import claim_drivers
+from scheduler.cluster import fleet, gang_index, mirror, node_volumes
+from scheduler.cluster.indexes import pod_sets, pod_terms, pod_twins
+from scheduler.common.apiserver import client, paths
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.model import names, node_admission
+from scheduler.objects import (
+    claims,
+    device_classes,
+    kueue,
+    node_selection,
+    nodes,
+    pod_defaults,
+    pod_spreading,
+    pods,
+    resource_slices,
+    taint_rules,
+    tenants,
+    volumes,
+)
+from scheduler.placement import scoring_policies
+from scheduler.placement.pricing import targets
+from scheduler.workloads import observed_gangs, well_known
+from scheduler.workloads.operators import batch_pod_groups, linked_groups
+
+RESOURCE = paths.RESOURCE
+
+Answer = TypeVar("Answer")
+
+
+def read_template(item: dict[str, Any]) -> claims.Spec:
+    """Project a ResourceClaimTemplate to the spec of its claims."""
+    return claims.read_spec((item.get("spec") or {}).get("spec") or {})
+
+
+def read_ordinals(item: dict[str, Any]) -> range:
+    """Project a StatefulSet to the numbers of the pods that it wants."""
+    spec = item.get("spec") or {}
+    first, replicas = (spec.get("ordinals") or {}).get("start") or 0, spec.get("replicas")
+    wanted = 0 if "deletionTimestamp" in item["metadata"] else 1 if replicas is None else replicas
+    return range(first, first + wanted)
+
+
+def read_priority(item: dict[str, Any]) -> JsonObject:
+    """Project a PriorityClass to what it gives a gang, and whether it is for pods that name none."""
+    return {**batch_pod_groups.read_class(item), "globalDefault": bool(item.get("globalDefault"))}
+
+
+def read_labels(item: dict[str, Any]) -> Mapping[str, str]:
+    """Project a namespace to its labels."""
+    labels: Mapping[str, str] = item["metadata"].get("labels") or {}
+    return labels
+
+
+def _core(plural: str) -> tuple[str, ...]:
+    return (paths.of("v1", plural),)
+
+
+def _each(group: str, plural: str, *versions: str) -> tuple[str, ...]:
+    return tuple(paths.of(f"{group}/{version}", plural) for version in versions)
+
+
+KUEUE_KINDS = (
+    mirror.Kind(kueue.CHECKS, _each(kueue.GROUP, kueue.CHECKS, *kueue.VERSIONS), kueue.read_check),
+    mirror.Kind(kueue.FLAVORS, _each(kueue.GROUP, kueue.FLAVORS, *kueue.VERSIONS), kueue.read_flavor),
+    mirror.Kind(kueue.WORKLOADS, _each(kueue.GROUP, kueue.WORKLOADS, *kueue.VERSIONS), kueue.read_workload),
+)
+"""What the admission check has to know."""
+
+KINDS = (
+    mirror.Kind("nodes", _core("nodes"), nodes.read, required=True, missing=nodes.missing),
+    mirror.Kind("namespaces", _core("namespaces"), read_labels, required=True),
+    mirror.Kind(
+        "pods",
+        _core("pods"),
+        pods.read,
+        required=True,
+        can_wait=pods.can_wait,
+        skimmed=pods.Skimmed,
+        is_idle=pods.is_idle,
+        twin=pod_twins.read,
+    ),
+    mirror.Kind("claims", (paths.of(RESOURCE, "resourceclaims"),), claims.read, required=True),
+    mirror.Kind("templates", (paths.of(RESOURCE, "resourceclaimtemplates"),), read_template, required=True),
+    mirror.Kind("classes", (paths.of(RESOURCE, "deviceclasses"),), device_classes.read, required=True),
+    mirror.Kind("slices", (paths.of(RESOURCE, "resourceslices"),), resource_slices.read, required=True),
+    mirror.Kind("volumeclaims", _core("persistentvolumeclaims"), volumes.read_claim),
+    mirror.Kind("volumes", _core("persistentvolumes"), volumes.read_volume),
+    mirror.Kind("storageclasses", _each("storage.k8s.io", "storageclasses", "v1"), volumes.read_class),
+    mirror.Kind("limitranges", _core("limitranges"), mirror.raw, spare=True),
+    mirror.Kind("resourcequotas", _core("resourcequotas"), mirror.raw, spare=True),
+    mirror.Kind("runtimeclasses", _each("node.k8s.io", "runtimeclasses", "v1"), mirror.raw, spare=True),
+    mirror.Kind("csinodes", _each("storage.k8s.io", "csinodes", "v1"), volumes.read_limits, spare=True),
+    mirror.Kind(
+        "volumeattachments", _each("storage.k8s.io", "volumeattachments", "v1"), volumes.read_attachment, spare=True
+    ),
+    mirror.Kind("csidrivers", _each("storage.k8s.io", "csidrivers", "v1"), volumes.read_driver, spare=True),
+    mirror.Kind(
+        "csistoragecapacities", _each("storage.k8s.io", "csistoragecapacities", "v1"), volumes.read_capacity, spare=True
+    ),
+    mirror.Kind(
+        "taintrules", _each("resource.k8s.io", "devicetaintrules", "v1", "v1beta2", "v1alpha3"), taint_rules.read
+    ),
+    mirror.Kind("topologies", _each("kueue.x-k8s.io", "topologies", "v1beta2", "v1beta1"), fleet.read_topology),
+    mirror.Kind("jobsets", _each("jobset.x-k8s.io", "jobsets", "v1alpha2"), mirror.raw),
+    mirror.Kind("jobs", _each("batch", "jobs", "v1"), mirror.raw, required=True),
+    mirror.Kind("leaderworkersets", _each("leaderworkerset.x-k8s.io", "leaderworkersets", "v1"), mirror.raw),
+    mirror.Kind("statefulsets", _each("apps", "statefulsets", "v1"), read_ordinals, spare=True),
+    mirror.Kind(
+        "revisions", _each("apps", "controllerrevisions", "v1"), mirror.raw, spare=True, label=well_known.LWS_NAME
+    ),
+    mirror.Kind(
+        "podgroups", _each("scheduling.k8s.io", "podgroups", "v1", "v1beta1", "v1alpha3", "v1alpha2"), mirror.raw
+    ),
+    mirror.Kind(
+        "compositepodgroups",
+        _each("scheduling.k8s.io", "compositepodgroups", "v1", "v1beta1", "v1alpha3"),
+        mirror.raw,
+        spare=True,
+    ),
+    mirror.Kind("podgroups.x-k8s.io", _each("scheduling.x-k8s.io", "podgroups", "v1alpha1"), mirror.raw),
+    *(
+        mirror.Kind(
+            name, (paths.of(batch_pod_groups.VERSIONS[kind], "podgroups"),), batch_pod_groups.without_status, spare=True
+        )
+        for kind, name in gang_index.BATCH_GROUPS.items()
+    ),
+    mirror.Kind("priorityclasses", _each("scheduling.k8s.io", "priorityclasses", "v1"), read_priority, spare=True),
+    mirror.Kind(
+        "hypernodes", _each("topology.volcano.sh", "hypernodes", "v1alpha1"), batch_pod_groups.read_tier, spare=True
+    ),
+    mirror.Kind(
+        "topologies.kai.scheduler",
+        _each("kai.scheduler", "topologies", "v1alpha1"),
+        batch_pod_groups.read_aliases,
+        spare=True,
+    ),
+    mirror.Kind(
+        gang_index.QUEUES, _each("scheduling.volcano.sh", "queues", "v1beta1"), batch_pod_groups.read_state, spare=True
+    ),
+    mirror.Kind(
+        gang_index.NETWORKS,
+        _each("scheduling.koordinator.sh", gang_index.NETWORKS, "v1alpha1"),
+        linked_groups.read_layers,
+        spare=True,
+    ),
+    mirror.Kind("budgets", _each("policy", "poddisruptionbudgets", "v1"), mirror.raw),
+    mirror.Kind("inferencepools", _each("inference.networking.k8s.io", "inferencepools", "v1"), mirror.raw),
+    mirror.Kind("workloads.raw", _each("kueue.x-k8s.io", "workloads", *kueue.VERSIONS), mirror.raw),
+    *KUEUE_KINDS,
+)
+"""What is watched. Kinds that the server does not have are skipped, and picked up when they are installed."""
+
+VOLUMES = ("volumeclaims", "volumes", "storageclasses", "csidrivers", "csistoragecapacities")
+
+FLEET = ("nodes", "slices", "taintrules", "topologies", "csinodes")
+
+UNPUBLISHED = "pods have devices of it, and none are published"
+
+
+@dataclass(slots=True, eq=False)
+class World:
+    """The mirror with what is derived from it.
+
+    Attributes
+    ----------
+    wake : Event
+        Set whenever something changed.
+    moved_pods, moved_claims : dict of UID
+        Those that changed since they were last looked at, the last state before for those that are gone.
+    by_uid : dict of UID to key
+        Pods that exist.
+    rejected_gone : set of UID
+        Pods of plans that their kubelets did not admit, and that are deleted.
+    moved_pools : set of str
+        Pools of which a device was allocated or given back since they were last looked at.
+    devices_changed : bool
+        Slices or taint rules changed since their taints were last looked at.
+    fleet_changed : bool
+    on_pool : dict of node to claims
+        Allocated claims by the pools of their devices.
+    repelling : PodTerms
+        Required anti-affinity, with the pods that have it.
+    mounting : dict of key to set of key
+        Pods by the PersistentVolumeClaims that they name, and by the disks that they name without one.
+    meant : dict of str to set of key
+        PersistentVolumes by the only claim, as ``namespace/name``, that may be bound to them.
+    device_kinds : Counter of DeviceKind
+        What claims and their templates ask for.
+    foreign_claims : dict of key to Claim
+        Those that have devices of other drivers on one node.
+    foreign_changed : bool
+        These two or the fleet changed since the devices of other drivers were last reported.
+    standalone : dict of key to Claim
+        Allocated claims that were not made for one pod, or are reserved for something that is no pod.
+    unreleased : set of (pool, claim UID)
+        Claims that should be free by now: all pods for which they are reserved have left, or should have.
+    zone_labels : Counter of frozenset of str
+        Nodes, by which of the `volumes.ZONE_LABELS` they have.
+    matching : dict of (AffinityTerm, bool) to Counter of node
+        Pods that a topology spread counts, as far as that was asked since a pod last came, went or changed its labels: all of
+        them, or those that the machine does not know.
+    roomy : dict of (storage class, MiB of the largest volume, MiB of all) to node names
+        Where volumes can be made, as far as that was asked since a node changed, or the free storage.
+    unregistered : dict of storage driver to node names
+        Where it is missing, as far as that was asked since a node or its drivers changed.
+    planned : Mapping of pod UID to node
+        What the plans in force say, also before it is written.
+    holders : Mapping of pod UID to str
+        The gangs of these plans, as the machine calls them.
+    receivers : dict of claim UID to pod UID
+        For which pod these plans give a claim its devices.
+    leaving : dict of pod UID to Identity
+        Pods that were evicted and are not gone yet, with the gang that takes their place.
+    kept_volumes : dict of key to (str, float)
+        PersistentVolumeClaims that are kept for a gang, which others have left them for, and until when.
+    thought_away : frozenset of str
+        Pods by UID that do not count as users of volumes while it is asked what others could do without them.
+    stalled : dict of UID to set of key
+        Pods of which a container can't be made, by their controller.
+    with_quota : frozenset of str
+        The tenants that the quotas name.
+    unmade : dict of key to str
+        Why the API server refuses claim templates that the leader has to make.
+    wishing : PodTerms
+        Preferred affinity, with the pods that have it.
+    indexed : PodSets
+        The pods by namespace, node and label.
+    unsettled : set of key
+        Those of `standalone` that may have lost the pod for which a plan gives them devices; the reader removes the others.
+    """
+
+    api: client.Client
+    options: fleet.Options = field(default_factory=fleet.Options)
+    wake: asyncio.Event = field(default_factory=asyncio.Event)
+    moved_pods: dict[str, pods.Pod] = field(default_factory=dict)
+    moved_claims: dict[str, claims.Claim] = field(default_factory=dict)
+    by_uid: dict[str, mirror.Key] = field(default_factory=dict)
+    rejected_gone: set[str] = field(default_factory=set, kw_only=True)
+    moved_pools: set[str] = field(default_factory=set)
+    devices_changed: bool = True
+    fleet_changed: bool = True
+    on_pool: dict[str, dict[mirror.Key, claims.Claim]] = field(default_factory=dict)
+    repelling: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)
+    mounting: dict[mirror.Key, set[mirror.Key]] = field(default_factory=dict)
+    matching: dict[tuple[pod_spreading.AffinityTerm, bool], Counter[str]] = field(default_factory=dict)
+    roomy: dict[tuple[str, int, int], tuple[str, ...]] = field(default_factory=dict)
+    planned: Mapping[str, str] = field(default_factory=dict)
+    holders: Mapping[str, str] = field(default_factory=dict)
+    leaving: dict[str, observed_gangs.Identity] = field(default_factory=dict)
+    kept_volumes: dict[mirror.Key, tuple[str, float]] = field(default_factory=dict)
+    thought_away: frozenset[str] = frozenset()
+    listeners: list[Callable[[mirror.Change], None]] = field(default_factory=list)
+    store: mirror.Mirror = field(init=False)
+    live: fleet.Fleet = field(init=False)
+    gangs: gang_index.GangIndex = field(default_factory=gang_index.GangIndex)
+    unregistered: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    meant: dict[str, set[mirror.Key]] = field(default_factory=dict)
+    device_kinds: Counter[claim_drivers.DeviceKind] = field(default_factory=Counter)
+    foreign_claims: dict[mirror.Key, claims.Claim] = field(default_factory=dict)
+    foreign_changed: bool = True
+    mounted: node_volumes.NodeVolumes = field(default_factory=node_volumes.NodeVolumes)
+    standalone: dict[mirror.Key, claims.Claim] = field(default_factory=dict)
+    zone_labels: Counter[frozenset[str]] = field(default_factory=Counter)
+    unreleased: set[tuple[str, str]] = field(default_factory=set)
+    with_quota: frozenset[str] = frozenset()
+    receivers: dict[str, str] = field(default_factory=dict)
+    stalled: dict[str, set[mirror.Key]] = field(default_factory=dict)
+    unmade: dict[mirror.Key, str] = field(default_factory=dict)
+    wishing: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)
+    unsettled: set[mirror.Key] = field(default_factory=set)
+    indexed: pod_sets.PodSets = field(init=False)
+    _answers: dict[Hashable, Any] | None = field(default=None, init=False)
+
+    def __post_init__(self) -> None:
+        self.live = fleet.Fleet(self.options, self.gangs.mark_waiting, allocated=self._devices_in_use)
+        self.store = mirror.Mirror(self.api, KINDS, self.changed, serving=self._serving)
+        self.gangs.objects = self._group
+        self.indexed = pod_sets.PodSets(self.store)
+
+    @contextlib.contextmanager
+    def unchanged(self) -> Iterator[None]:
+        """Have `once` keep its answers during a block that changes nothing and does not wait."""
+        outer, self._answers = self._answers, {}
+        try:
+            yield
+        finally:
+            self._answers = outer
+
+    def once(self, question: Hashable, find: Callable[[], Answer]) -> Answer:
+        """Return what `find` does. The pods of a gang ask the same of the others, and `unchanged` has that found once."""
+        if self._answers is None:
+            return find()
+        if question not in self._answers:
+            self._answers[question] = find()
+        answer: Answer = self._answers[question]
+        return answer
+
+    def _group(self, kind: str, namespace: str, name: str) -> JsonObject | None:
+        """Return an object that says of which gang a pod is."""
+        if kind == well_known.WATCHED:
+            return {} if gang_index.GROUPS[name] in self.store.served else None
+        if kind == well_known.KAI_TOPOLOGY:
+            return self.store["topologies.kai.scheduler"].get(("", name))
+        if kind == well_known.TIERS:
+            unknown = {called for _, called in self.gangs.tiers if called not in self.gangs.levels}
+            labels = self.store[gang_index.NETWORKS].get(("", "default"), ())  # Koordinator reads no other
+            layers = {layer: label if label in self.gangs.levels else "" for layer, label in labels}
+            return {"tiers": tuple(self.gangs.tiers), "unknown": unknown, "layers": layers}
+        return self.store[gang_index.GROUPS[kind]].get((namespace, name))
+
+    def _serving(self, kind: str) -> None:
+        self.gangs.served(kind)
+        self.wake.set()
+
+    def count_largest_sums(self) -> None:
+        """Have pods that are resized count as from Kubernetes 1.37 on; before the mirror runs."""
+        read = functools.partial(pods.read, largest_sum=True)
+        self.store.kinds = tuple(replace(kind, read=read) if kind.name == "pods" else kind for kind in self.store.kinds)
+
+    def changed(self, change: mirror.Change) -> None:
+        """Take note of a change and wake the control loop."""
+        self.wake.set()
+        if change.kind == "nodes":
+            self._zoned(change)
+        if change.kind in FLEET:
+            self._fleet(change)
+        elif change.kind == "pods":
+            self._pod(change)
+        elif change.kind == "claims":
+            self.moved_claims |= _by_uid(change)
+            self._allocated(change)
+            self._ask(*(claim and claim.spec for claim in (change.before, change.after)))
+        elif change.kind == "templates":
+            self._ask(change.before, change.after)
+            self.unmade.pop(change.key, None)
+        elif change.kind == "classes":
+            self._fleet(change)
+            self.gangs.mark_all()
+        elif change.kind in VOLUMES:
+            self._volume(change)
+        elif change.kind == "volumeattachments":
+            self.mounted.attach(change)
+            self.gangs.mark_sensitive()
+        elif change.kind == kueue.WORKLOADS and change.after is not None:
+            for podset in change.after.podsets:
+                self.look_for(podset.template.nodes)
+                self.look_for_labels(podset.template.affinity)
+            for _, added in change.after.additions:
+                self.look_for(added)
+        elif change.kind == kueue.FLAVORS and change.after is not None:
+            self.look_for(change.after.nodes)
+        elif change.kind == "runtimeclasses" and change.after is not None:
+            self.look_for(node_selection.read(change.after.get("scheduling") or {}))
+        self.gangs.change(change)
+        for listen in self.listeners:
+            listen(change)
+
+    def compile(
+        self, chosen: scoring_policies.ScoringPolicy, expected: targets.TargetWorkload | None = None
+    ) -> fleet.Compiled:
+        """Return the fleet of this moment; nodes whose devices pods have, and which publish none, are among those left out."""
+        compiled = self.live.compile(chosen, expected)
+        self.gangs.note_levels(compiled.spellings)
+        silent = dict.fromkeys(filter(self._is_silent, self.on_pool), UNPUBLISHED)
+        return replace(compiled, rejected={**silent, **compiled.rejected}) if silent else compiled
+
+    def _devices_in_use(self, node: str) -> Iterator[tuple[str, str]]:
+        """Yield the allocated devices of a node that Muster plans, each after the UID of its claim."""
+        for claim in self.on_pool.get(node, {}).values():
+            own = (row for row in claim.rows or () if row.pool == node and row.driver in self.options.drivers)
+            yield from ((claim.uid, row.device) for row in own)
+
+    def _is_silent(self, node: str) -> bool:
+        """Return whether pods have devices on a node that has published none since this scheduler began."""
+        machine = self.live.machine(node)
+        if machine is None or machine.driver:
+            return False
+        rows = (row for claim in self.on_pool[node].values() for row in claim.rows or () if row.pool == node)
+        return any(map(self.options.plans, rows))
+
+    def look_for(self, wanted: node_admission.Admission) -> bool:
+        """Have the labels and taints that a pod's place depends on kept with the nodes; return whether that is news."""
+        news = self.live.look_for(wanted)
+        self.fleet_changed |= news
+        return news
+
+    def awaits_labels(self, wanted: node_admission.Admission) -> bool:
+        """Return whether only the next turn knows which nodes a pod selects, and have that turn come at once."""
+        if awaits := self.look_for(wanted) or self.fleet_changed:
+            self.wake.set()
+        return awaits
+
+    def look_for_labels(self, terms: Iterable[pod_spreading.AffinityTerm]) -> None:
+        """Have the labels kept with the nodes by which some terms compare them."""
+        for term in terms:
+            self.look_for(node_admission.Admission((node_admission.Requirement(term.topology, "Exists"),)))
+
+    def _pod(self, change: mirror.Change) -> None:
+        """Keep the indexes of pods. Most pods have no claim, volume or term, and skip these."""
+        first, last, moved = change.before or change.after, change.after or change.before, _by_uid(change)
+        self.moved_pods |= moved
+        self.indexed.change(change)
+        self._named(change)
+        if first.mounts or last.mounts:
+            self._mount(change)
+        if _has_terms(first) or _has_terms(last):
+            self._repel(change)
+        self._mark_depending(change)
+        if first.claims or last.claims:
+            self.unsettle(change.key[0], (ref.claim for pod in moved.values() for ref in pod.claims))
+            self._stall(change)
+        if last.claims:
+            self.look_for(last.nodes)
+
+    def _repel(self, change: mirror.Change) -> None:
+        """Keep which pods keep others off."""
+        before, after = change.before, change.after
+        (repelled, wished), (repels, wishes) = _terms(before), _terms(after)
+        new = (*self.repelling.change(change.key, repelled, repels), *self.wishing.change(change.key, wished, wishes))
+        spread = after.wished_spreads if after is not None and after.claims else ()
+        self.look_for_labels((*new, *spread, *(after.affinity if after is not None and not after.finished else ())))
+        for term in new:  # the gangs that it selects are not sensitive yet
+            for pod in self.indexed.selected(term.pods, self.indexed.waiting):
+                gang = self.gangs.gang_of((pod.namespace, pod.name))
+                if gang is not None and (pod.claims or gang.key in self.gangs.sensitive):
+                    self.gangs.depend(gang.key, (term,))
+
+    def _mark_depending(self, change: mirror.Change) -> None:
+        """Have gangs looked at again that may have waited for a pod to come or go."""
+        before, after = change.before, change.after
+        counted = [
+            pod and (pod.node or pod.pinned, pod.gone, pod.finished, pod.deleting, pod.labels)
+            for pod in (before, after)
+        ]
+        if counted[0] != counted[1]:
+            self.matching.clear()
+            for pod in filter(None, (before, after)):
+                self.gangs.mark_depending(pod, self._namespace_labels(pod))
+            if any(pod and (pod.mounts or pod.claims) for pod in (before, after)):
+                self.gangs.mark_mounting()
+
+    def follow_terms(self, pod: pods.Pod) -> None:
+        """Have the gang of a pod looked at again when a pod comes or goes that it selects, or that selects it."""
+        if (gang := self.gangs.gang_of((pod.namespace, pod.name))) is not None:
+            labels = self._namespace_labels(pod)
+            of_others = self.repelling.about(pod, labels) | self.wishing.about(pod, labels)
+            self.gangs.depend(gang.key, pod_terms.of(pod) | of_others)
+
+    def _namespace_labels(self, pod: pods.Pod) -> Mapping[str, str]:
+        return self.store["namespaces"].get(("", pod.namespace)) or {}
+
+    def unsettle(self, namespace: str, named: Iterable[str]) -> None:
+        """Take note that some claims have other pods or another receiver."""
+        self.unsettled.update(key for name in named if (key := (namespace, name)) in self.standalone)
+
+    def _stall(self, change: mirror.Change) -> None:
+        """Keep the stalled pods of each controller, and have waiting gangs looked at again when it has some, or no more."""
+        before, after = (pod.owner.uid if pod and pod.stalled else "" for pod in (change.before, change.after))
+        if before == after:
+            return
+        owners = set(self.stalled)
+        if before:
+            self.stalled[before].discard(change.key)
+            if not self.stalled[before]:
+                del self.stalled[before]
+        if after:
+            self.stalled.setdefault(after, set()).add(change.key)
+        if owners != self.stalled.keys():
+            self.gangs.mark_waiting(new_kinds=True)
+
+    def _zoned(self, change: mirror.Change) -> None:
+        """Keep which zone labels nodes have, and have gangs with volumes looked at again when that changes."""
+        before = set(self.zone_labels)
+        for node, step in ((change.after, 1), (change.before, -1)):
+            if node is not None:
+                self.zone_labels[frozenset(key for key, _ in node.labels if key in volumes.ZONE_LABELS)] += step
+        self.zone_labels = +self.zone_labels
+        if set(self.zone_labels) != before:
+            self.gangs.mark_sensitive()
+
+    def _volume(self, change: mirror.Change) -> None:
+        """Keep the labels that a volume reads, and have gangs with volumes looked at again."""
+        if isinstance(change.after, volumes.StorageClass | volumes.Volume):
+            self.look_for(node_admission.Admission(terms=change.after.nodes))
+        if isinstance(change.after, volumes.Volume) and change.after.zones:
+            self.look_for(node_admission.Admission(tuple(map(node_admission.Requirement, volumes.ZONE_LABELS))))
+        if isinstance(change.before, volumes.Volume) and change.before.meant_for:
+            self.meant[change.before.meant_for].discard(change.key)
+            if not self.meant[change.before.meant_for]:
+                del self.meant[change.before.meant_for]
+        if isinstance(change.after, volumes.Volume) and change.after.meant_for:
+            self.meant.setdefault(change.after.meant_for, set()).add(change.key)
+        if change.kind != "csistoragecapacities":
+            self.mounted.touch_all()
+        self.roomy.clear()
+        self.gangs.mark_sensitive()
+
+    def _named(self, change: mirror.Change) -> None:
+        """Keep the key of each pod by its UID."""
+        if change.before is not None:
+            self.by_uid.pop(change.before.uid, None)
+            if change.after is None or change.after.uid != change.before.uid:
+                self.leaving.pop(change.before.uid, None)
+                if change.before.rejected:
+                    self.rejected_gone = {
+                        uid for uid in (*self.rejected_gone, change.before.uid) if uid in self.holders
+                    }
+        if change.after is not None:
+            self.by_uid[change.after.uid] = change.key
+
+    def _mount(self, change: mirror.Change) -> None:
+        """Keep the pods of each PersistentVolumeClaim."""
+        for name in change.before.mounts if change.before is not None else ():
+            users = self.mounting.get((change.key[0], name), set())
+            users.discard(change.key)
+            if not users:
+                self.mounting.pop((change.key[0], name), None)
+        for name in change.after.mounts if change.after is not None else ():
+            self.mounting.setdefault((change.key[0], name), set()).add(change.key)
+        self._place_volumes(change.key, change.after)
+
+    def replanned(self, uid: str) -> None:
+        """Take note that `planned` has another node for a pod, or none any more."""
+        if (pod := self.pod_of(uid)) is not None:
+            self._place_volumes(self.by_uid[uid], pod)
+            if not self.node_of(pod):  # the plan was never written, so no change of the pod tells of its end
+                self.gangs.mark_depending(pod, self._namespace_labels(pod))
+
+    def _place_volumes(self, key: mirror.Key, pod: pods.Pod | None) -> None:
+        """Keep on which node the volumes of a pod are; others may keep a gated pod from the one node that it names."""
+        waits = pod is not None and pod.gates and pod.uid not in self.planned
+        self.mounted.put(key, "" if pod is None or pod.finished or waits or not pod.mounts else self.node_of(pod))
+
+    def _allocated(self, change: mirror.Change) -> None:
+        """Keep the claims of each pool, and the labels by which an allocation selects its nodes."""
+        if change.after is not None and change.after.reach:
+            self.look_for(node_admission.Admission(terms=change.after.reach))
+        for row in change.before.rows or () if change.before else ():
+            self.on_pool.get(row.pool, {}).pop(change.key, None)
+            self.moved_pools.add(row.pool)
+            self.fleet_changed |= row.pool in self.live.renamed
+            if change.after is None or change.after.rows != change.before.rows:
+                self.live.renamed.get(row.pool, {}).pop((change.before.uid, row.device), None)
+        for row in change.after.rows or () if change.after else ():
+            self.on_pool.setdefault(row.pool, {})[change.key] = change.after
+            self.moved_pools.add(row.pool)
+        for row, uuid in change.after.planned_gpus() if change.after else ():
+            self.live.note_gpu(change.after.uid, row, uuid)
+            self.fleet_changed |= row.pool in self.live.renamed
+        for claim, step in ((change.after, 1), (change.before, -1)):
+            self.fleet_changed |= bool(claim and claim.rows and self.live.count_use(claim.rows, step))
+        self.standalone.pop(change.key, None)
+        self.unsettled.discard(change.key)
+        held = change.after and any("/" in user for user in change.after.reserved)
+        if change.after and change.after.rows and (held or change.after.owner.kind != "Pod"):
+            self.standalone[change.key] = change.after
+            self.unsettled.add(change.key)
+        self.foreign_changed |= self.foreign_claims.pop(change.key, None) is not None
+        if change.after and change.after.node and not all(map(self.options.plans, change.after.rows)):
+            self.foreign_claims[change.key], self.foreign_changed = change.after, True
+
+    def _ask(self, before: claims.Spec | None, after: claims.Spec | None) -> None:
+        """Keep which kinds of devices are asked for."""
+        for spec, step in ((after, 1), (before, -1)) if before != after else ():
+            for kind in map(claim_drivers.kind_of, spec.requests if spec else ()):
+                self.foreign_changed |= kind not in self.device_kinds
+                self.device_kinds[kind] += step
+                if self.device_kinds[kind] <= 0:
+                    del self.device_kinds[kind]
+
+    def _fleet(self, change: mirror.Change) -> None:
+        self.fleet_changed = self.foreign_changed = True
+        if change.kind in ("nodes", "csinodes"):
+            self.unregistered.clear()
+            self.gangs.mark_sensitive()  # their requests name nodes, or hold the labels of those where other pods are
+        if change.kind == "nodes":
+            self.roomy.clear()
+        self.devices_changed |= change.kind in ("slices", "taintrules", "classes")
+        before, after, limited = change.before, change.after, self.live.limited_drivers
+        if before is not None and (after is None or _moved(before, after)):
+            self.live.remove(before)
+        if isinstance(after, resource_slices.ResourceSlice) and after.reach:
+            self.look_for(node_admission.Admission(terms=after.reach))
+        if after is not None:
+            self.live.update(after)
+        if self.live.limited_drivers != limited:
+            self.mounted.touch_all()
+            self.recount({key for keys in self.mounting.values() for key in keys})
+
+    def recount(self, keys: Iterable[mirror.Key]) -> None:
+        """Have pods looked at again that may hold more of their node, or less, than was counted; also those of gangs."""
+        for key in sorted(keys):
+            pod, gang = self.pod(key), self.gangs.gang_of(key)
+            if pod is not None and gang is not None:
+                self.moved_pods.setdefault(pod.uid, pod)
+                self.gangs.mark(gang.key)
+
+    def sharing(self, pod: pods.Pod, claim: str) -> Iterator[pods.Pod]:
+        """Yield the other pods that name a PersistentVolumeClaim of a pod, have a node, and have not finished."""
+        for key in sorted(self.mounting.get((pod.namespace, claim), ())):
+            other = self.pod(key)
+            if other is not None and other.uid != pod.uid and self.node_of(other) and not other.finished:
+                yield other
+
+    def node_of(self, pod: pods.Pod) -> str:
+        """Return where a pod runs, or will by its plan; "" for a pod that has no node yet."""
+        return pod.node or pod.pinned or self.planned.get(pod.uid, "")
+
+    def pod(self, key: mirror.Key) -> pods.Pod | None:
+        """Return a pod that exists."""
+        pod: pods.Pod | None = self.store["pods"].get(key)
+        return pod
+
+    def pod_of(self, uid: str) -> pods.Pod | None:
+        """Return a pod that exists by its UID."""
+        return self.pod(self.by_uid[uid]) if uid in self.by_uid else None
+
+    def awaited_templates(self, pod: pods.Pod) -> list[str]:
+        """Return the templates of a pod's claims that the leader has still to make."""
+        ours = (ref.template for ref in pod.claims if names.CLAIM_TEMPLATE.fullmatch(ref.template))
+        return [template for template in ours if (pod.namespace, template) not in self.store["templates"]]
+
+    def refuse_template(self, key: mirror.Key, why: str) -> None:
+        """Note why the leader can't make a template, and have the gangs looked at again that wait for it."""
+        if key not in self.store["templates"] and self.unmade.get(key) != why:
+            self.unmade[key] = why
+            self.gangs.change(mirror.Change("templates", key, None, None))
+            self.wake.set()
+
+    def claim(self, namespace: str, name: str) -> claims.Claim | None:
+        """Return a claim that exists."""
+        claim: claims.Claim | None = self.store["claims"].get((namespace, name))
+        return claim
+
+    def present(self, *kinds: str) -> Iterator[mirror.Change]:
+        """Yield what is there as if it came just now."""
+        for kind in kinds:
+            for key, item in self.store[kind].items():
+                yield mirror.Change(kind, key, None, item)
+
+    def pod_defaults(self, namespace: str) -> pod_defaults.PodDefaults:
+        """Return what the API server adds to the pods of a namespace."""
+        runtimes = {name: item for (_, name), item in self.store["runtimeclasses"].items()}
+        priorities = {name: item for (_, name), item in self.store["priorityclasses"].items()}
+        return replace(pod_defaults.of(self.limit_ranges(namespace), runtimes), priorities=priorities)
+
+    def limit_ranges(self, namespace: str) -> list[JsonObject]:
+        """Return the LimitRanges of a namespace."""
+        return [item for (space, _), item in self.store["limitranges"].items() if space == namespace]
+
+    def managed(self, namespace: str) -> bool:
+        """Return whether the webhook is asked about the pods of a namespace; about those of the control plane it never is."""
+        labels: Mapping[str, str] = self.store["namespaces"].get(("", namespace)) or {}
+        return labels.get(names.MANAGED) == "true" and namespace != "kube-system"
+
+    def tenant(self, namespace: str, named: str = "") -> str:
+        """Return the tenant of a pod that names one, or none, in a namespace."""
+        return tenants.of(namespace, self.store["namespaces"].get(("", namespace)) or {}, named)
+
+
+def _has_terms(pod: pods.Pod) -> bool:
+    return bool(pod.affinity or pod.wishes or pod.wishes_apart or pod.wished_spreads)
+
+
+def _terms(pod: pods.Pod | None) -> tuple[set[pod_spreading.AffinityTerm], set[pod_spreading.AffinityTerm]]:
+    """Return the terms of a pod that count for others: its required anti-affinity, and its wishes."""
+    if pod is None or pod.finished:
+        return set(), set()
+    return {term for term in pod.affinity if term.apart}, {term for _, term in (*pod.wishes, *pod.wishes_apart)}
+
+
+def _by_uid(change: mirror.Change) -> dict[str, Any]:
+    """Return an object as it is now; one that another took the name of as well."""
+    return {item.uid: item for item in (change.before, change.after) if item is not None}
+
+
+def _moved(before: Any, after: Any) -> bool:
+    """Return whether a slice went from one node to another; no other value of the fleet can."""
+    return isinstance(before, resource_slices.ResourceSlice) and before.node != after.node

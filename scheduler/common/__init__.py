@@ -1,0 +1,1 @@
+"""What several of Muster's programs share. Nothing here knows of gangs or devices."""

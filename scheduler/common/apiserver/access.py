@@ -1,0 +1,350 @@
+"""Where the API server is and how to speak with it: from kubeconfig files, or from a pod's service account.
+
+The official client's loader costs 15 MiB in every process. This one reads what clusters use today; the providers that
+kubectl itself dropped (``auth-provider``) are refused by name.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import os
+import re
+import ssl
+import tempfile
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+import aiohttp
+import yaml
+
+from scheduler.common.apiserver import credentials, proxies
+
+ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+MAX_FILE = 4 * 1024 * 1024
+
+CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----")
+"""One certificate of a bundle; texts between them may be in any language, which OpenSSL does not take."""
+
+Entry = Mapping[str, Any]
+
+EXEC = "client.authentication.k8s.io/exec"
+"""The extension of a cluster that is for its credential plugin."""
+
+
+class KubeconfigError(ValueError):
+    """A kubeconfig cannot be used; the message names file and field."""
+
+
+class ProxyError(KubeconfigError, aiohttp.ClientError):
+    """The proxy speaks another protocol than HTTP."""
+
+
+@dataclass(frozen=True, slots=True)
+class Access:
+    """How to reach an API server.
+
+    Attributes
+    ----------
+    authority : str
+        Certificates (PEM) to trust; "" for those of the system.
+    certificate, key : str
+        The client's own (PEM); "" for none.
+    server_name : str
+        Name in the server's certificate where it is not that of the address.
+    proxy : str
+        "" for the one that the environment names.
+    acting : tuple of (str, str)
+        Headers by which the user acts as another user.
+    """
+
+    server: str
+    credentials: credentials.Credentials = credentials.FixedHeader()
+    authority: str = ""
+    certificate: str = ""
+    key: str = ""
+    verify: bool = True
+    server_name: str = ""
+    proxy: str = ""
+    acting: tuple[tuple[str, str], ...] = ()
+
+    def proxy_url(self) -> str | None:
+        """Return the proxy to go through, None for none.
+
+        Raises
+        ------
+        ProxyError
+        """
+        url = self.proxy or proxies.of(self.server, os.environ)
+        if url and not url.startswith(("http://", "https://")):
+            scheme = url.partition("://")[0]
+            raise ProxyError(f"API server {self.server}: proxy {scheme}://... is no HTTP proxy; name one with http://")
+        return url or None
+
+    async def current(self) -> Access:
+        """Return the access with the client certificate that holds now; plugins renew theirs."""
+        certificate, key = await credentials.pair(self.credentials)
+        if not certificate or (certificate, key) == (self.certificate, self.key):
+            return self
+        return replace(self, certificate=certificate, key=key)
+
+    def tls(self) -> ssl.SSLContext | bool:
+        """Return what the connection needs; False without TLS. Raises `KubeconfigError` for what is no PEM."""
+        if not self.server.startswith("https"):
+            return False
+        try:
+            context = ssl.create_default_context(cadata="\n".join(CERTIFICATE.findall(self.authority)) or None)
+            # Python 3.13 refuses certificates without an Authority Key Identifier, which many API servers have; Go does not.
+            context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+            if self.certificate:
+                with tempfile.NamedTemporaryFile("w", prefix="muster-client-") as file:  # of mode 0600, gone at once
+                    file.write(f"{self.certificate}\n{self.key}\n")
+                    file.flush()
+                    context.load_cert_chain(file.name)
+        except ssl.SSLError as error:
+            raise KubeconfigError(f"API server {self.server}: its authority or our certificate: {error}") from error
+        if self.authority and not CERTIFICATE.search(self.authority):
+            raise KubeconfigError(f"API server {self.server}: its authority has no certificate in it")
+        if not self.verify:
+            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        return context
+
+
+async def find(path: Path | None = None, context: str | None = None) -> Access:
+    """Return the access by a given file; else by the user's own files; else by the service account of the pod.
+
+    Raises
+    ------
+    KubeconfigError, CredentialError
+    """
+    paths = files(path, context)
+    return await read(paths, context) if paths else in_cluster(ACCOUNT, os.environ)
+
+
+def files(path: Path | None = None, context: str | None = None) -> list[Path]:
+    """Return the kubeconfig files that count, none where the service account of the pod does.
+
+    As with kubectl, files that choose a context come before the service account, and a named context is only in files.
+    """
+    if path is not None:
+        return [path]
+    own = own_files()
+    if context or not (ACCOUNT / "token").exists():
+        return own
+    present = [file for file in own if _is_there(file)]
+    return present if present and _Merged(present).current else []
+
+
+def own_files() -> list[Path]:
+    """Return the user's kubeconfig files, as kubectl finds them."""
+    named = [Path(file) for file in os.environ.get("KUBECONFIG", "").split(os.pathsep) if file]
+    return named or [Path(os.environ.get("HOME") or "/") / ".kube/config"]
+
+
+def _is_there(file: Path) -> bool:
+    try:
+        return file.exists()
+    except OSError:  # in a folder that may not be read
+        return False
+
+
+def current_namespace(path: Path | None = None, context: str | None = None) -> str:
+    """Return the namespace of the context that `find` takes, or of the pod; ``default`` where there is neither.
+
+    Raises
+    ------
+    KubeconfigError
+    """
+    paths = files(path, context)
+    if not paths:
+        return _text(ACCOUNT / "namespace", "namespace of the pod").strip() or "default"
+    if path is None and not context and not any(map(_is_there, paths)):
+        return "default"
+    return namespace(paths, context)
+
+
+def namespace(paths: Sequence[Path], context: str | None = None) -> str:
+    """Return the namespace of the current context, or of a named one; ``default`` where it has none.
+
+    Raises
+    ------
+    KubeconfigError
+    """
+    merged = _Merged(paths)
+    return merged.entry("contexts", "context", context or merged.current).text("namespace") or "default"
+
+
+def in_cluster(account: Path, variables: Mapping[str, str]) -> Access:
+    """Return the access of a pod's service account; its token is renewed in its file."""
+    host, port = variables.get("KUBERNETES_SERVICE_HOST", ""), variables.get("KUBERNETES_SERVICE_PORT", "")
+    if not host or not port:
+        raise KubeconfigError(
+            "KUBERNETES_SERVICE_HOST or KUBERNETES_SERVICE_PORT is not set although a service account is mounted;"
+            " name a kubeconfig with --kubeconfig"
+        )
+    address = f"[{host}]" if ":" in host else host
+    token = credentials.TokenFile(account / "token")
+    return Access(f"https://{address}:{port}", token, _text(account / "ca.crt", "certificate of the API server"))
+
+
+async def read(paths: Sequence[Path], context: str | None = None) -> Access:
+    """Return the access by the current context, or a named one; of entries with one name the first file's is taken."""
+    merged = _Merged(paths)
+    chosen = merged.entry("contexts", "context", context or merged.current)
+    cluster = merged.entry("clusters", "cluster", chosen.text("cluster"))
+    user = merged.entry("users", "user", chosen.text("user")) if chosen.text("user") else _Named({}, "user", paths[0])
+    server = cluster.text("server").rstrip("/")
+    if not server.startswith(("https://", "http://")):
+        raise cluster.error("server", f"{server!r} is no address; it begins with https://")
+    access = Access(
+        server,
+        authority=cluster.pem("certificate-authority"),
+        certificate=user.pem("client-certificate"),
+        key=user.pem("client-key"),
+        verify=not cluster.fields.get("insecure-skip-tls-verify", False),
+        server_name=cluster.text("tls-server-name"),
+        proxy=cluster.text("proxy-url"),
+        acting=user.acting(),
+    )
+    return await _with_credentials(access, user, cluster)
+
+
+async def _with_credentials(access: Access, user: _Named, cluster: _Named) -> Access:
+    """Add what says who the user is: ``exec``, then ``tokenFile``, then ``token``, then name and password."""
+    if "auth-provider" in user.fields:
+        raise user.error("auth-provider", "not supported, as in kubectl since 1.26; use exec, a token or a certificate")
+    if "exec" in user.fields:
+        program = user.program(cluster)
+        given = await program.given()
+        certificate, key = given.certificate or access.certificate, given.key or access.key
+        return replace(access, credentials=program, certificate=certificate, key=key)
+    if user.text("tokenFile"):
+        return replace(access, credentials=credentials.TokenFile(user.path(user.text("tokenFile"))))
+    if user.text("token"):
+        return replace(access, credentials=credentials.FixedHeader(f"Bearer {user.text('token')}"))
+    if user.text("username"):
+        pair = f"{user.text('username')}:{user.text('password')}".encode()
+        return replace(access, credentials=credentials.FixedHeader(f"Basic {base64.b64encode(pair).decode()}"))
+    return access
+
+
+@dataclass(frozen=True, slots=True)
+class _Named:
+    """One context, cluster or user; paths in it start at the folder of its file."""
+
+    fields: Entry
+    name: str
+    file: Path
+
+    def error(self, field: str, problem: str) -> KubeconfigError:
+        return KubeconfigError(f"kubeconfig {self.file}: {self.name}.{field}: {problem}")
+
+    def text(self, field: str) -> str:
+        value = self.fields.get(field) or ""
+        if not isinstance(value, str):
+            raise self.error(field, f"must be a text, not {type(value).__name__}")
+        return value
+
+    def path(self, named: str) -> Path:
+        return self.file.parent / Path(named).expanduser()
+
+    def pem(self, field: str) -> str:
+        """Return certificates or a key, from the field with ``-data`` or from the file that the field names."""
+        data = self.text(f"{field}-data")
+        if not data:
+            return _text(self.path(self.text(field)), f"{self.name}.{field}") if self.text(field) else ""
+        try:
+            return base64.b64decode(data, validate=True).decode("ascii")
+        except (binascii.Error, UnicodeDecodeError) as error:
+            raise self.error(f"{field}-data", "is no base64 of a PEM text") from error
+
+    def acting(self) -> tuple[tuple[str, str], ...]:
+        """Return the headers for ``as``, ``as-uid``, ``as-groups`` and ``as-user-extra``."""
+        groups, extra = self.fields.get("as-groups") or (), self.fields.get("as-user-extra") or {}
+        if not isinstance(groups, list | tuple) or not isinstance(extra, dict):
+            raise self.error("as-groups" if isinstance(extra, dict) else "as-user-extra", "must be a list of texts")
+        name, uid = self.text("as"), self.text("as-uid")
+        if not name and (uid or groups or extra):
+            raise self.error("as", "missing beside as-uid, as-groups or as-user-extra; write the name of the user")
+        rows = [("Impersonate-User", name)] if name else []
+        rows += [("Impersonate-Uid", uid)] if uid else []
+        rows += [("Impersonate-Group", str(group)) for group in groups]
+        for key, values in extra.items():
+            rows += [(f"Impersonate-Extra-{quote(str(key).lower(), safe='')}", str(value)) for value in values]
+        return tuple(rows)
+
+    def program(self, cluster: _Named) -> credentials.Program:
+        """Return the credential plugin; a name with a slash starts at the file's folder, others are looked for in PATH."""
+        asked = self.fields["exec"]
+        if not isinstance(asked, dict) or not isinstance(asked.get("command"), str):
+            raise self.error("exec.command", "missing")
+        if asked.get("apiVersion") not in credentials.VERSIONS:
+            raise self.error(
+                "exec.apiVersion", f"{asked.get('apiVersion')!r}; one of {', '.join(credentials.VERSIONS)}"
+            )
+        command = asked["command"]
+        if "/" in command:
+            command = str(self.path(command))
+        variables = {str(variable["name"]): str(variable["value"]) for variable in asked.get("env") or ()}
+        argv = [command, *(str(each) for each in asked.get("args") or ())]
+        about = cluster.for_plugin() if asked.get("provideClusterInfo") else None
+        return credentials.Program(argv, asked["apiVersion"], variables, about)
+
+    def for_plugin(self) -> Entry:
+        """Return the cluster as ``ExecCredential`` has it, for plugins that ask which one is meant."""
+        authority = self.pem("certificate-authority")
+        about = {
+            "server": self.text("server"),
+            "tls-server-name": self.text("tls-server-name"),
+            "insecure-skip-tls-verify": bool(self.fields.get("insecure-skip-tls-verify")),
+            "certificate-authority-data": base64.b64encode(authority.encode()).decode(),
+            "proxy-url": self.text("proxy-url"),
+            "config": next(
+                (entry.get("extension") for entry in self.fields.get("extensions") or () if entry.get("name") == EXEC),
+                None,
+            ),
+        }
+        return {name: value for name, value in about.items() if value}
+
+
+class _Merged:
+    """Several files as one."""
+
+    def __init__(self, paths: Sequence[Path]) -> None:
+        self._paths = paths
+        self._files = [(path, _parsed(path)) for path in paths if path.exists() or len(paths) == 1]
+        self.current = next((str(x["current-context"]) for _, x in self._files if x.get("current-context")), "")
+
+    def entry(self, group: str, kind: str, name: str) -> _Named:
+        """Return what a list of the files has under a name."""
+        for path, content in self._files:
+            for entry in content.get(group) or ():
+                if isinstance(entry, dict) and entry.get("name") == name and isinstance(entry.get(kind) or {}, dict):
+                    return _Named(entry.get(kind) or {}, f"{kind} {name!r}", path)
+        files = ", ".join(map(str, self._paths))
+        raise KubeconfigError(f"kubeconfig {files}: {group}: none is called {name!r}")
+
+
+def _parsed(path: Path) -> Entry:
+    try:
+        content = yaml.safe_load(_text(path, "kubeconfig")) or {}
+    except yaml.YAMLError as error:
+        raise KubeconfigError(f"kubeconfig {path}: {error}") from error
+    if not isinstance(content, dict):
+        raise KubeconfigError(f"kubeconfig {path}: no mapping at its top; see kubectl config view")
+    return content
+
+
+def _text(path: Path, what: str) -> str:
+    """Return the contents of a small file."""
+    try:
+        with path.open("rb") as file:
+            text = file.read(MAX_FILE + 1).decode()
+    except (OSError, UnicodeDecodeError) as error:
+        raise KubeconfigError(f"{what}: {path} cannot be read: {error}") from error
+    if len(text) > MAX_FILE:
+        raise KubeconfigError(f"{what}: {path} has more than {MAX_FILE} bytes")
+    return text

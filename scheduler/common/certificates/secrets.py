@@ -1,0 +1,198 @@
+"""The Secret that holds the certificates, and those who read them: this process, and the API server for its webhooks."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import datetime
+import os
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import structlog
+
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.common.certificates import authorities
+
+WEBHOOKS = paths.ADMISSION, "mutatingwebhookconfigurations"
+LOOK_S = 60.0
+"""Seconds between two looks: a webhook configuration that was applied anew has no authority until the next one."""
+
+log = structlog.get_logger()
+
+FILES = ("ca.crt", "tls.crt", "tls.key")
+
+
+class MissingSecret(LookupError):
+    """There is no Secret to keep the certificates in."""
+
+
+def certificates_of(data: Mapping[str, str]) -> authorities.Certificates:
+    """Read the Secret's `data`; what is missing or damaged is left out, and so made anew."""
+    trusted, keys = _blocks(data, "ca.crt"), _blocks(data, "ca.key")
+    pairs = [_pair(certificate, key) for certificate, key in zip(trusted, keys, strict=False)]
+    signed = {name: _pair(_decoded(data, f"{name}.crt"), _decoded(data, f"{name}.key")) for name in ("tls", "client")}
+    return authorities.Certificates(tuple(pair for pair in pairs if pair), signed["tls"], signed["client"])
+
+
+def data_of(certificates: authorities.Certificates) -> dict[str, str]:
+    """Return the Secret's `data`."""
+    texts = {
+        "ca.crt": certificates.trusted_pem,
+        "ca.key": b"".join(authority.key_pem for authority in certificates.authorities),
+    }
+    for name, signed in (("tls", certificates.server), ("client", certificates.client)):
+        if signed is not None:
+            texts |= {f"{name}.crt": signed.certificate_pem, f"{name}.key": signed.key_pem}
+    return {name: base64.b64encode(text).decode() for name, text in texts.items()}
+
+
+def _blocks(data: Mapping[str, str], name: str) -> list[bytes]:
+    """Return the PEM blocks of an entry."""
+    return re.findall(rb"-----BEGIN [^-]+-----.*?-----END [^-]+-----\n?", _decoded(data, name), re.DOTALL)
+
+
+def _decoded(data: Mapping[str, str], name: str) -> bytes:
+    try:
+        return base64.b64decode(data.get(name, ""))
+    except ValueError:
+        return b""
+
+
+def _pair(certificate: bytes, key: bytes) -> authorities.Signed | None:
+    try:
+        return authorities.Signed.from_pem(certificate, key)
+    except (ValueError, TypeError):
+        return None
+
+
+@dataclass(slots=True, eq=False)
+class SecretCertificates:
+    """Keeps the certificates of one Secret valid, and supplies the servers that need them.
+
+    All replicas do this. The first to write wins: the others read what it wrote.
+
+    Attributes
+    ----------
+    service
+        Name of the Service, and of the MutatingWebhookConfiguration that calls it.
+    folder
+        Where the server's files are written.
+    webhooks
+        Kind and name of each configuration whose webhooks are to trust the certificates, if it is not that of the Service.
+    """
+
+    api: client.Client
+    namespace: str
+    secret: str
+    service: str
+    folder: Path
+    now: Callable[[], datetime.datetime] = lambda: datetime.datetime.now(datetime.UTC)
+    webhooks: Sequence[tuple[str, str]] = ()
+
+    async def keep(self) -> None:
+        """Look after the certificates for ever; what fails is tried again at the next look."""
+        while True:
+            await asyncio.sleep(LOOK_S)
+            try:
+                await self.supply()
+            except (errors.ApiError, MissingSecret, TimeoutError, OSError, aiohttp.ClientError) as error:
+                log.warning("certificates not looked after", secret=self._where, problem=str(error))
+
+    async def supply(self) -> None:
+        """Renew what is due, write the server's files, and let the API server trust them.
+
+        Raises
+        ------
+        MissingSecret
+            The Secret does not exist. Muster may not: a right to create can't be given for one name.
+        """
+        data = await self._current()
+        self._write(data)
+        await self._entrust(data["ca.crt"])
+
+    async def _current(self) -> dict[str, str]:
+        """Return the Secret's data, renewed if that is due."""
+        path = paths.of("v1", "secrets", self.namespace, self.secret)
+        names = [
+            f"{self.service}.{self.namespace}.svc",
+            f"{self.service}.{self.namespace}.svc.cluster.local",
+            "localhost",
+        ]
+        while True:
+            try:
+                secret: dict[str, Any] = await self.api.get(path)
+            except errors.ApiError as error:
+                if not error.missing:
+                    raise
+                raise MissingSecret(f"no Secret {self._where}; make an empty one") from None
+            data = secret.get("data") or {}
+            stored = certificates_of(data)
+            wanted = authorities.renewed(stored, names, self.now())
+            if wanted is stored:
+                return data
+            secret["data"] = data | data_of(wanted)
+            try:
+                written = await self.api.replace(path, secret)
+            except errors.ApiError as error:
+                if error.conflict:
+                    continue
+                raise
+            log.info("certificates made", secret=self._where)
+            return dict(written["data"])
+
+    def _write(self, data: Mapping[str, str]) -> None:
+        """Write the files that have changed.
+
+        The certificate and its key can't be replaced in one step; the server keeps its last good pair in between.
+        """
+        for name in FILES:
+            path, text = self.folder / name, _decoded(data, name)
+            if path.exists() and path.read_bytes() == text:
+                continue
+            fresh = self.folder / f".{name}"
+            fresh.unlink(missing_ok=True)
+            with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+                file.write(text)
+            fresh.replace(path)
+
+    async def _entrust(self, authority: str) -> None:
+        """Name the authorities in the webhook configurations that there are."""
+        for plural, name in self.webhooks or ((WEBHOOKS[1], self.service),):
+            await self._entrust_one(paths.of(paths.ADMISSION, plural, name=name), name, authority)
+
+    async def _entrust_one(self, path: str, name: str, authority: str) -> None:
+        try:
+            configuration = await self.api.get(path)
+        except errors.ApiError as error:
+            if error.missing:
+                return
+            raise
+        webhooks = configuration.get("webhooks") or []
+        stale = [place for place, hook in enumerate(webhooks) if hook["clientConfig"].get("caBundle") != authority]
+        if not stale:
+            return
+        # The version is tested: the places would be wrong if another client changed the list in between.
+        version = {
+            "op": "test",
+            "path": "/metadata/resourceVersion",
+            "value": configuration["metadata"]["resourceVersion"],
+        }
+        fields = [
+            {"op": "add", "path": f"/webhooks/{place}/clientConfig/caBundle", "value": authority} for place in stale
+        ]
+        try:
+            await self.api.patch(path, [version, *fields], client.JSON_PATCH)
+        except errors.ApiError as error:
+            if error.status not in (409, 422):
+                raise
+            return  # another replica was first, or the next look sees what has changed
+        log.info("webhooks trust the certificates", webhooks=name)
+
+    @property
+    def _where(self) -> str:
+        return f"{self.namespace}/{self.secret}"

@@ -1,0 +1,1 @@
+"""HTTP serving: listeners, TLS, limits, and the JSON that Kubernetes sends to webhooks and extenders."""

@@ -1,0 +1,181 @@
+"""Answers for the console.
+
+Those of every second are short rows: a fleet of 5,000 nodes has 40,000 devices.
+"""
+
+import msgspec
+
+from scheduler.explain import answer_types
+from scheduler.explain.answer_types import Value
+
+
+class MapDomain(Value, frozen=True):
+    """A domain that has nodes of its own; `nodes` counts them, and they follow those of the domain before."""
+
+    name: str
+    level: str
+    nodes: int
+
+
+class MapMachine(Value, frozen=True):
+    """A kind of node: how many GPUs it has, and the pairs of them that NVLink joins."""
+
+    gpus: int
+    joints: list[tuple[int, int]]
+
+
+class MapGang(Value, frozen=True):
+    """A gang that holds devices, by the number that rows have for it."""
+
+    number: int
+    gang: str
+    tenant: str
+
+
+class MapNode(msgspec.Struct, frozen=True, array_like=True):
+    """A node as a row: its number, whether it takes pods, failed GPUs as bits, and for each GPU who has it.
+
+    `owners` has numbers of gangs; 0 for a free GPU, -1 for one that several gangs share, -2 for one of a pod without a gang,
+    -3 for one of a gang that the caller may not see, -4 for one held by a device plugin, -5 for one held by another driver.
+    """
+
+    node: int
+    open: bool
+    failed: int
+    owners: list[int]
+
+
+class Map(Value, frozen=True):
+    """All GPUs of the fleet, or what has changed since a version. Nodes without GPUs are left out.
+
+    `version` is to be sent as `since` with the next question. With `whole` the answer replaces what was known, and has
+    `domains`, the `names` of the nodes in order, and the place in `machines` of the `kinds` that they are of. Without, `gangs`
+    and `nodes` are those that are new or have changed.
+    """
+
+    by: answer_types.Replica
+    version: str
+    whole: bool
+    domains: list[MapDomain]
+    names: list[str]
+    machines: list[MapMachine]
+    kinds: list[int]
+    gangs: list[MapGang]
+    nodes: list[MapNode]
+
+
+class Memory(Value, frozen=True):
+    """Memory in use of each GPU in per cent, -1 where it is not known, by nodes in the order of the map.
+
+    `problem` says why nothing is known, "" where something is.
+    """
+
+    by: answer_types.Replica
+    nodes: list[list[int]]
+    problem: str
+
+
+class TenantUse(Value, frozen=True):
+    """What a tenant holds and waits for; GPUs in thousandths. `quota` and `borrow` are null without quotas."""
+
+    tenant: str
+    gpu_milli: int
+    running: int
+    waiting: int
+    quota: int | None
+    borrow: int | None
+
+
+class Decision(Value, frozen=True):
+    """Something that was decided about a gang, in words."""
+
+    at: str
+    namespace: str
+    name: str
+    what: str
+    text: str
+    because: str
+
+
+class EndedGang(Value, frozen=True):
+    """A gang that has ended, and what happened to it last."""
+
+    at: str
+    namespace: str
+    kind: str
+    name: str
+    owner: str
+    tenant: str
+    gpus: int
+    text: str
+
+
+class Overview(Value, frozen=True):
+    """What is new in the cluster: use, tenants, gangs that do not run yet, decisions and gangs that have ended, newest first.
+
+    `total_waiting` counts gangs that do not run, also where fewer are listed.
+    """
+
+    by: answer_types.Replica
+    devices: answer_types.Devices
+    fragmentation: list[answer_types.Fragment]
+    tenants: list[TenantUse]
+    total_waiting: int
+    waiting: list[answer_types.GangLine]
+    decisions: list[Decision]
+    ended: list[EndedGang]
+    left_out: list[answer_types.LeftOut]
+
+
+class NodeDevice(Value, frozen=True):
+    """A GPU of a node: who has it, how much of it is free, and the taints that keep pods off it.
+
+    `memory_used_mib` is null where it is not known. `held` says in words who has a GPU that Muster does not allocate although
+    it has not failed, and is "" for other GPUs.
+    """
+
+    name: str
+    model: str
+    memory_mib: int
+    numa: int
+    free_milli: int
+    failed: bool
+    taints: list[str]
+    gangs: list[str]
+    memory_used_mib: int | None = None
+    held: str = ""
+
+
+class NodeLink(Value, frozen=True):
+    """NVLinks between two GPUs of a node, by their places; `gbps` is GB/s of all of them in one direction."""
+
+    a: int
+    b: int
+    links: int
+    gbps: float
+
+
+class Node(Value, frozen=True):
+    """A node with its devices; `closed` says why nothing new can start there, "" where it can."""
+
+    by: answer_types.Replica
+    name: str
+    domain: str
+    machine: str
+    driver_version: str
+    closed: str
+    use: answer_types.NodeUse
+    devices: list[NodeDevice]
+    links: list[NodeLink]
+
+
+class Room(Value, frozen=True):
+    """What would let a waiting gang start now: the cheapest set of gangs that would have to go; null where none helps.
+
+    `text` says the same in words.
+    """
+
+    by: answer_types.Replica
+    gang: str
+    text: str
+    clearing: answer_types.Clearing | None

@@ -1,0 +1,186 @@
+"""Who has each device of the fleet, in versions: who looks on is sent only the nodes that have changed."""
+
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.explain import explain_gangs, unavailable_gpus
+from scheduler.explain.console import console_types
+from scheduler.placement import placements
+from scheduler.service.loop import control_loop
+from scheduler.snapshot import topologies
+
+FREE, SHARED, OTHERS, HIDDEN = 0, -1, -2, -3
+HELD_BY_PLUGIN, HELD_BY_DRIVER = -4, -5
+
+REST_S, REST_STANDBY_S = 0.5, 10.0
+"""However many look on, the fleet is not gone through more often; a replica that stands by has to recognise every gang."""
+
+Ints = NDArray[np.int64]
+
+
+class Origin(NamedTuple):
+    """What versions are comparable within: one replica's view of one fleet in one term."""
+
+    identity: str
+    leads: bool
+    loop: int
+    generation: int
+
+
+@dataclass(slots=True, eq=False)
+class FleetMap:
+    """The map of one replica.
+
+    Attributes
+    ----------
+    version : int
+        Counts the changes.
+    """
+
+    clock: Callable[[], float] = time.monotonic
+    version: int = 0
+    _origin: Origin | None = None
+    _seen: tuple[int, int] = (-1, -1)
+    _looked_at: float = -np.inf
+    _rows: Ints = field(default_factory=lambda: np.zeros((0, 0), dtype=np.int64))
+    _changed: Ints = field(default_factory=lambda: np.zeros(0, dtype=np.int64))
+    _gangs: dict[str, tuple[int, int, str]] = field(default_factory=dict)
+    _last_number: int = 0
+
+    def answer(self, explainer: explain_gangs.Explain, since: str) -> console_types.Map:
+        """Return the whole map, or what has changed since a version of this replica."""
+        loop = explainer.loop
+        topology = loop.machine.snapshot.topology
+        origin = Origin(explainer.identity, loop.leads, id(loop), topology.generation)
+        self._update(explainer, origin)
+        name = f"{hash((origin, explainer.readable.limits)) & 0xFFFFFFFF:08x}"
+        before, _, number = since.partition("-")
+        is_known = before == name and number.isdecimal() and int(number) <= self.version
+        # Behind a proxy who follows the leader reaches other replicas now and then, and needs nothing from these.
+        whole = not is_known and (loop.leads or not since)
+        after = int(number) if is_known else -1 if whole else self.version
+        changed = np.flatnonzero(self._changed > after)
+        shows = explainer.readable.shows
+        hidden = [number for gang, (number, _, _) in self._gangs.items() if not shows(gang)]
+        rows = self._rows[changed]
+        if hidden:
+            rows[:, 2:][np.isin(rows[:, 2:], hidden)] = HIDDEN
+        return console_types.Map(
+            by=explainer.by(),
+            version=f"{name}-{self.version}" if whole or is_known else since,
+            whole=whole,
+            domains=_domains(topology) if whole else [],
+            names=[node.name for node in topology.nodes if node.gpus] if whole else [],
+            machines=_machines(topology) if whole else [],
+            kinds=topology.shape[topology.gpus > 0].tolist() if whole else [],
+            gangs=[
+                console_types.MapGang(number=number, gang=gang, tenant=tenant)
+                for gang, (number, version, tenant) in self._gangs.items()
+                if version > after and shows(gang)
+            ],
+            nodes=_nodes(changed, rows, topology),
+        )
+
+    def _update(self, explainer: explain_gangs.Explain, origin: Origin) -> None:
+        """Take in what has changed, unless that was just done."""
+        now, loop = self.clock(), explainer.loop
+        seen, rest_s = (id(loop.compiled), loop.machine.snapshot.version), REST_S if loop.leads else REST_STANDBY_S
+        if origin == self._origin and (seen == self._seen or now < self._looked_at + rest_s):
+            return
+        self._looked_at, self._seen = now, seen
+        self.version += 1
+        if origin != self._origin:
+            self._origin = origin
+            self._gangs = {}
+            self._rows = np.zeros((0, 0), dtype=np.int64)
+        rows = self._devices(loop, _placements(explainer))
+        if self._rows.shape == rows.shape:
+            self._changed[(self._rows != rows).any(axis=1)] = self.version
+        else:
+            self._changed = np.full(len(rows), self.version, dtype=np.int64)
+        self._rows = rows
+
+    def _devices(self, loop: control_loop.ControlLoop, held: Sequence[placements.Placement]) -> Ints:
+        """Return of each node with GPUs whether it is open, its failed GPUs, and the owner of each GPU, (N, 2 + G)."""
+        self._number(held)
+        snapshot, unavailable = loop.machine.snapshot, unavailable_gpus.of(loop.compiled, loop.machine.snapshot)
+        size = len(snapshot.topology.nodes), snapshot.topology.width
+        # A taint is a holder too: what it holds is unavailable, and no pod has it.
+        strange, tainted = loop.machine.foreign.grants(), unavailable.every
+        others = owners([(grant.node, grant.mask & ~int(tainted[grant.node]), OTHERS) for grant in strange], *size)
+        numbered = ((self._gangs[placement.gang.name][0], placement.grants) for placement in held)
+        own = owners([(grant.node, grant.mask, number) for number, grants in numbered for grant in grants], *size)
+        # To a replica that stands by, all holders are strangers.
+        both = np.where((others != FREE) & loop.leads, SHARED, own)
+        for masks, holder in (
+            (unavailable.held_by_plugin, HELD_BY_PLUGIN),
+            (unavailable.held_by_driver, HELD_BY_DRIVER),
+        ):
+            others[masks[:, None] >> np.arange(size[1]) & 1 == 1] = holder
+        rows = np.column_stack((snapshot.up, unavailable.failed, np.where(own == FREE, others, both))).astype(np.int64)
+        return rows[snapshot.topology.gpus > 0]
+
+    def _number(self, held: Sequence[placements.Placement]) -> None:
+        """Give the gangs that hold devices numbers, which they keep."""
+        tenants = {placement.gang.name: placement.gang.tenant for placement in held}
+        for name in self._gangs.keys() - tenants.keys():
+            del self._gangs[name]
+        for name, tenant in tenants.items():
+            if name not in self._gangs:
+                self._last_number += 1
+                self._gangs[name] = self._last_number, self.version, tenant
+
+
+def _placements(explainer: explain_gangs.Explain) -> list[placements.Placement]:
+    """Return where gangs are, as the leader decided it, or as a replica that stands by sees it."""
+    if explainer.loop.leads:
+        return [holding.placement for holding in explainer.loop.machine.held]
+    return [tracked.placement for tracked in explainer.seen() if tracked.placement is not None]
+
+
+def owners(held: Sequence[tuple[int, int, int]], nodes: int, width: int) -> Ints:
+    """Return who has each GPU, (N, G), from nodes, GPUs as bits, and owners."""
+    triples = np.array(held, dtype=np.int64).reshape(-1, 3)
+    grants, gpus = np.nonzero(triples[:, 1, None] >> np.arange(width) & 1)
+    places, holders = triples[grants, 0] * width + gpus, triples[grants, 2]
+    least, most = np.full(nodes * width, np.iinfo(np.int64).max), np.full(nodes * width, np.iinfo(np.int64).min)
+    np.minimum.at(least, places, holders)
+    np.maximum.at(most, places, holders)
+    whole = np.where(least == most, least, SHARED)
+    return np.where(least > most, FREE, whole).reshape(nodes, width)
+
+
+def _domains(topology: topologies.Topology) -> list[console_types.MapDomain]:
+    """Return the domains right above the nodes with GPUs, in the order of the nodes."""
+    tree = topology.tree
+    above = tree.parent[tree.vertex][topology.gpus > 0]
+    starts = np.flatnonzero(np.diff(above, prepend=-2))
+    counts = np.diff(starts, append=len(above))
+    return [
+        console_types.MapDomain(name=tree.names[v], level=tree.levels[tree.level[v]], nodes=count)
+        if v >= 0
+        else console_types.MapDomain(name="", level="", nodes=count)
+        for v, count in zip(above[starts].tolist(), counts.tolist(), strict=True)
+    ]
+
+
+def _machines(topology: topologies.Topology) -> list[console_types.MapMachine]:
+    """Return the kinds of nodes, in the order of their numbers."""
+    machines = [shape.machine for shape in topology.shapes]
+    return [
+        console_types.MapMachine(gpus=len(machine.gpus), joints=[(link.a, link.b) for link in machine.nvlinks])
+        for machine in machines
+    ]
+
+
+def _nodes(numbers: Ints, rows: Ints, topology: topologies.Topology) -> list[console_types.MapNode]:
+    gpus = topology.gpus[topology.gpus > 0][numbers].tolist()
+    return [
+        console_types.MapNode(number, bool(is_open), failed, owners[:count])
+        for number, (is_open, failed, *owners), count in zip(numbers.tolist(), rows.tolist(), gpus, strict=True)
+    ]

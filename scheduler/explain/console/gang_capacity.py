@@ -1,0 +1,52 @@
+"""What would let a waiting gang start now."""
+
+from collections.abc import Callable
+
+from scheduler.explain import explain_gangs, explain_whatif, manifest
+from scheduler.explain.console import console_types
+from scheduler.placement import placements
+from scheduler.placement.evictions import victim_search
+
+
+def room(explainer: explain_gangs.Explain, namespace: str, kind: str, name: str) -> Callable[[], console_types.Room]:
+    """Return the job that searches; it is like that of a manifest with this gang alone.
+
+    Raises
+    ------
+    NoSuchObject, Ambiguous
+    """
+    tracked = explainer.find(namespace, kind, name)
+    if tracked is None:
+        raise explain_gangs.NoSuchObject(f"{kind} {namespace}/{name}: no such gang runs or waits")
+    gang, machine = tracked.workload.gang, explainer.loop.machine
+    by, key = explainer.by(), tracked.key
+    if tracked.plan is not None or gang is None:
+        why = "it has its devices" if tracked.plan is not None else "it is not known yet what it asks for"
+        return lambda: console_types.Room(by=by, gang=key, text=why, clearing=None)
+    trial = explain_whatif.Trial(
+        explainer,
+        [manifest.ManifestGang(tracked.workload, {})],
+        [],
+        [],
+        explainer.room(),
+        explainer.scoring(),
+        [victim_search.Running(holding.gang, holding.placement.grants) for holding in machine.held],
+        [],
+    )
+
+    def job() -> console_types.Room:
+        trial.search()
+        [search], [refusal] = trial.searches, trial.refusals
+        clearing = explain_whatif.clearing(search.clearing, gang, explainer, search.evicts) if search.clearing else None
+        if refusal is not None:
+            text = f"tenant {gang.tenant} has used up its quota: a gang of it has to end, or the quota to grow"
+        elif isinstance(search.story.decision, placements.Placement):
+            text = "it would fit now; others are before it in the queue"
+        elif clearing is not None:
+            names = ", ".join(victim.gang for victim in clearing.gangs)
+            text = f"{'Muster would evict for it' if clearing.allowed else 'it would fit without'}: {names}"
+        else:
+            text = "no eviction would make room for it: it needs more or other nodes"
+        return console_types.Room(by=by, gang=key, text=text, clearing=clearing)
+
+    return job

@@ -1,0 +1,75 @@
+"""One node for the console: each GPU with its health and its gangs, and the NVLinks between them."""
+
+from collections.abc import Mapping
+
+from scheduler.explain import explain_fleet, explain_gangs, unavailable_gpus
+from scheduler.explain.console import console_types
+
+
+def node(explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int]) -> console_types.Node:
+    """Return a node of the fleet, with the memory in use by the UUIDs of GPUs.
+
+    Raises
+    ------
+    NoSuchObject
+    """
+    loop = explainer.loop
+    machine, compiled = loop.machine, loop.compiled
+    snapshot, topology = machine.snapshot, machine.snapshot.topology
+    row = topology.row.get(name)
+    if row is None:
+        why = compiled.rejected.get(name, "it has no such node, or the node has no devices of Muster")
+        raise explain_gangs.NoSuchObject(f"node {name} is not in the fleet: {why}")
+    unavailable = unavailable_gpus.of(compiled, snapshot)
+    hardware = topology.nodes[row]
+    taints: dict[str, list[str]] = {}
+    held: dict[str, str] = {}
+    for place, device, taint in compiled.tainted:
+        if place == name:
+            taints.setdefault(device, []).append(str(taint))
+            if taint in unavailable_gpus.HOLDERS:
+                held.setdefault(device, unavailable_gpus.HOLDERS[taint])
+    failed = {gpu.name for gpu in hardware.gpus if int(unavailable.failed[row]) >> gpu.index & 1}
+    use = explain_fleet.node_use(explainer, explain_fleet.use_without(snapshot, unavailable), row)
+    return console_types.Node(
+        by=explainer.by(),
+        name=name,
+        domain=use.domain,
+        machine=hardware.machine,
+        driver_version=hardware.driver_version,
+        closed=use.closed,
+        use=use,
+        devices=[
+            console_types.NodeDevice(
+                name=gpu.name,
+                model=gpu.model.name,
+                memory_mib=gpu.model.memory_mib,
+                numa=gpu.numa,
+                free_milli=int(snapshot.gpu_free[row, gpu.index]),
+                failed=gpu.name in failed,
+                taints=taints.get(gpu.name, []),
+                gangs=[holding.gang.name for holding in machine.held.on_gpu(row, gpu.index)],
+                memory_used_mib=used_mib.get(gpu.uuid),
+                held="" if gpu.name in failed else held.get(gpu.name, ""),
+            )
+            for gpu in hardware.gpus
+        ],
+        links=[
+            console_types.NodeLink(a=link.a, b=link.b, links=link.links, gbps=link.links * link.gbps)
+            for link in hardware.nvlinks
+        ],
+    )
+
+
+def memory(explainer: explain_gangs.Explain, used_mib: Mapping[str, int], problem: str) -> console_types.Memory:
+    """Return the memory in use of the GPUs of all nodes that have any."""
+    rows = [node.gpus for node in explainer.loop.machine.snapshot.topology.nodes if node.gpus]
+    if not problem and not any(gpu.uuid in used_mib for gpus in rows for gpu in gpus):
+        problem = "Prometheus has it of no GPU of this fleet"
+    shares = [[_share(used_mib.get(gpu.uuid), gpu.model.memory_mib) for gpu in gpus] for gpus in rows]
+    return console_types.Memory(by=explainer.by(), nodes=[] if problem else shares, problem=problem)
+
+
+def _share(used: int | None, size: int) -> int:
+    """Return a part in per cent, -1 where it is not known."""
+    return -1 if used is None or not size else min(100, round(100 * used / size))

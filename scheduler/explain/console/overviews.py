@@ -1,0 +1,110 @@
+"""The fleet's news for the console: who waits, what was decided, what has ended, what tenants hold."""
+
+from collections.abc import Sequence
+
+from scheduler.common.apiserver.timestamps import timestamp
+from scheduler.explain import explain_fleet, explain_gangs, recorded_gangs
+from scheduler.explain.console import console_types
+from scheduler.service import history
+
+
+def overview(
+    explainer: explain_gangs.Explain, most: int, recorded: Sequence[tuple[float, str]] = ()
+) -> console_types.Overview:
+    """Return the news, of each kind at most so many.
+
+    Parameters
+    ----------
+    recorded : sequence of (float, str)
+        When which gangs have ended by the decision log, newest first.
+    """
+    loop, top = explainer.loop, explain_fleet.top(explainer, 0)
+    waiting = [tracked for tracked in explainer.listed() if tracked.plan is None]
+    first = {name: place for place, name in enumerate(entry.gang.name for entry in loop.machine.queue.in_order())}
+    waiting.sort(key=lambda tracked: (first.get(tracked.key, len(first)), tracked.key))
+    lines = [explainer.line(tracked) for tracked in waiting[:most]]
+    quotas = loop.machine.ledger.quotas
+    uses, shown = {tenant.tenant: tenant for tenant in top.tenants}, explainer.tenants()
+    return console_types.Overview(
+        by=top.by,
+        devices=top.devices,
+        fragmentation=top.fragmentation,
+        tenants=[
+            console_types.TenantUse(
+                tenant=name,
+                gpu_milli=uses[name].gpu_milli if name in uses else 0,
+                running=uses[name].running if name in uses else 0,
+                waiting=uses[name].waiting if name in uses else 0,
+                quota=quotas[name].nominal if name in quotas else 0 if quotas else None,
+                borrow=quotas[name].borrow if name in quotas else 0 if quotas else None,
+            )
+            for name in sorted({*uses, *(quotas if shown is None else shown & quotas.keys())})
+        ],
+        total_waiting=sum(line.state != "Running" for line in lines) + len(waiting[most:]),
+        waiting=[line for line in lines if line.state != "Running"],
+        decisions=_decisions(explainer, most),
+        ended=_ended(explainer, recorded)[:most],
+        left_out=top.left_out,
+    )
+
+
+def _decisions(explainer: explain_gangs.Explain, most: int) -> list[console_types.Decision]:
+    decisions = []
+    for key, entry in explainer.past.latest(most, explainer.readable.shows):
+        namespace, _, name = key.partition("/")
+        decisions.append(
+            console_types.Decision(
+                at=timestamp(entry.at.timestamp()),
+                namespace=namespace,
+                name=name,
+                what=entry.what,
+                text=entry.text,
+                because=entry.because,
+            )
+        )
+    return decisions
+
+
+def _ended(explainer: explain_gangs.Explain, recorded: Sequence[tuple[float, str]]) -> list[console_types.EndedGang]:
+    """Return the gangs that have ended and did not come back, newest first."""
+    there = {tracked.key for tracked in explainer.seen()}
+    last = [(explainer.past.of(workload.identity.key)[-1], workload) for workload in explainer.past.ended_gangs()]
+    shows = explainer.readable.shows
+    last = [pair for pair in last if pair[1].identity.key not in there and shows(pair[1].identity.key)]
+    last.sort(key=lambda pair: pair[0].at, reverse=True)
+    known = there | {workload.identity.key for _, workload in last}
+    earlier = {key: at for at, key in reversed(recorded) if key not in known and shows(key)}  # the last end of each
+    return [
+        console_types.EndedGang(
+            at=timestamp(entry.at.timestamp()),
+            namespace=workload.identity.namespace,
+            kind=workload.identity.kind,
+            name=workload.identity.name,
+            owner=workload.identity.owner,
+            tenant=workload.gang.tenant if workload.gang else "",
+            gpus=workload.gang.gpus if workload.gang else 0,
+            text=_place(explainer.past.of(workload.identity.key)),
+        )
+        for entry, workload in last
+    ] + [_recorded(at, key) for key, at in sorted(earlier.items(), key=lambda item: -item[1])]
+
+
+def _recorded(at: float, key: str) -> console_types.EndedGang:
+    """Return a gang of which only the decision log tells more."""
+    identity = recorded_gangs.identity(key)
+    return console_types.EndedGang(
+        at=timestamp(at),
+        namespace=identity.namespace,
+        kind=identity.kind,
+        name=identity.name,
+        owner=identity.owner,
+        tenant="",
+        gpus=0,
+        text="",
+    )
+
+
+def _place(entries: Sequence[history.Entry]) -> str:
+    """Return where a gang was last, or what was said of one that never started."""
+    places = [entry.text for entry in entries if entry.what in ("Start", "Refill")]
+    return (places or [entry.text for entry in entries])[-1]

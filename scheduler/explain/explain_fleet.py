@@ -1,0 +1,271 @@
+"""Answers about the fleet: the tree of domains, who uses which devices, and how scattered the free ones are."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.cluster import fleet
+from scheduler.explain import answer_types, explain_gangs, unavailable_gpus
+from scheduler.gang import quotas
+from scheduler.model import devices, gangs
+from scheduler.snapshot import snapshots
+
+MAX_DOMAINS = 10_000
+"""Domains in one answer: 2 MB."""
+
+SIZES = (1, 2, 4, 8, 16)
+"""GPUs per pod for which the fragmentation is counted, as far as nodes have so many."""
+
+LARGEST = 3
+"""Domains of each level that are named as having most free."""
+
+WHOLE = devices.WHOLE_GPU_MILLI
+
+Ints = NDArray[np.int64]
+Masks = NDArray[np.uint32]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class GpuUse:
+    """GPUs of each node by use, (N,); those after `gpus` add up to it."""
+
+    gpus: Ints
+    free: Ints
+    whole: Ints
+    shared: Ints
+    partitioned: Ints
+    failed: Ints
+    closed: Ints
+    held_by_plugin: Ints = field(default_factory=lambda: np.zeros(0, dtype=np.int64))
+    held_by_driver: Ints = field(default_factory=lambda: np.zeros(0, dtype=np.int64))
+
+    def __post_init__(self) -> None:
+        for name in ("held_by_plugin", "held_by_driver"):
+            if not len(getattr(self, name)):  # left out: there are none
+                object.__setattr__(self, name, np.zeros_like(self.gpus))
+
+    @property
+    def used(self) -> Ints:
+        """Return the GPUs of which any pod holds a part."""
+        return self.whole + self.shared + self.partitioned
+
+
+def failed_gpus(compiled: fleet.Compiled, snapshot: snapshots.Snapshot) -> Masks:
+    """Return the GPUs of each node that have failed or that a taint keeps pods off, as bits, (N,)."""
+    return unavailable_gpus.of(compiled, snapshot).failed
+
+
+def use(
+    snapshot: snapshots.Snapshot,
+    failed_of: Masks | None = None,
+    by_plugin: Masks | None = None,
+    by_driver: Masks | None = None,
+) -> GpuUse:
+    """Count the GPUs of each node by use; one that is in a mask counts as that, even if it is still in use."""
+    topology, free = snapshot.topology, snapshot.gpu_free
+    bits = np.arange(topology.width)[None, :]
+    exists = bits < topology.gpus[:, None]
+    failed, plugin, driver = (
+        np.zeros_like(exists) if masks is None else exists & (masks[:, None] >> bits & 1 == 1)
+        for masks in (snapshot.failed_gpus if failed_of is None else failed_of, by_plugin, by_driver)
+    )
+    sound = exists & ~(failed | plugin | driver)
+    cut = snapshot.slices_used > 0
+    idle = sound & (free == WHOLE) & ~cut
+    up = snapshot.up[:, None]
+    parts = (
+        exists,
+        idle & up,
+        sound & (free == 0) & ~cut,
+        sound & (free > 0) & (free < WHOLE) & ~cut,
+        sound & cut,
+        failed,
+        idle & ~up,
+        plugin,
+        driver,
+    )
+    return GpuUse(*(part.sum(axis=1, dtype=np.int64) for part in parts))
+
+
+def use_without(snapshot: snapshots.Snapshot, unavailable: unavailable_gpus.Unavailable) -> GpuUse:
+    """Count the GPUs of each node by use, with those apart that Muster can't allocate."""
+    return use(snapshot, unavailable.failed, unavailable.held_by_plugin, unavailable.held_by_driver)
+
+
+def topology(explainer: explain_gangs.Explain, under: str, depth: int) -> answer_types.Topology:
+    """Return the tree of domains, or the part of it under a domain; `depth` levels of it, 0 for all.
+
+    Raises
+    ------
+    Missing
+        There is no domain of that name.
+    """
+    compiled = explainer.loop.compiled
+    snapshot = explainer.loop.machine.snapshot
+    tree = snapshot.topology.tree
+    top = _vertex(tree.names, under)
+    lowest = int(tree.level[top]) + depth if depth else len(tree.levels)
+    wanted = [v for v in range(top, int(tree.end[top])) if tree.level[v] < lowest]
+    shown = domains(snapshot, wanted[:MAX_DOMAINS], use_without(snapshot, unavailable_gpus.of(compiled, snapshot)))
+    return answer_types.Topology(
+        by=explainer.by(),
+        levels=list(tree.levels),
+        domains=shown,
+        cut=len(shown) < int(tree.end[top]) - top,
+        left_out=_left_out(compiled),
+    )
+
+
+def domains(
+    snapshot: snapshots.Snapshot, vertices: Iterable[int], counted: GpuUse | None = None
+) -> list[answer_types.Domain]:
+    """Return domains with what is free in them."""
+    tree, counted = snapshot.topology.tree, counted or use(snapshot)
+    parts = counted.gpus, counted.free, counted.used, counted.failed, counted.held_by_plugin, counted.held_by_driver
+    sums = [tree.sums(part) for part in parts]
+    closed = tree.sums((~snapshot.up).astype(np.int64))
+    return [
+        answer_types.Domain(
+            name=tree.names[v],
+            level=tree.levels[tree.level[v]],
+            parent=tree.names[tree.parent[v]] if tree.parent[v] >= 0 else "",
+            nodes=int(tree.last_node[v] - tree.first_node[v]),
+            closed=int(closed[v]),
+            gpus=int(sums[0][v]),
+            free=int(sums[1][v]),
+            used=int(sums[2][v]),
+            failed=int(sums[3][v]),
+            held_by_plugin=int(sums[4][v]),
+            held_by_driver=int(sums[5][v]),
+        )
+        for v in vertices
+    ]
+
+
+def top(explainer: explain_gangs.Explain, most: int) -> answer_types.Top:
+    """Return the fleet at a glance, with at most so many nodes."""
+    snapshot = explainer.loop.machine.snapshot
+    unavailable = unavailable_gpus.of(explainer.loop.compiled, snapshot)
+    counted = use_without(snapshot, unavailable)
+    return answer_types.Top(
+        by=explainer.by(),
+        devices=_devices(counted, _others(explainer, unavailable.every)),
+        fragmentation=list(fragmentation(snapshot, counted)),
+        largest=domains(snapshot, _largest(snapshot), counted),
+        tenants=list(_tenants(explainer)),
+        total_nodes=len(snapshot.topology.nodes),
+        nodes=[node_use(explainer, counted, row) for row in _busiest(counted, most)],
+        left_out=_left_out(explainer.loop.compiled),
+    )
+
+
+def fragmentation(snapshot: snapshots.Snapshot, counted: GpuUse) -> Iterator[answer_types.Fragment]:
+    """Yield, for pods of several sizes, how many of the free GPUs they could not use."""
+    free, total = counted.free, int(counted.free.sum())
+    for size in SIZES:
+        if size > snapshot.topology.width:
+            return
+        unusable = int((free % size).sum())
+        yield answer_types.Fragment(size=size, unusable=unusable, share=round(unusable / total, 4) if total else 0.0)
+
+
+def _left_out(compiled: fleet.Compiled) -> list[answer_types.LeftOut]:
+    return [answer_types.LeftOut(node=node, why=why) for node, why in sorted(compiled.rejected.items())]
+
+
+def _vertex(names: tuple[str, ...], under: str) -> int:
+    if not under:
+        return 0
+    if under not in names:
+        raise explain_gangs.NoSuchObject(
+            f"domain {under}: the fleet has no such domain; ask without `under` for all of them"
+        )
+    return names.index(under)
+
+
+def _devices(counted: GpuUse, others: int) -> answer_types.Devices:
+    return answer_types.Devices(
+        gpus=int(counted.gpus.sum()),
+        free=int(counted.free.sum()),
+        whole=int(counted.whole.sum()),
+        shared=int(counted.shared.sum()),
+        partitioned=int(counted.partitioned.sum()),
+        failed=int(counted.failed.sum()),
+        closed=int(counted.closed.sum()),
+        others=others,
+        held_by_plugin=int(counted.held_by_plugin.sum()),
+        held_by_driver=int(counted.held_by_driver.sum()),
+    )
+
+
+def _others(explainer: explain_gangs.Explain, unavailable: Masks) -> int:
+    """Count the GPUs of which a pod without a gang holds a part."""
+    held: dict[int, int] = {}
+    for grant in explainer.loop.machine.foreign.grants():
+        held[grant.node] = held.get(grant.node, 0) | grant.mask
+    return sum((mask & ~int(unavailable[row])).bit_count() for row, mask in held.items())
+
+
+def _largest(snapshot: snapshots.Snapshot) -> Iterator[int]:
+    """Yield the domains of each level that have most wholly free GPUs, coarsest level first."""
+    tree = snapshot.topology.tree
+    for level in range(1, len(tree.levels)):
+        vertices = tree.domains_at(level)
+        order = np.lexsort((vertices, -snapshot.free_in[vertices]))
+        yield from vertices[order][:LARGEST].tolist()
+
+
+def _tenants(explainer: explain_gangs.Explain) -> Iterator[answer_types.Tenant]:
+    """Yield what the tenants have that the caller may see; a tenant's gangs of other namespaces count too."""
+    milli, running, waiting = Counter[str](), Counter[str](), Counter[str]()
+    shown = explainer.tenants()
+    for tracked in explainer.seen():
+        gang = tracked.workload.gang
+        if gang is None:
+            continue
+        holders = tracked.placement.grants if tracked.placement else tracked.plan.pods if tracked.plan else ()
+        if holders:
+            milli[gang.tenant] += quotas.gpu_milli(gangs.first(gang, len(holders)))
+            running[gang.tenant] += 1
+        else:
+            waiting[gang.tenant] += 1
+    for tenant in sorted({*running, *waiting}):
+        if shown is not None and tenant not in shown:
+            continue
+        yield answer_types.Tenant(
+            tenant=tenant, gpu_milli=milli[tenant], running=running[tenant], waiting=waiting[tenant]
+        )
+
+
+def _busiest(counted: GpuUse, most: int) -> list[int]:
+    rows = np.arange(len(counted.gpus))
+    order: list[int] = np.lexsort((rows, -counted.used))[:most].tolist()
+    return order
+
+
+def node_use(explainer: explain_gangs.Explain, counted: GpuUse, row: int) -> answer_types.NodeUse:
+    """Return what a node has and who holds it."""
+    core, compiled = explainer.loop.machine, explainer.loop.compiled
+    snapshot, topology = core.snapshot, core.snapshot.topology
+    name, above = topology.nodes[row].name, int(topology.tree.parent[topology.tree.vertex[row]])
+    return answer_types.NodeUse(
+        node=name,
+        domain=topology.tree.names[above] if above >= 0 else "",
+        closed=compiled.closed.get(name, "" if snapshot.up[row] else "failed"),
+        gpus=int(counted.gpus[row]),
+        free=int(counted.free[row]),
+        whole=int(counted.whole[row]),
+        shared=int(counted.shared[row]),
+        partitioned=int(counted.partitioned[row]),
+        failed=int(counted.failed[row]),
+        cpu_milli=int(topology.cpu_milli[row]),
+        cpu_free_milli=int(snapshot.cpu_free[row]),
+        memory_mib=int(topology.memory_mib[row]),
+        memory_free_mib=int(snapshot.memory_free[row]),
+        gangs=[gang.gang.name for gang in core.held.on_node(row)],
+        held_by_plugin=int(counted.held_by_plugin[row]),
+        held_by_driver=int(counted.held_by_driver[row]),
+    )

@@ -1,0 +1,547 @@
+"""Answers about gangs and pods, from what the running scheduler knows; nothing is changed.
+
+A leader answers from what it decided. A replica that stands by recognises the gangs anew and reads their claims. What
+costs time is returned as a job over copies, to be run off the loop.
+"""
+
+import datetime
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+
+import msgspec
+
+from scheduler.claims import needs
+from scheduler.cluster import ownership, shared_claims, world
+from scheduler.common.apiserver import readable_namespaces
+from scheduler.common.apiserver.timestamps import timestamp
+from scheduler.explain import answer_types, expected_starts, node_reservations
+from scheduler.gang import replacements
+from scheduler.lifecycle import tracked_gangs
+from scheduler.messages import gang_messages
+from scheduler.model import gangs, reasons
+from scheduler.objects import node_selection, nodes, pods
+from scheduler.placement import explanations, placements, scorings
+from scheduler.service import history
+from scheduler.service.loop import control_loop
+from scheduler.snapshot import snapshots
+from scheduler.workloads import observed_gangs, outlines, plans
+from scheduler.writer import gang_statuses
+
+STANDBY = (
+    "this replica stands by: it reports what it sees in the API; what waits in the leader's queue, what is reserved "
+    "and what was decided is known to the leader"
+)
+
+INCOMPLETE = "Incomplete"
+"""State of a gang whose pods are still coming."""
+
+STATES = (*(state.value for state in tracked_gangs.State), INCOMPLETE)
+
+EXAMPLES = 3
+"""Nodes named for each reason of the extender, and best nodes named."""
+
+RULED_OUT = "kube-scheduler: the pod does not select the node, or does not tolerate its taints"
+
+
+class NoSuchObject(LookupError):
+    """There is no such object; the message names it and says where to look."""
+
+
+class Ambiguous(ValueError):
+    """Several objects are meant; the message names them."""
+
+
+@dataclass(frozen=True, slots=True)
+class NodeVerdicts:
+    """What the extender would say of a pod: nodes in order of its score, and a reason for each other node."""
+
+    feasible: Sequence[str]
+    refused: Mapping[str, str]
+
+
+@dataclass(slots=True, eq=False)
+class Explain:
+    """Answers for one term of a replica.
+
+    Parameters
+    ----------
+    identity : str
+        Of the replica.
+    verdict : callable
+        Asks the extender about a pod and all nodes.
+    readable : ReadableNamespaces
+        Whose gangs are listed and counted.
+    """
+
+    loop: control_loop.ControlLoop
+    identity: str
+    past: history.History
+    verdict: Callable[[pods.Pod], NodeVerdicts]
+    clock: Callable[[], datetime.datetime] = history.utc
+    readable: readable_namespaces.ReadableNamespaces = field(default_factory=readable_namespaces.ReadableNamespaces)
+    _known: world.World = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._known = self.loop.known
+
+    def by(self) -> answer_types.Replica:
+        """Return who answers, and when."""
+        leads = self.loop.leads
+        return answer_types.Replica(
+            identity=self.identity, leads=leads, at=timestamp(self.clock().timestamp()), note="" if leads else STANDBY
+        )
+
+    def gangs(self, namespace: str, wanted: str, most: int) -> answer_types.Gangs:
+        """Return the gangs of a namespace ("" for all) in a state ("" for any), at most so many."""
+        lines = [self.line(gang) for gang in self.listed() if namespace in ("", gang.workload.identity.namespace)]
+        chosen = [line for line in lines if wanted.lower() in ("", line.state.lower())]
+        chosen.sort(key=lambda line: (line.namespace, line.name))
+        return answer_types.Gangs(by=self.by(), total=len(chosen), gangs=chosen[:most])
+
+    def gang(self, namespace: str, kind: str, name: str) -> Callable[[], answer_types.Gang]:
+        """Return the job that explains a gang.
+
+        Raises
+        ------
+        Missing, Ambiguous
+        """
+        gang = self.find(namespace, kind, name)
+        if gang is None:
+            ended = self._ended(namespace, kind, name)
+            return lambda: ended
+        asked = gang.workload.gang
+        refusal = self._refusal(gang)
+        placed = gang.plan is not None or gang.placement is not None or self._is_hidden(gang)
+        waits = asked is not None and not placed and gang.workload.complete
+        room, score = self.room(), self.scoring()
+        bare = answer_types.Gang(
+            by=self.by(),
+            gang=self.line(gang),
+            roles=roles(asked),
+            decision=gang.decision,
+            decision_id=(asked.decision_id if asked else "") or (gang.plan.decision_id if gang.plan else ""),
+            members=members(gang, self.node_names()),
+            compared=_compared(gang),
+            passed_over=[],
+            refusal=refused(refusal) if refusal else None,
+            history=[_entry(each) for each in self.past.of(gang.key)],
+            kept=node_reservations.of(gang.key, self.loop, self.clock().timestamp() - self.loop.clock()),
+        )
+
+        def job() -> answer_types.Gang:
+            explanation = explanations.explain(room, asked, score) if waits and asked else None
+            passed = [candidate(each) for each in explanation.passed_over] if explanation else []
+            why = explanation.decision if explanation and isinstance(explanation.decision, reasons.Rejection) else None
+            blocks = bare.refusal or (refused(why) if why else None)
+            return msgspec.structs.replace(bare, passed_over=passed, refusal=blocks)
+
+        return job
+
+    def pod(self, namespace: str, name: str) -> answer_types.Pod:
+        """Explain one pod.
+
+        Raises
+        ------
+        Missing
+        """
+        pod = self._known.pod((namespace, name))
+        if pod is None:
+            raise NoSuchObject(
+                f"pod {namespace}/{name}: this replica sees no such pod; check the name and the namespace (-n)"
+            )
+        gang = self._gang_of(pod)
+        member = self._member(gang, pod)
+        asks, problem = self._asks(pod)
+        verdict = self._verdict(pod, member) if asks else NodeVerdicts((), {})
+        asked = len(verdict.feasible) + len(verdict.refused)
+        open_to = f"the extender lets it go to {len(verdict.feasible)} of {reasons.counted(asked, 'node')}"
+        return answer_types.Pod(
+            by=self.by(),
+            namespace=namespace,
+            name=name,
+            phase=pod.phase,
+            node=pod.node,
+            gates=list(pod.gates),
+            gang=self.line(gang) if gang else None,
+            member=member,
+            asks=asks,
+            text=self._watches(pod)
+            or _pod_text(pod, gang and self._answered(gang), member, (asks, problem))
+            or open_to,
+            nodes=asked,
+            feasible=len(verdict.feasible),
+            best=list(verdict.feasible[:EXAMPLES]),
+            refused=list(_by_reason(verdict.refused)),
+        )
+
+    # What is there.
+
+    def seen(self) -> Iterator[tracked_gangs.TrackedGang]:
+        """Yield all gangs: those that the leader follows, or what a replica that stands by recognises."""
+        if self.loop.leads:
+            yield from self.loop.tracked.values()
+            yield from self.loop.declined()
+            return
+        for identity in self._known.gangs.heeded():
+            yield from self._recognised(identity)
+
+    def listed(self) -> Iterator[tracked_gangs.TrackedGang]:
+        """Yield the gangs that the caller may see."""
+        return (gang for gang in self.seen() if gang.workload.identity.namespace in self.readable)
+
+    def namespaces(self) -> set[str]:
+        """Return the namespaces of gangs that run, wait or have ended lately, and those of tenants with quotas."""
+        known, limited = self._known, self.loop.machine.ledger.quotas
+        here = {identity.namespace for identity in known.gangs.heeded()}
+        here |= {space for space in known.indexed.namespaces() if known.tenant(space) in limited}
+        return here | {key.partition("/")[0] for key in self.past.gangs()}
+
+    def tenants(self) -> set[str] | None:
+        """Return the tenants that the caller may see, None for all: those of his namespaces and of the gangs there."""
+        namespaces = self.readable.limits
+        if namespaces is None:
+            return None
+        own = {gang.workload.gang.tenant for gang in self.listed() if gang.workload.gang}
+        return own | {self._known.tenant(namespace) for namespace in namespaces}
+
+    def places(self) -> set[str]:
+        """Return the names of nodes, and those of domains with a slash."""
+        topology = self.loop.machine.snapshot.topology
+        return {*topology.row, *(name for name in topology.tree.names if "/" in name)}
+
+    def _recognised(self, identity: observed_gangs.Identity) -> Iterator[tracked_gangs.TrackedGang]:
+        for workload in self.loop.view.see(identity, self.loop.compiled):
+            yield recognised(workload, self.loop)
+
+    def find(self, namespace: str, kind: str, name: str) -> tracked_gangs.TrackedGang | None:
+        """Return the gang of a kind ("gang" for any) by its own name, or by that of its owner."""
+        here = {gang.workload.identity: gang for gang in self.seen()}
+        identity = _named(here, namespace, kind, name)
+        return here[identity] if identity else None
+
+    def _ended(self, namespace: str, kind: str, name: str) -> answer_types.Gang:
+        """Return what was decided about a gang that is there no more."""
+        ended = {workload.identity: workload for workload in self.past.ended_gangs()}
+        identity = _named(ended, namespace, kind, name)
+        if identity is None:
+            here = (gang.workload.identity for gang in self.seen())
+            others = ", ".join(sorted(other.name for other in here if other.namespace == namespace)[:8]) or "none"
+            raise NoSuchObject(f"{kind} {namespace}/{name}: no such gang; gangs of the namespace: {others}")
+        workload = ended[identity]
+        line = self.line(tracked_gangs.TrackedGang(workload))
+        return answer_types.Gang(
+            by=self.by(),
+            gang=msgspec.structs.replace(line, state="Ended", why="none of its pods is left"),
+            roles=roles(workload.gang),
+            decision=0,
+            decision_id=workload.gang.decision_id if workload.gang else "",
+            members=[],
+            compared=[],
+            passed_over=[],
+            refusal=None,
+            history=[_entry(entry) for entry in self.past.of(identity.key)],
+        )
+
+    def _gang_of(self, pod: pods.Pod) -> tracked_gangs.TrackedGang | None:
+        """Return the gang that a pod is a member of."""
+        identity = self._known.gangs.gang_of((pod.namespace, pod.name))
+        if identity is None:
+            return None
+        planned = self.loop.executor.members.get(pod.uid, "")
+        stages = self.loop.core.registry.ended_stages(identity, ())  # followers wait as a gang of their own
+        key = planned or next((stage.key for stage in stages if _has(stage, pod)), identity.key)
+        if key in self.loop.tracked:
+            return self.loop.tracked[key]
+        return next((gang for gang in self._recognised(identity) if _has(gang, pod)), None)
+
+    def line(self, tracked: tracked_gangs.TrackedGang) -> answer_types.GangLine:
+        """Return a gang as it is listed."""
+        workload, gang = tracked.workload, tracked.workload.gang
+        identity, place, answered = workload.identity, tracked.placement, self._answered(tracked)
+        nodes = {pod.node for pod in tracked.plan.pods} if tracked.plan else set(place.nodes if place else ())
+        if self._is_hidden(tracked):
+            nodes = {member.pod.node for member in workload.members}
+        sharing = len(shared_claims.all_followers(workload, self._known))
+        return answer_types.GangLine(
+            namespace=identity.namespace,
+            kind=identity.kind,
+            name=identity.name,
+            owner=identity.owner,
+            tenant=gang.tenant if gang else self._known.tenant(identity.namespace),
+            priority=gang.priority if gang else 0,
+            state=self._state(answered),
+            pods=sum(not member.pod.gone for member in workload.members) + sharing,
+            wanted=(gang.size if gang else len(workload.members) + workload.missing) + sharing,
+            gpus=_gpus(tracked),
+            nodes=len(nodes),
+            level=place.level if place else "",
+            domain=place.domain if place else "",
+            bandwidth_mb_s=place.bandwidth_mb_s if place else 0,
+            why=_why(answered),
+            since=self._since(tracked),
+            starts=expected_starts.of(tracked.key, self.loop, self.clock().timestamp() - self.loop.clock()),
+            pool=gang.replica.pool if gang and gang.replica else "",
+        )
+
+    def room(self) -> snapshots.Snapshot:
+        """Return a copy of what is free."""
+        return self.loop.machine.snapshot.copy()
+
+    def scoring(self) -> scorings.Scoring:
+        """Return the policy with caches of its own: those of the machine's belong to its snapshot and its thread."""
+        own = self.loop.machine.scoring
+        return scorings.Scoring(own.policy, own.topology, own.target, own.tables, own.seed)
+
+    def node_names(self) -> tuple[str, ...]:
+        """Return the names of all nodes by row."""
+        return tuple(node.name for node in self.loop.machine.snapshot.topology.nodes)
+
+    def _answered(self, gang: tracked_gangs.TrackedGang) -> tracked_gangs.TrackedGang:
+        """Return the gang as Kueue was told to wait for it, if its pods have Kueue's gate for that reason; else itself."""
+        core = self.loop.core if self.loop.leads else None
+        declined = core is not None and not gang.reserver and gang.plan is None and core.is_answered(gang)
+        return self.loop.core.declined[gang.key][1] if declined else gang
+
+    def _state(self, gang: tracked_gangs.TrackedGang) -> str:
+        """Return how far a gang is; one whose pods are still coming is Incomplete."""
+        if self._is_hidden(gang):
+            return tracked_gangs.State.RUNNING.value
+        if gang.plan is None and not gang.workload.complete and not gang.workload.problem and not gang.reserver:
+            return INCOMPLETE
+        if gang.state is tracked_gangs.State.RUNNING and gang.said and gang.plan and not gang.runs_in(gang.workload):
+            return tracked_gangs.State.WAITING.value if gang.workload.complete else INCOMPLETE  # its pods are lost
+        return gang_statuses.state(gang).value
+
+    def _is_hidden(self, gang: tracked_gangs.TrackedGang) -> bool:
+        """Return whether a gang without a plan runs, on devices that its node does not publish now."""
+        if self.loop.leads:
+            return gang.key in self.loop.core.registry.hidden
+        return gang.plan is None and bool(self.loop.view.hidden(gang.workload, self.loop.compiled))
+
+    def _refusal(self, gang: tracked_gangs.TrackedGang) -> reasons.Rejection | None:
+        """Return why a gang of the leader's queue waits."""
+        return self.loop.why(gang.key) if gang.plan is None else None
+
+    def _since(self, tracked: tracked_gangs.TrackedGang) -> str:
+        """Return when a gang began to wait, or got its devices; its pods tell what was so before this replica led."""
+        core, members = self.loop.machine, tracked.workload.members
+        if entry := core.queue.waiting.get(tracked.key):
+            since, earlier = entry.since, max((member.pod.created for member in members), default="")
+        elif tracked.key in core.held:
+            since = core.held[tracked.key].since
+            earlier = min((member.pod.started for member in members if member.pod.started), default="")
+        else:
+            return ""
+        known = timestamp(self.clock().timestamp() - (self.loop.clock() - since))
+        return min(known, earlier or known)
+
+    def _asks(self, pod: pods.Pod) -> tuple[str, str]:
+        """Return what a pod asks of our devices, "" for nothing, and what is wrong with that."""
+        if not pod.claims and not pod.extended:
+            return "", ""
+        if problem := ownership.barred(pod, self._known):
+            return "", problem
+        try:
+            asked = self.loop.view.wanted(pod, self.loop.compiled)
+        except (outlines.NotYet, needs.RequestError) as problem:
+            return "", str(problem)
+        return (gang_messages.asks(asked), "") if asked.gpus or asked.nics or asked.accelerators else ("", "")
+
+    def _watches(self, pod: pods.Pod) -> str:
+        """Say how a pod stands that kube-scheduler places with admin access to devices of ours; "" for any other."""
+        alone = not pod.node and ownership.foreign(pod, self._known) and any(ownership.watched(pod, self._known))
+        if not alone or ownership.barred(pod, self._known):
+            return ""
+        return "it asks for admin access to Muster's devices, which takes none of them: kube-scheduler places it alone"
+
+    def _member(self, gang: tracked_gangs.TrackedGang | None, pod: pods.Pod) -> answer_types.Member | None:
+        placed = members(gang, self.node_names()) if gang else []
+        return next((member for member in placed if member.pod == pod.name), None)
+
+    def _verdict(self, pod: pods.Pod, member: answer_types.Member | None) -> NodeVerdicts:
+        """Ask the extender, unless the pod's node is decided. kube-scheduler shows it no node that the pod rules out."""
+        if pod.node or (member and member.node):
+            return NodeVerdicts((), {})
+        verdict, there = self.verdict(pod), self._known.store["nodes"]
+        out = {name for name in verdict.feasible if ("", name) in there and _rules_out(pod, name, there["", name])}
+        feasible = [name for name in verdict.feasible if name not in out]
+        return NodeVerdicts(feasible, {**verdict.refused, **dict.fromkeys(sorted(out), RULED_OUT)})
+
+
+def _rules_out(pod: pods.Pod, name: str, node: nodes.Node) -> bool:
+    """Return whether a pod does not select a node, or does not tolerate its taints."""
+    selected = node_selection.selects(node_selection.asked_by(pod.nodes), name, dict(node.labels))
+    return not (selected and pod.nodes.tolerates(nodes.barring(node)))
+
+
+def recognised(workload: observed_gangs.ObservedGang, loop: control_loop.ControlLoop) -> tracked_gangs.TrackedGang:
+    """Return a gang that this replica does not track, as its claims show it."""
+    gang = tracked_gangs.TrackedGang(workload, lone=workload.lone)
+    grants = loop.view.grants(workload, loop.compiled)
+    if workload.problem:
+        gang.rejected()
+    elif grants is not None and workload.gang is not None:
+        core = loop.machine
+        gated = any(member.pod.gates for member in workload.members)
+        placement = replacements.located(loop.compiled.topology, workload.gang, grants, core.scoring, core.tiers)
+        gang.recognised(loop.view.standing(workload, loop.compiled), placement, gated)
+    elif workload.complete:
+        gang.waits()
+    return gang
+
+
+def roles(gang: gangs.Gang | None) -> list[answer_types.Role]:
+    """Return the roles of a gang in words."""
+    return [
+        answer_types.Role(name=role.name, count=role.count, asks=gang_messages.asks(role.request))
+        for role in (gang.roles if gang else ())
+    ]
+
+
+def members(gang: tracked_gangs.TrackedGang, node_names: Sequence[str]) -> list[answer_types.Member]:
+    """Return the pods of a gang by rank: as planned, as reserved, or as they wait."""
+    if gang.plan is not None:
+        return [
+            answer_types.Member(rank=pod.rank, role=pod.role, pod=pod.name, node=pod.node, devices=devices(pod.claims))
+            for pod in gang.plan.pods
+        ]
+    reserved = {rank: node_names[grant.node] for rank, _, grant in gang.placement.members()} if gang.placement else {}
+    return [
+        answer_types.Member(
+            rank=each.rank, role=each.role, pod=each.pod.name, node=reserved.get(each.rank, each.pod.node), devices=[]
+        )
+        for each in gang.workload.members
+    ]
+
+
+def devices(claims: Iterable[plans.PlannedClaim]) -> list[answer_types.Device]:
+    """Return the devices of claims in their order."""
+    return [
+        answer_types.Device(
+            claim=claim.name,
+            request=row.request,
+            driver=row.driver,
+            pool=row.pool,
+            device=row.device,
+            share_id=row.share_id,
+        )
+        for claim in claims
+        for row in claim.rows
+    ]
+
+
+def candidate(placement: placements.Candidate) -> answer_types.Candidate:
+    """Return a domain that was considered."""
+    return answer_types.Candidate(
+        domain=placement.domain, level=placement.level, terms=_terms(placement.terms), why=placement.refusal
+    )
+
+
+def refused(rejection: reasons.Rejection) -> answer_types.Refusal:
+    """Return a refusal."""
+    return answer_types.Refusal(
+        reason=rejection.reason.value,
+        level=rejection.level,
+        nearest=rejection.nearest,
+        missing=rejection.missing,
+        resource=rejection.resource,
+        permanent=rejection.permanent,
+        detail=rejection.detail,
+        text=gang_messages.refusal_text(rejection),
+    )
+
+
+def _gpus(gang: tracked_gangs.TrackedGang) -> int:
+    """Return the GPUs, or partitions, that the pods of a gang have which are there; of a gang without plan, what it asks for."""
+    asked = gang.workload.gang
+    if gang.plan is None or gang.placement is None:
+        return asked.gpus if asked else 0
+    alive = {member.pod.uid for member in gang.workload.members if not member.pod.gone}
+    held = zip(gang.ranked, gang.placement.grants, strict=False)
+    return sum(len(grant.gpus) if grant.milli else len(grant.partitions) for uid, grant in held if uid in alive)
+
+
+def _terms(terms: placements.Terms) -> list[answer_types.Term]:
+    return [answer_types.Term(name=name, value=value) for name, value in terms]
+
+
+def _compared(gang: tracked_gangs.TrackedGang) -> list[answer_types.Candidate]:
+    """Return the chosen domain and the runners-up, as they were when it was decided."""
+    return [candidate(each) for each in gang.placement.compared] if gang.placement is not None else []
+
+
+def _named(
+    identities: Iterable[observed_gangs.Identity], namespace: str, kind: str, name: str
+) -> observed_gangs.Identity | None:
+    """Return the one of a kind ("gang" for any) with a name of its own, or of its owner; None if there is none."""
+    sort = kind.lower()
+    suited = [
+        identity
+        for identity in identities
+        if identity.namespace == namespace and sort in ("gang", "gangplacement", identity.kind.lower())
+    ]
+    named = [identity for identity in suited if identity.name == name]
+    named = named or [identity for identity in suited if identity.owner == name]
+    if len(named) > 1:
+        listed = ", ".join(sorted(identity.name for identity in named)[:8])
+        raise Ambiguous(f"{kind} {namespace}/{name} is several gangs: {listed}; name one of them")
+    return named[0] if named else None
+
+
+def _why(gang: tracked_gangs.TrackedGang) -> str:
+    """Say where a gang is, or why it is nowhere."""
+    workload = gang.workload
+    if gang.plan is not None:
+        return gang_messages.planned(gang)
+    if workload.problem or gang.said:
+        return workload.problem or gang.said
+    if not workload.complete and not gang.reserver:
+        return gang_messages.incomplete(gang)
+    return f"devices are kept for it: {gang_messages.promised(gang)}" if gang.placement is not None else ""
+
+
+def _has(gang: tracked_gangs.TrackedGang, pod: pods.Pod) -> bool:
+    return any(member.pod.uid == pod.uid for member in gang.workload.members)
+
+
+def _entry(entry: history.Entry) -> answer_types.Told:
+    return answer_types.Told(
+        at=timestamp(entry.at.timestamp()), what=entry.what, text=entry.text, because=entry.because
+    )
+
+
+def _by_reason(refused: Mapping[str, str]) -> Iterator[answer_types.NodesByReason]:
+    """Count nodes by reason, the commonest first."""
+    nodes_by_reason: dict[str, list[str]] = {}
+    for node, reason in refused.items():
+        nodes_by_reason.setdefault(reason, []).append(node)
+    for reason, named in sorted(nodes_by_reason.items(), key=lambda item: (-len(item[1]), item[0])):
+        yield answer_types.NodesByReason(reason=reason, nodes=len(named), examples=named[:EXAMPLES])
+
+
+def _pod_text(
+    pod: pods.Pod,
+    gang: tracked_gangs.TrackedGang | None,
+    member: answer_types.Member | None,
+    request: tuple[str, str],
+) -> str:
+    """Say in one sentence how a pod stands; "" for a pod of ours that kube-scheduler places.
+
+    `request` is what it asks of our devices, and what is wrong with that.
+    """
+    asks, problem = request
+    if pod.finished:
+        return f"it has finished ({pod.phase})"
+    if pod.node:
+        return f"it runs on {pod.node}" if pod.phase == "Running" else f"it is bound to {pod.node}"
+    if member is not None and member.node:
+        return f"its gang's plan puts it on {member.node}; it is not bound yet"
+    if problem:
+        return f"it can't be planned yet: {problem}"
+    if not asks:
+        return "it asks for none of Muster's devices: kube-scheduler places it alone"
+    if gang is not None and gang.plan is not None and pod.gates:
+        return gang.workload.problem or gang.said or "its gang has a plan, in which this pod has no place yet"
+    if gang is not None and pod.gates:
+        return _why(gang) or "its gang waits for room"
+    return ""

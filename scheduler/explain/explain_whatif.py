@@ -1,0 +1,375 @@
+"""What would become of a manifest now: where its gangs would go, what is missing, and who would have to make room.
+
+A copy of the machine places them, with caches of its own: the machine's state is never touched.
+"""
+
+import sys
+import time
+from collections.abc import Collection
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from scheduler.claims import device_assignment, needs
+from scheduler.cluster import fleet, taken_accelerators
+from scheduler.explain import answer_types, explain_gangs, manifest
+from scheduler.gang import capacity_search, decision_machine, effects, events
+from scheduler.gang.reservations import followed_gangs
+from scheduler.messages import gang_messages
+from scheduler.model import gangs, node_admission, reasons
+from scheduler.placement import explanations, placements, scorings
+from scheduler.placement.evictions import preemption, victim_search
+from scheduler.snapshot import snapshots
+from scheduler.workloads import assigned_domains, identities, plans, well_known
+
+SEARCH_S = 2.0
+"""After so many seconds no further search for who would have to go is begun."""
+
+
+NEW = "new"
+"""Stands for the id of a share, which is made when it is written."""
+
+AGAIN = "/new_"
+"""For the slash in the name of a gang that the machine has already; no object of the API has such a name."""
+
+
+class FleetChanged(RuntimeError):
+    """The fleet is another than the one that was asked about."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Search:
+    """What the engine says of one gang; `evicts` if the leader would carry the `clearing` out."""
+
+    story: explanations.Explanation
+    clearing: preemption.Preemption | None = None
+    evicts: bool = False
+
+
+@dataclass(slots=True, eq=False)
+class Trial:
+    """One question, answered in three steps: read on the loop, searched anywhere, named on the loop.
+
+    Attributes
+    ----------
+    wanted : list of Wanted
+        Gangs that ask for devices of ours.
+    refusals : list of Rejection or None
+        What the tenant's quota says of each; `search` writes them.
+    room, score
+        Those of the machine.
+    machine : Machine or None
+        A copy, in which the gangs start. By default one in which nobody waits, and no nodes are kept for others.
+    """
+
+    explainer: explain_gangs.Explain
+    wanted: list[manifest.ManifestGang]
+    ignored: list[str]
+    refusals: list[reasons.Rejection | None]
+    room: snapshots.Snapshot
+    score: scorings.Scoring
+    running: list[victim_search.Running]
+    waiting: list[int]
+    searches: list[Search] = field(default_factory=list)
+    machine: decision_machine.Machine | None = None
+    compiled: fleet.Compiled = field(init=False)
+    holders: capacity_search.Holders = field(init=False)
+    _allowed: list[gangs.Gang] = field(init=False)
+
+    def __post_init__(self) -> None:
+        core, self.compiled = self.explainer.loop.machine, self.explainer.loop.compiled
+        self.holders = replace(core.holders(self.explainer.loop.clock()), held=core.held.copy())
+        self.running = [self.holders.running(each.gang) for each in self.running]
+        self._allowed = [core.ledger.startable(gang_of(asked)) for asked in self.wanted]
+        if self.machine is None:
+            alone = self.machine = core.copy(self.explainer.loop.clock())
+            alone.snapshot, alone.scoring = self.room, self.score
+            alone.drain, alone.short, alone.followed = None, {}, {}
+            for name in list(alone.queue.waiting):
+                alone.queue.remove(name)
+
+    @property
+    def allowed(self) -> list[gangs.Gang]:
+        """Return the wanted gangs with as many pods as their quotas allowed when the trial was made."""
+        return self._allowed
+
+    def search(self) -> None:
+        """Start the gangs one after the other, beside any of the same names; look for room for those that do not fit."""
+        machine, end = self.machine, time.monotonic() + SEARCH_S
+        assert machine is not None
+        again = any(machine.knows(gang_of(asked).name) for asked in self.wanted)
+        self.refusals = []
+        for asked in self.wanted:
+            gang, without_leader = self._beside_leader(asked)
+            gang = replace(gang, name=gang.name.replace("/", AGAIN, 1)) if again else gang
+            refused = machine.ledger.refusal(gang) or without_leader
+            self.refusals.append(refused)
+            story, opened = _tried(machine, gang, starts=refused is None), None
+            why = refused or story.decision
+            waits = isinstance(why, reasons.Rejection) and not (why.permanent or without_leader)
+            if waits and time.monotonic() < end and (evicted := _evicted(machine, gang)):
+                self.searches.append(Search(story, evicted, evicts=True))
+                continue
+            if (
+                isinstance(story.decision, reasons.Rejection)
+                and not story.decision.permanent
+                and time.monotonic() < end
+            ):
+                opened = self._opened(machine, machine.ledger.startable(gang))
+            self.searches.append(Search(story, opened))
+
+    def _beside_leader(self, asked: manifest.ManifestGang) -> tuple[gangs.Gang, reasons.Rejection | None]:
+        """Return a gang of followers bound to the domain of their leader, or with the reason why that has none."""
+        seen, topology = asked.workload, self.compiled.topology
+        if all(each.domain or each.node for each in seen.within):
+            return gang_of(asked), None
+        for first, refused, search in zip(self.wanted, self.refusals, self.searches, strict=False):
+            own, decision = first.workload.identity, refused or search.story.decision
+            for rank, role, index in gang_of(first).ranks():
+                of_group = own.kind == well_known.LWS and own == identities.base(seen.identity)
+                if of_group or seen.identity == identities.staged(identities.base(own), f"{role.name}.{index}"):
+                    if isinstance(decision, reasons.Rejection):
+                        return gang_of(asked), decision
+                    for grant in decision.grants[rank : rank + 1]:
+                        within = tuple(replace(each, node=topology.nodes[grant.node].name) for each in seen.within)
+                        bound = assigned_domains.confined(
+                            replace(seen, within=within), topology, self.compiled.spellings
+                        )
+                        return bound.gang or gang_of(asked), None
+        return gang_of(asked), None
+
+    def _opened(self, machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.Preemption | None:
+        """Return the cheapest room for a gang: of lower priority, or else of any."""
+        highest = max((gang.gang.priority for gang in self.running), default=gang.priority)
+        search = machine.search_for(gang)
+        for priority in dict.fromkeys((gang.priority, max(gang.priority, highest + 1))):
+            asked = partial(_asked, machine, replace(gang, priority=priority))
+            weaker = [each for each in self.running if each.gang.priority < priority]
+            whole = asked(())
+            clearing = capacity_search.preempt(search, whole, self.running, self.holders)
+            if capacity_search.is_uneven(search, whole, clearing, self.holders):
+                able = [each for each in weaker if each.gang.preemptible]
+                clearing = capacity_search.preempt_evenly(search, whole, able, self.holders)
+            if isinstance(clearing, preemption.Preemption) and clearing.victims:
+                return clearing
+            if opening := capacity_search.open_nodes(search, asked, weaker, self.holders):
+                return opening
+        return None
+
+    def answer(self) -> answer_types.WhatIf:
+        """Name the devices that were found.
+
+        Raises
+        ------
+        FleetChanged
+        """
+        both = zip(self.wanted, self.refusals, self.searches, strict=True)
+        names = _Names(self.explainer, tuple(node.name for node in self.room.topology.nodes))
+        wishes = [self._wish(asked, refused, search, names) for asked, refused, search in both]
+        fits = all(wish.fits for wish in wishes)
+        return answer_types.WhatIf(by=self.explainer.by(), fits=fits, gangs=wishes, ignored=self.ignored)
+
+    def _wish(
+        self, asked: manifest.ManifestGang, refused: reasons.Rejection | None, search: Search, names: "_Names"
+    ) -> answer_types.Wish:
+        gang, story = gang_of(asked), search.story
+        place = story.decision if refused is None and isinstance(story.decision, placements.Placement) else None
+        why = refused or (story.decision if isinstance(story.decision, reasons.Rejection) else None)
+        why = why and replace(why, gang=why.gang.replace(AGAIN, "/"))
+        ahead = sum(priority >= gang.priority for priority in self.waiting)
+        identity = asked.workload.identity
+        opened = clearing(search.clearing, gang, self.explainer, search.evicts) if search.clearing else None
+        return answer_types.Wish(
+            namespace=identity.namespace,
+            kind=identity.kind,
+            name=identity.name,
+            pods=gang.size,
+            gpus=gang.gpus,
+            fits=place is not None,
+            ahead=ahead,
+            level=place.level if place else "",
+            domain=place.domain if place else "",
+            bandwidth_mb_s=place.bandwidth_mb_s if place else 0,
+            text=gang_messages.placed(place) if place else gang_messages.refusal_text(why) if why else "",
+            roles=explain_gangs.roles(gang),
+            members=names.members(asked, place) if place else [],
+            compared=[explain_gangs.candidate(each) for each in story.compared] if place else [],
+            passed_over=[explain_gangs.candidate(each) for each in story.passed_over],
+            refusal=explain_gangs.refused(why) if why else None,
+            needs_to_go=opened,
+        )
+
+
+def _asked(machine: decision_machine.Machine, gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
+    """Return a gang as the engine is asked for it when some others have left."""
+    return followed_gangs.with_followers(machine.asked(gang, gone=gone), machine.snapshot.topology)
+
+
+def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.Preemption | None:
+    """Return whom the machine evicts or shrinks when a gang is submitted; None unless that gang starts so."""
+    if not machine.config.preempt:
+        return None
+    after, holders = machine.copy(), machine.holders(machine.now)
+    losing = {
+        effect.gang.name: len(effect.keeps) if isinstance(effect, effects.Refill) else 0
+        for effect in after.handle(events.GangSubmitted(gang), machine.now)
+        if isinstance(effect, effects.Evict) or (isinstance(effect, effects.Refill) and effect.shrunk)
+    }
+    victims = tuple(holders.running(machine.held[name].gang) for name in losing if name in machine.held)
+    if not victims or gang.name not in after.held:
+        return None
+    cost = sum(each.price - each.price * losing[each.gang.name] // max(1, len(each.grants)) for each in victims)
+    return preemption.Preemption(victims, after.held[gang.name].placement, cost)
+
+
+def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) -> explanations.Explanation:
+    """Place a gang as the last of its equals in the queue; one that `starts` takes its devices."""
+    entry = machine.queue.add(gang, sys.maxsize, machine.now, *machine.due(gang, machine.now))
+    machine.pressing = ""
+    decision = machine.never(gang) or machine.place(entry)
+    if isinstance(decision, reasons.Rejection) and not decision.permanent and machine.press(gang):
+        pressed = machine.place(entry)
+        decision = pressed if isinstance(pressed, placements.Placement) else decision
+    story = explanations.explain(machine.open_to(gang), machine.asked_whole(entry), machine.scoring, machine.tiers)
+    engines, own = (
+        each.nodes if isinstance(each, placements.Placement) else None for each in (story.decision, decision)
+    )
+    if engines != own:  # rules that the engine does not know have decided
+        story = replace(story, compared=(), passed_over=())
+    if starts and isinstance(decision, placements.Placement):
+        machine.start(entry, decision, machine.now)
+    else:
+        machine.queue.remove(gang.name)
+    return replace(story, decision=decision)
+
+
+def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: int) -> Trial:
+    """Read what is asked.
+
+    Parameters
+    ----------
+    priority : int
+        Of all gangs, where it is not 0; else that of their PriorityClass.
+
+    Raises
+    ------
+    BadInput
+        The manifest makes no gang, or is malformed.
+    FleetChanged
+        It asks for labels or taints of nodes that no pod asked for before; they are known after the next turn.
+    """
+    loop, core = explainer.loop, explainer.loop.machine
+    read = manifest.gangs(asked, loop.known, loop.view, loop.compiled, explainer.readable.limits)
+    proposed = [_prioritised(gang, priority) for gang in read]
+    wanted = [gang for gang in proposed if _devices(gang)]
+    nodes = [role.request.nodes for gang in wanted for role in gang_of(gang).roles]
+    labels = sorted({rule.label for gang in wanted for rule in gang_of(gang).label_rules})
+    nodes.append(node_admission.Admission(tuple(node_admission.Requirement(label, "Exists") for label in labels)))
+    news = [loop.known.look_for(rule) for rule in nodes]
+    if any(news) or (loop.known.fleet_changed and any(rule.keys or rule.tolerations for rule in nodes)):
+        loop.known.wake.set()
+        raise FleetChanged("the labels and taints that it asks for are read from the nodes just now: ask again")
+    machine = core.copy(loop.clock())
+    return Trial(
+        explainer,
+        wanted,
+        [*asked.ignored, *(_named(gang) for gang in proposed if not _devices(gang))],
+        [],
+        machine.snapshot,
+        machine.scoring,
+        [victim_search.Running(gang.gang, gang.placement.grants) for gang in core.held],
+        [gang.gang.priority for gang in core.queue.waiting.values()],
+        machine=machine,
+    )
+
+
+@dataclass(slots=True, eq=False)
+class _Names:
+    """Names the devices of placements as their claims would; accelerators that were named once are not named again."""
+
+    explainer: explain_gangs.Explain
+    nodes: tuple[str, ...]
+    _held: dict[str, set[str]] = field(default_factory=dict)
+
+    def members(self, asked: manifest.ManifestGang, place: placements.Placement) -> list[answer_types.Member]:
+        """Return the pods by rank with node and devices."""
+        loop = self.explainer.loop
+        in_force = [each.plan for each in loop.tracked.values() if each.plan is not None]
+        for node, names in taken_accelerators.accelerators(
+            loop.known, place, loop.compiled.topology, in_force, ()
+        ).items():
+            self._held.setdefault(node, set()).update(names)
+        pods = {member.rank: member.pod.name for member in asked.workload.members}
+        members = []
+        for (rank, role, index), grant in zip(gang_of(asked).ranks(), place.grants, strict=False):
+            name = pods.get(rank, f"{asked.workload.identity.owner}-{role.name}-{index}")
+            claims = self._claims(asked, role, grant)
+            members.append(
+                answer_types.Member(
+                    rank=rank,
+                    role=role.name,
+                    pod=name,
+                    node=self.nodes[grant.node],
+                    devices=explain_gangs.devices(claims),
+                )
+            )
+        return members
+
+    def _claims(
+        self, asked: manifest.ManifestGang, role: gangs.Role, grant: snapshots.Grant
+    ) -> list[plans.PlannedClaim]:
+        """Return the claims of a pod with its devices; shares get their ids when they are written."""
+        known, node = self.explainer.loop.known, self.nodes[grant.node]
+        machine = known.live.machine(node)
+        if machine is None:
+            raise FleetChanged(f"node {node} has left the fleet meanwhile; ask again")
+        named = {name: each for (_, name), each in known.store["classes"].items()}
+        held = self._held.setdefault(node, set())
+        specs = asked.specs.get(role.request)
+        if specs is None:  # no pod of this role was sent
+            return []
+        ids = (NEW,) * device_assignment.most_shares(specs, grant)
+        try:
+            granted = device_assignment.Granted(grant, ids, held)
+            assignment = device_assignment.assign(specs, named, known.live.catalog(), machine, granted)
+        except needs.RequestError as problem:
+            raise FleetChanged(f"node {node} has changed meanwhile ({problem}); ask again") from problem
+        if grant.accelerators:
+            held.update(row.device for given in assignment.values() for row in given)
+        return [plans.PlannedClaim(name, "", given) for name, given in assignment.items()]
+
+
+def gang_of(asked: manifest.ManifestGang) -> gangs.Gang:
+    if asked.workload.gang is None:
+        raise AssertionError(f"{asked.workload.identity.key} was accepted without a gang")
+    return asked.workload.gang
+
+
+def _prioritised(asked: manifest.ManifestGang, priority: int) -> manifest.ManifestGang:
+    gang = replace(gang_of(asked), priority=priority) if priority else gang_of(asked)
+    return replace(asked, workload=replace(asked.workload, gang=gang))
+
+
+def _devices(asked: manifest.ManifestGang) -> bool:
+    requests = [role.request for role in gang_of(asked).roles]
+    return any(each.gpus or each.nics or each.accelerators for each in requests)
+
+
+def _named(asked: manifest.ManifestGang) -> str:
+    return f"{asked.workload.identity.kind} {asked.workload.identity.key}"
+
+
+def clearing(
+    clearing: preemption.Preemption, gang: gangs.Gang, explainer: explain_gangs.Explain, evicts: bool | None = None
+) -> answer_types.Clearing:
+    """Return who would have to go; unless it is known whether the leader `evicts` them, priorities tell."""
+    lower = gang.preempts and all(victim.gang.priority < gang.priority for victim in clearing.victims)
+    return answer_types.Clearing(
+        allowed=lower and explainer.loop.machine.config.preempt if evicts is None else evicts,
+        gangs=[
+            answer_types.Victim(
+                gang=victim.gang.name, tenant=victim.gang.tenant, priority=victim.gang.priority, gpus=victim.gang.gpus
+            )
+            for victim in clearing.victims
+        ],
+        loses=gang_messages.work(clearing.cost),
+    )

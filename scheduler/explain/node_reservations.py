@@ -1,0 +1,26 @@
+"""Which nodes are kept for a waiting gang, until when, and who uses them meanwhile."""
+
+from scheduler.common.apiserver.timestamps import timestamp
+from scheduler.explain import answer_types
+from scheduler.service.loop import control_loop
+
+
+def of(key: str, loop: control_loop.ControlLoop, offset_s: float) -> list[answer_types.KeptNode]:
+    """Return the nodes that are kept for a gang, by name.
+
+    Parameters
+    ----------
+    offset_s : float
+        Seconds since 1970 less the time of the loop.
+    """
+    machine, now = loop.machine, loop.clock()
+    drain, rows = machine.drain, machine.scoring.topology.row
+    if drain is None or drain.gang != key:
+        return []
+    kept = []
+    for node in sorted(drain.nodes & rows.keys()):
+        users = machine.held.on_node(rows[node])
+        free_at = max((machine.expected_end(holding, now) for holding in users), default=now)
+        names = [holding.gang.name for holding in users]
+        kept.append(answer_types.KeptNode(node=node, free_at=timestamp(free_at + offset_s), used_by=names))
+    return kept

@@ -1,0 +1,134 @@
+"""Gangs that this process has never seen, or has forgotten: what the decision logs say of them."""
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from scheduler.common.apiserver.timestamps import timestamp
+from scheduler.explain import answer_types, explain_gangs
+from scheduler.gang import events
+from scheduler.placement import placements
+from scheduler.record import gang_records
+from scheduler.service import history
+from scheduler.workloads import observed_gangs
+
+SEARCH_S = 10.0
+"""A client waits for 30 s."""
+
+STEPS = 50
+"""The newest decisions that are listed."""
+
+KINDS = {
+    "jobset": "JobSet",
+    "job": "Job",
+    "lws": "LeaderWorkerSet",
+    "podgroup": "PodGroup",
+    "compositepodgroup": "CompositePodGroup",
+    "sigs-podgroup": "SigsPodGroup",
+    "kueue-podgroup": "KueuePodGroup",
+    "group": "Group",
+    "gang": "Annotated",
+    "pod": "Pod",
+    "workload": "Workload",
+}
+"""What names of gangs begin with, and the kind that it stands for."""
+
+SAID = {
+    events.Bound.__name__: ("Released", "all pods released"),
+    events.BindFailed.__name__: ("RolledBack", "its plan could not be written"),
+    events.GangFinished.__name__: ("Ended", "all its pods have ended"),
+    events.GangCancelled.__name__: ("Ended", "its pods are gone, or failed"),
+    events.Adopted.__name__: ("Adopted", "it ran when this leader began"),
+}
+
+
+def identity(key: str) -> observed_gangs.Identity:
+    """Return whose gang a key is, as its name says it."""
+    namespace, _, name = key.partition("/")
+    prefix = next((each for each in KINDS if name.startswith(f"{each}-")), "")
+    owner = name.removeprefix(f"{prefix}-") if prefix else name
+    owner = owner.rpartition("-")[0] if prefix == "lws" else owner
+    return observed_gangs.Identity(namespace, name, KINDS.get(prefix, "Gang"), owner)
+
+
+def explained(folder: Path, by: answer_types.Replica, namespace: str, kind: str, name: str) -> answer_types.Gang | None:
+    """Return the last run of a gang of a kind ("gang" for any) by its own name, or by that of its owner.
+
+    Raises
+    ------
+    TooLong
+    """
+    record = gang_records.find(folder, namespace, _patterns(kind, name), SEARCH_S)
+    return None if record is None else _answer(record, folder, by)
+
+
+def _patterns(kind: str, name: str) -> list[str]:
+    """Return regular expressions of what a gang may be called."""
+    named = re.escape(name)
+    suited = [prefix for prefix, each in KINDS.items() if kind.lower() in ("gang", "gangplacement", each.lower())]
+    names = [named, *(rf"{prefix}-{named}" for prefix in suited if prefix != "lws")]
+    if "lws" in suited:
+        names.append(rf"lws-{named}-\d+")
+    return names
+
+
+def _answer(record: gang_records.GangRecord, folder: Path, by: answer_types.Replica) -> answer_types.Gang:
+    """Return a gang that has ended, with the devices that it had last."""
+    owner, gang, placement = identity(record.key), record.gang, record.placement
+    last = record.steps[-1]
+    return answer_types.Gang(
+        by=by,
+        gang=answer_types.GangLine(
+            namespace=owner.namespace,
+            kind=owner.kind,
+            name=owner.name,
+            owner=owner.owner,
+            tenant=gang.tenant,
+            priority=gang.priority,
+            state="Ended",
+            pods=0,
+            wanted=gang.size,
+            gpus=gang.gpus,
+            nodes=len(placement.nodes) if placement else 0,
+            level=placement.level if placement else "",
+            domain=placement.domain if placement else "",
+            bandwidth_mb_s=placement.bandwidth_mb_s if placement else 0,
+            why="the decision log tells of it",
+            since=timestamp(last.at),
+        ),
+        roles=explain_gangs.roles(gang),
+        decision=0,
+        decision_id=gang.decision_id,
+        members=list(_members(record, folder)),
+        compared=_compared(placement),
+        passed_over=[],
+        refusal=None,
+        history=[entry for step in record.steps for entry in _entries(step)][-STEPS:],
+    )
+
+
+def _members(record: gang_records.GangRecord, folder: Path) -> Iterator[answer_types.Member]:
+    """Yield the pods by rank; their names are not in the log."""
+    if record.placement is None:
+        return
+    nodes = gang_records.node_devices(folder, record.fleet)
+    for rank, role, grant in record.placement.members():
+        node, gpus = nodes[grant.node]
+        held = [
+            answer_types.Device(claim="", request="", driver="", pool=node, device=gpus[gpu], share_id="")
+            for gpu in grant.gpus
+        ]
+        yield answer_types.Member(rank=rank, role=role.name, pod="", node=node, devices=held)
+
+
+def _compared(placement: placements.Placement | None) -> list[answer_types.Candidate]:
+    return [explain_gangs.candidate(each) for each in placement.compared] if placement is not None else []
+
+
+def _entries(step: gang_records.Step) -> Iterator[answer_types.Told]:
+    at = timestamp(step.at)
+    if step.is_own and step.event in SAID:
+        what, text = SAID[step.event]
+        yield answer_types.Told(at=at, what=what, text=text, because="")
+    for effect in step.follows:
+        yield answer_types.Told(at=at, what=type(effect).__name__, text=history.text(effect), because=effect.because)

@@ -1,0 +1,58 @@
+"""Why Muster can't allocate some GPUs: they have failed, or another program gives them out."""
+
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.cluster import fleet
+from scheduler.objects import resource_slices
+from scheduler.snapshot import snapshots
+
+Masks = NDArray[np.uint32]
+
+FOREIGN_MIG = resource_slices.DeviceTaint("muster.dev/foreign-mig-instance", "", "NoSchedule")
+"""Muster's driver puts it on a GPU with MIG instances that it did not create."""
+
+HOLDERS = {
+    fleet.PLUGGED: "held by the device plugin",
+    fleet.CONTESTED: "held by another driver",
+    fleet.PASSED: "passed through to a virtual machine",
+    fleet.RENAMED: "in use under a former name",
+    FOREIGN_MIG: "held by MIG instances that Muster did not create",
+}
+"""Muster's own taints that say who has a healthy GPU. Every other taint counts as a failure."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Unavailable:
+    """GPUs of each node as bits, (N,); a GPU is in the first of these that applies.
+
+    GPUs that a claim has for a virtual machine or under a former name, or that have foreign MIG instances, are in none:
+    they count as used.
+    """
+
+    failed: Masks
+    held_by_plugin: Masks
+    held_by_driver: Masks
+
+    @property
+    def every(self) -> Masks:
+        """Return the GPUs of all three kinds."""
+        return self.failed | self.held_by_plugin | self.held_by_driver
+
+
+def of(compiled: fleet.Compiled, snapshot: snapshots.Snapshot) -> Unavailable:
+    """Sort the tainted GPUs by cause. The snapshot alone can't: there a tainted GPU is taken, like one that a pod uses."""
+    topology = snapshot.topology
+    failed = snapshot.failed_gpus.copy()
+    held = {fleet.PLUGGED: np.zeros_like(failed), fleet.CONTESTED: np.zeros_like(failed)}
+    bits: dict[int, dict[str, int]] = {}
+    for node, device, taint in compiled.tainted:
+        row, masks = topology.row.get(node), held.get(taint) if taint in HOLDERS else failed
+        if row is not None and masks is not None:
+            if row not in bits:
+                bits[row] = {gpu.name: 1 << gpu.index for gpu in topology.nodes[row].gpus}
+            masks[row] |= bits[row].get(device, 0)
+    by_plugin = held[fleet.PLUGGED] & ~failed
+    return Unavailable(failed, by_plugin, held[fleet.CONTESTED] & ~failed & ~by_plugin)

@@ -1,0 +1,170 @@
+"""How many equal gangs would start at once, from counts alone: no gang is placed, and no machine copied.
+
+That is certain for gangs of equal pods which are bound to nothing but one domain, where no other gang could start, leave or get
+nodes of its own before them. In all other states a copy of the machine has to decide.
+"""
+
+import sys
+from dataclasses import dataclass, replace
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.gang import deadlines, decision_machine
+from scheduler.gang.reservations import reserved_nodes, reserved_quotas
+from scheduler.model import gangs
+from scheduler.placement import device_choice, engine, scorings
+from scheduler.placement.feasibility import domain_capacity, node_capacity
+from scheduler.placement.packing import role_choice
+from scheduler.snapshot import snapshots
+
+
+def count(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> int | None:
+    """Return how many gangs like one would start, up to `most`; None where counts do not tell.
+
+    Parameters
+    ----------
+    gang : Gang
+        Of a name that the machine does not know.
+    """
+    if engine.never(gang, machine.scoring) is not None:
+        return 0
+    certain = find(machine, gang)
+    return None if certain is None else allowed(machine, certain, most)
+
+
+def allowed(machine: decision_machine.Machine, certain: "Copies", most: int) -> int | None:
+    """Return how many of the gangs that have room start, up to `most`: all that the tenant's quota allows.
+
+    None where some of them would borrow and nodes are kept, since these may be kept from those alone.
+    """
+    number = min(most, certain.number)
+    if not machine.ledger.quotas:
+        return number
+    number = machine.ledger.allowed(certain.asked, number)
+    differ = machine.drain is not None and number > 1
+    return None if differ and not machine.ledger.entitled(joined(certain.asked, number)) else number
+
+
+def find(machine: decision_machine.Machine, gang: gangs.Gang) -> "Copies | None":
+    """Return the gangs like one that have room; None where counts do not tell.
+
+    Parameters
+    ----------
+    gang : Gang
+        One that the empty fleet could hold.
+    """
+    config, expected_s = machine.config, machine.runs.expected_s(gang)
+    patient = config.least_bandwidth and gang.gpus > 1 and expected_s is not None
+    if patient or not is_plain(gang) or not _rests(machine):
+        return None
+    if any(kept.concerns(gang) for kept in machine.kept_quotas.values()):
+        return None
+    due, lasts_s = machine.now, 0
+    if config.mode == "quick":
+        due, lasts_s = deadlines.due(machine.now, gang, expected_s, config), deadlines.step_s(expected_s)
+    key = -gang.priority, due if config.mode == "quick" else 0.0, sys.maxsize
+    ahead = machine.drain is not None and machine.standing(gang, key) < machine.drain.key
+    if ahead or (config.mode == "quick" and due <= machine.now):
+        return None
+    asked, refused = machine.asked(gang, key, lasts_s), machine.queue.alike(gang, lasts_s)
+    return _copies(machine, asked, none=refused is not None and refused.closed(machine.snapshot.free_gpus))
+
+
+def joined(gang: gangs.Gang, number: int) -> gangs.Gang:
+    """Return one gang that has the pods of several plain gangs, those of each in a domain of the level that they need."""
+    [role] = gang.roles
+    level = gang.constraint.required or role.constraint.required
+    segment = gangs.Segment(level=level, size=role.count) if level and role.count > 1 else None
+    own = replace(role.constraint, required="")
+    whole = replace(role, count=number * role.count, constraint=own, segment=segment)
+    return replace(gang, roles=(whole,), constraint=replace(gang.constraint, required=""))
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Copies:
+    """As many plain gangs as start at once: how many pods each node gets, on the first nodes of each domain.
+
+    Attributes
+    ----------
+    number : int
+    asked : Gang
+        One of them, as the engine is asked for it.
+    free : Snapshot
+        What is free before they start.
+    held : Capacity
+        How many such pods there is room for then.
+    pods : ndarray of int64, shape (N,)
+    """
+
+    number: int
+    asked: gangs.Gang
+    scoring: scorings.Scoring
+    free: snapshots.Snapshot
+    held: domain_capacity.Capacity
+    pods: NDArray[np.int64]
+
+    def left(self, later: snapshots.Snapshot) -> domain_capacity.Capacity:
+        """Return how many more pods have room beside them when more is free."""
+        counts = node_capacity.pods_that_fit(later, self.scoring.demand(self.asked.roles[0].request))
+        return domain_capacity.capacity(later.topology.tree, counts - self.pods, self.held.bounds)
+
+    def grants(self) -> tuple[snapshots.Grant, ...]:
+        """Return devices for all of them."""
+        nodes, pod = np.flatnonzero(self.pods), self.scoring.demand(self.asked.roles[0].request)
+        rule = self.scoring.policy.spec.gangs.devices
+        return device_choice.grants_of_role(self.free, pod, nodes.tolist(), self.pods[nodes].tolist(), rule)
+
+
+def _copies(machine: decision_machine.Machine, asked: gangs.Gang, none: bool) -> Copies:
+    """Return as many gangs like one as there is room for, or none of them."""
+    [role], tree, free = asked.roles, machine.scoring.topology.tree, machine.open_to(asked)
+    held = capacity(free, asked, machine.scoring)
+    domain = tree.ancestor[held.bounds.required]
+    filled = held.whole // role.count * role.count + held.before[tree.first_node]
+    pods = np.zeros_like(held.pods) if none else np.clip(filled[domain] - held.before[:-1], 0, held.pods)
+    number = 0 if none else int((held.whole[tree.level == held.bounds.required] // role.count).sum())
+    return Copies(number, asked, machine.scoring, free, held, pods)
+
+
+def capacity(free: snapshots.Snapshot, asked: gangs.Gang, scoring: scorings.Scoring) -> domain_capacity.Capacity:
+    """Return how many pods of a plain gang every node and domain can take."""
+    [role] = asked.roles
+    limit = domain_capacity.bounds(free.topology.tree, asked.constraint, role)
+    return role_choice.capacity(free, scoring.demand(role.request), limit)
+
+
+def is_plain(gang: gangs.Gang) -> bool:
+    """Return whether a gang has equal pods, needs all of them, and is bound to nothing but one domain."""
+    role = gang.roles[0]
+    pod = role.request
+    bound = (role.segment, role.spread, role.places, role.followers, pod.caps, pod.alternatives, pod.gpu_parts)
+    others = (gang.apart, gang.balances, gang.roles_apart, gang.within, gang.alike, gang.label_rules)
+    return len(gang.roles) == 1 and gang.minimum == gang.size and not any((*bound, *others))
+
+
+def _rests(machine: decision_machine.Machine) -> bool:
+    """Return whether another pass over the queue would change nothing, and would not make room."""
+    config, queue, now = machine.config, machine.queue, machine.now
+    if config.mode not in ("skip", "quick") or config.preempt or config.defragment:
+        return False
+    if machine.short or machine.followed or machine.next_tick() <= now or not _keeps(machine):
+        return False
+    if machine.kept_quotas != reserved_quotas.of(machine):
+        return False
+    open_ = (shape.head() for _, _, shape in queue.heads(machine.snapshot.free_gpus))
+    return not any(entry is not None and machine.quota_allows(entry) for entry in open_)
+
+
+def _keeps(machine: decision_machine.Machine) -> bool:
+    """Return whether another pass would leave the nodes that are kept for a gang as they are."""
+    config, kept, now = machine.config, machine.drain, machine.now
+    if config.mode == "skip":
+        if kept is not None:
+            return kept.gang in machine.queue.waiting and not reserved_nodes.in_vain(machine)
+        late = (entry for entry in machine.queue.in_order() if now - entry.since >= config.patience_s)
+        return not (config.patience_s and any(reserved_nodes.lacks_room(machine, entry) for entry in late))
+    first = reserved_nodes.first_due(machine, now)
+    if kept is None or first is None:
+        return kept is None and first is None
+    return reserved_nodes.stands(machine, first, now)

@@ -1,0 +1,150 @@
+"""When the gangs that wait will start: the machine decides on in several futures, with run times as they may well be.
+
+Each future draws the run time of every gang anew, from the runs of its likes that have ended, and lets the gangs of the latest
+past come again. What a future says does not depend on when, or on which machine, it is looked at.
+"""
+
+import hashlib
+import itertools
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from scheduler.forecast import futures, past_gangs
+from scheduler.gang import deadlines, decision_machine, run_times
+from scheduler.model import gangs
+
+FUTURES = 16
+"""Futures of a forecast."""
+
+STEPS = 2000
+"""Events of a future that are looked at."""
+
+SHARES = (0.1, 0.5, 0.9)
+"""Shares of the starts that come before the interval, its median and its end."""
+
+LEAST = 1.2
+"""Each end of the interval is at least so many times nearer, or farther, than the median: no future is known better."""
+
+GRAIN_S = 60.0
+"""Waits that differ by less are alike."""
+
+SOON_S = 600.0
+"""A gang whose interval ends later than this is not said to start within a minute, whatever the median is."""
+
+
+@dataclass(frozen=True, slots=True)
+class Expected:
+    """When a gang is expected to start, in the time of the machine: the median, and an interval for four starts of five.
+
+    `latest` is infinite where nothing tells.
+    """
+
+    earliest: float
+    median: float
+    latest: float
+
+    def stretched(self, now: float, early: float, late: float) -> "Expected":
+        """Return an interval whose ends are so many times farther from the median, on a logarithmic scale of the wait.
+
+        >>> Expected(40, 940, 1940).stretched(0, 1.0, 2.0)
+        Expected(earliest=40.0, median=940, latest=3940.0)
+        """
+        wait_s = self.median - now + GRAIN_S
+
+        def end(time: float, factor: float) -> float:
+            if time == math.inf:
+                return time
+            farther = math.pow((max(0.0, time - now) + GRAIN_S) / wait_s, factor)
+            return now + max(0.0, round(wait_s * farther - GRAIN_S, 3))
+
+        return Expected(end(self.earliest, early), self.median, end(self.latest, late))
+
+    def in_words(self, now: float) -> str:
+        """Say when, as seen from now.
+
+        >>> Expected(700, 2500, 7300).in_words(100)
+        'starts in about 40 min (80 %: 10 min to 2 h)'
+        >>> Expected(90, 100, 156).in_words(100)
+        'starts within a minute if the gangs that run end as expected (80 %: 0 s to 56 s)'
+        >>> Expected(100, 110, 7300).in_words(100)
+        'may start within a minute, or take up to 2 h (80 %): it depends on when the gangs that run end'
+        """
+        if self.latest <= now:
+            return "was expected to start by now"
+        early, late = run_times.span(max(0.0, self.earliest - now)), run_times.span(self.latest - now)
+        until = f"{early} to {late}" if self.latest < math.inf else f"in {early} or later"
+        if self.median - now < GRAIN_S and self.latest - now > SOON_S:
+            limit = f"up to {late} (80 %)" if self.latest < math.inf else "much longer"
+            return f"may start within a minute, or take {limit}: it depends on when the gangs that run end"
+        if self.median - now < GRAIN_S:  # no forecast is so exact, and it may rest on a few short runs
+            return f"starts within a minute if the gangs that run end as expected (80 %: {until})"
+        return f"starts in about {run_times.span(max(0.0, self.median - now))} (80 %: {until})"
+
+
+def look_ahead(
+    machine: decision_machine.Machine, past: past_gangs.PastGangs, number: int, steps: int = STEPS
+) -> dict[str, float]:
+    """Return when the gangs that wait start in one future; those that do not start in it are infinitely late.
+
+    Parameters
+    ----------
+    number : int
+        Of the future; equal numbers draw the same.
+    """
+
+    def lasts(gang: gangs.Gang, ran_s: float) -> float:
+        if ran_s and gang.name in past.ending:
+            return ran_s + past.ending[gang.name]
+        drawn = share(f"{number}/{past.batch(gang.name)}")
+        runs = past.runs(gang, ran_s)
+        if runs:
+            return run_times.quantile(runs, ran_s, drawn)
+        drawn_s = machine.runs.drawn_s(gang, ran_s, drawn)
+        return run_times.quantile([ran_s + deadlines.UNKNOWN_S], ran_s, drawn) if drawn_s is None else drawn_s
+
+    starts = dict.fromkeys(machine.queue.waiting, math.inf)
+    missing = len(starts)
+    coming = past.again(machine.now, share(f"{number}"))
+    future = futures.Future(machine.copy(), lasts, coming, leaving=past.leaving)
+    for time, names in itertools.islice(future.steps(), steps):
+        for name in names:
+            if starts.get(name) == math.inf:
+                starts[name] = time
+                missing -= 1
+        if not missing:
+            break
+    return starts
+
+
+def summary(looks: Sequence[Mapping[str, float]], now: float) -> dict[str, Expected]:
+    """Return what several futures say; gangs of which half of them or more say nothing are left out."""
+    expected = {}
+    for name in looks[0] if looks else ():
+        times = sorted(look[name] for look in looks)
+        early, median, late = (_reached(times, part) for part in SHARES)
+        if median < math.inf:
+            wait_s = median - now + GRAIN_S
+            early = min(early, now + max(0.0, wait_s / LEAST - GRAIN_S))
+            expected[name] = Expected(early, median, max(late, now + wait_s * LEAST - GRAIN_S))
+    return expected
+
+
+def _reached(times: Sequence[float], part: float) -> float:
+    """Return the time before which a part of all starts comes, by a few futures in order.
+
+    The truth is one more future: it comes before the k-th of n with the probability k / (n + 1). Quantiles that take the
+    futures for everything that can happen are too near to each other: those of 12 futures hold 62 % of the starts, not 80 %.
+
+    >>> _reached([10, 20, 30, 40], 0.1), _reached([10, 20, 30, 40], 0.5), _reached([10, 20, 30, math.inf], 0.7)
+    (10, 25.0, inf)
+    """
+    place = min(max(part * (len(times) + 1), 1.0), len(times))
+    before = int(place)
+    early, late = times[before - 1], times[min(before, len(times) - 1)]
+    return early if place == before or early == late else early + (place - before) * (late - early)
+
+
+def share(text: str) -> float:
+    """Return a number above 0 and below 1 that is drawn by a text: the core has no source of chance."""
+    return (int.from_bytes(hashlib.blake2b(text.encode(), digest_size=6).digest()) + 0.5) / 2**48

@@ -1,0 +1,85 @@
+"""Patience: whether a gang had better wait for a place where it runs faster than on what is free now.
+
+It waits at most for as long as the slow place would make it run longer, and only while it is not due. And it waits only where
+such a place should get free by then: as far as run times tell, the gangs that have to end for it will have ended. Where
+nothing tells how long a gang runs, it starts at once.
+"""
+
+from dataclasses import dataclass
+
+from scheduler.gang import deadlines, machine_state, queues, run_times
+from scheduler.gang.constraints import separate_roles
+from scheduler.placement import placements
+from scheduler.snapshot import bulk
+
+COMMUNICATION = 0.3
+"""Share of its run time at which a gang is taken to wait for its links: 30 to 50 % in training (Arnold, arXiv 2509.15940)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Better:
+    """A place that is worth the wait.
+
+    Attributes
+    ----------
+    since, until : float
+        When the wait began, and ends at the latest.
+    wanted_mb_s, free_mb_s : int
+        Predicted bandwidth there, and on what is free now.
+    """
+
+    since: float
+    until: float
+    wanted_mb_s: int
+    free_mb_s: int
+
+    def in_words(self) -> str:
+        """Say what the gang waits for.
+
+        >>> Better(0, 2400, 384_000, 12_000).in_words()
+        'waits up to 40 min for 384 GB/s; 12 GB/s is free now'
+        """
+        wait, wanted, free = run_times.span(self.until - self.since), self.wanted_mb_s / 1000, self.free_mb_s / 1000
+        return f"waits up to {wait} for {wanted:.0f} GB/s; {free:.0f} GB/s is free now"
+
+
+def wait_for(
+    state: machine_state.MachineState, entry: queues.Waiting, placement: placements.Placement
+) -> Better | None:
+    """Return the place for which a gang had better wait than start on a placement, None for none."""
+    config, gang = state.config, entry.gang
+    if not config.least_bandwidth or config.mode not in ("skip", "quick") or config.preempt or config.defragment:
+        return None
+    if gang.gpus < 2:
+        return None
+    best = state.best_bandwidth(gang)
+    if placement.bandwidth_mb_s * 100 >= best * config.least_bandwidth:
+        return None
+    expected_s = state.runs.expected_s(gang)
+    if expected_s is None:
+        return None
+    due = deadlines.due(entry.since, gang, expected_s, config)
+    until = min(due, entry.since + _longer_s(expected_s, best, placement.bandwidth_mb_s))
+    if until <= state.now:
+        return None
+    best = _bandwidth_at(state, entry, until)
+    if best * config.least_bandwidth <= placement.bandwidth_mb_s * 100:
+        return None
+    return Better(entry.since, until, best, placement.bandwidth_mb_s)
+
+
+def _longer_s(expected_s: float, best_mb_s: int, free_mb_s: int) -> float:
+    """Return by how much a gang runs longer with less bandwidth than the best."""
+    return COMMUNICATION * expected_s * (best_mb_s / max(1, free_mb_s) - 1)
+
+
+def _bandwidth_at(state: machine_state.MachineState, entry: queues.Waiting, time: float) -> int:
+    """Return the bandwidth that a gang would have once all have ended that are expected to end by a time."""
+    room = state.open_to(entry.gang).copy()
+    soon = (holding for holding in state.held if state.expected_end(holding) <= time)
+    ended = {holding.gang.name: holding for holding in soon if state.runs.expected_s(holding.gang) is not None}
+    bulk.release_all(room, [grant for holding in ended.values() for grant in holding.placement.grants])
+    # The engine alone knows nothing of local disks, spreads and roles that keep apart.
+    staying = (holding for holding in state.held if holding.gang.name not in ended)
+    answer = separate_roles.place(state.search.on(room), state.asked(entry.gang, entry.key, gone=ended), staying)
+    return answer.bandwidth_mb_s if isinstance(answer, placements.Placement) else 0

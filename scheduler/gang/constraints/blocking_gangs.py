@@ -1,0 +1,113 @@
+"""Nodes that are closed to a gang only because of others, and open once these leave: who has to leave for it then.
+
+kube-scheduler asks its filters about a node from which it has taken the less important pods in thought. So victims of a
+preemption take along what their pods forbid: anti-affinity, in either direction, and the counts of topology spread.
+"""
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from scheduler.gang import holdings
+from scheduler.gang.constraints import even_domains, separate_roles
+from scheduler.model import gangs, node_admission, reasons
+from scheduler.placement import placements, searches
+from scheduler.placement.evictions import preemption, victim_search
+
+Asked = Callable[[Collection[str]], gangs.Gang]
+"""Returns a gang as the engine is asked for it when some others, by name, are gone."""
+
+Victims = Sequence[victim_search.Running]
+
+
+def opened(gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
+    """Return a gang for which the nodes are open that only pods of some other gangs, by name, keep it off."""
+
+    def open_in(nodes: node_admission.Admission) -> node_admission.Admission:
+        selector = tuple(_without(requirement, gone) for requirement in nodes.selector)
+        if selector == nodes.selector:
+            return nodes
+        return replace(nodes, selector=tuple(each for each in selector if each is not None))
+
+    after = gangs.with_nodes(gang, open_in)
+    return gang if after.roles == gang.roles else after
+
+
+def _without(requirement: node_admission.Requirement, gone: Collection[str]) -> node_admission.Requirement | None:
+    """Return what is left of a requirement when some gangs are gone, None for nothing."""
+    if not requirement.kept_by:
+        return requirement
+    left = [
+        (value, keepers)
+        for value, keepers in zip(requirement.values, requirement.kept_by, strict=True)
+        if not keepers or any(keeper not in gone for keeper in keepers)
+    ]
+    if len(left) == len(requirement.values):
+        return requirement
+    values, kept_by = zip(*left, strict=True) if left else ((), ())
+    return replace(requirement, values=values, kept_by=kept_by) if left else None
+
+
+@dataclass(slots=True, eq=False)
+class LeavingGangs:
+    """The search for those who have to leave so that a gang has both room and open nodes.
+
+    Attributes
+    ----------
+    priority : Mapping of str to float
+        How important each of the gangs is that may have to leave.
+    quota : int
+        As in `preemption.with_quota`.
+    """
+
+    search: searches.Search
+    asked: Asked
+    held: holdings.Holdings
+    priority: Mapping[str, float]
+    quota: int = 0
+
+    def find(self, weaker: Victims) -> preemption.Preemption | None:
+        """Return whom of some gangs to evict; None where no node is open only without them, or that is not enough.
+
+        The most important victim is as unimportant as can be. None of the victims can be spared where the gang goes.
+        """
+        able = [victim for victim in weaker if victim.gang.preemptible]
+        names = {victim.gang.name for victim in able}
+        if not able or self.asked(names) == self.asked(()):
+            return None
+        able.sort(key=lambda victim: (self.priority[victim.gang.name], victim.burden, victim.gang.name))
+        answer = self._place(able)
+        if answer is None:
+            return None
+        low, high = 0, len(able)
+        while low + 1 < high:
+            middle = (low + high) // 2
+            trial = self._place(able[:middle])
+            low, high, answer = (middle, high, answer) if trial is None else (low, middle, trial)
+        return self._spared(able[:high], answer)
+
+    def _place(self, gone: Victims, there: placements.Placement | None = None) -> placements.Placement | None:
+        """Place the gang as if some others were gone, or on the very nodes of a placement."""
+        if victim_search.quota(gone) < self.quota:
+            return None
+        names = {victim.gang.name for victim in gone}
+        search = self.search.on(victim_search.without(self.search.snapshot, gone))
+        gang = self.asked(names)
+        if there is not None:
+            gang = even_domains.bound_to(search.snapshot.topology, gang, there)
+        answer = separate_roles.place(search, gang, [each for each in self.held if each.gang.name not in names])
+        return None if isinstance(answer, reasons.Rejection) else answer
+
+    def _spared(self, chosen: Victims, answer: placements.Placement) -> preemption.Preemption:
+        """Return victims for a placement without those that need not leave for it, the dearest spared first."""
+        leaving, parts = list(chosen), [list(reversed(chosen))]
+        while parts:
+            part = parts.pop()
+            spared = {victim.gang.name for victim in part}
+            others = [victim for victim in leaving if victim.gang.name not in spared]
+            trial = self._place(others, answer)
+            if trial is not None:
+                leaving, answer = others, trial
+            elif len(part) > 1:
+                middle = len(part) // 2
+                parts += [part[middle:], part[:middle]]
+        return preemption.Preemption(tuple(leaving), answer, sum(victim.price for victim in leaving))

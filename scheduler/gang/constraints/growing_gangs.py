@@ -1,0 +1,129 @@
+"""Who leaves for pods that a running gang lacks: as for a gang that waits, but beside the pods that stay."""
+
+import bisect
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from scheduler.gang import capacity_search, effects, machine_state
+from scheduler.model import gangs
+from scheduler.placement import placements
+from scheduler.placement.evictions import spare_pods, victim_search
+from scheduler.snapshot import snapshots
+
+Victims = Sequence[victim_search.Running]
+
+
+@dataclass(frozen=True, slots=True)
+class Leaving:
+    """A gang that makes room; it keeps so many `pods`, or leaves whole."""
+
+    name: str
+    reason: effects.Eviction
+    pods: int = 0
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Growth:
+    """A gang that runs, as it would be with more pods. Its questions change nothing.
+
+    Attributes
+    ----------
+    stays : tuple of int
+        As in `events.GangChanged`.
+    """
+
+    state: machine_state.MachineState
+    gang: gangs.Gang
+    stays: tuple[int, ...]
+
+    def is_possible_soon(self) -> bool:
+        """Return whether the gang has room and quota as soon as the pods are gone that end now."""
+        state = self.state
+        return (
+            state.beyond_quota(self.gang) is None and self._fill(state.open_soon(self.gang, self._spare())) is not None
+        )
+
+    def leaving(self, now: float) -> list[Leaving]:
+        """Return who has to make room, the least important that suffice; nobody where that would not help."""
+        state, whole = self.state, replace(self.gang, min_member=0)
+        if not (state.config.preempt and whole.preempts) or any(role.followers for role in whole.roles):
+            return []
+        if state.quota_kept_before(self.gang):
+            return []
+        ledger = state.ledger.copy()
+        ledger.charge(state.held[whole.name].counted(), -1)
+        if state.beyond_quota(whole) is not None and ledger.beyond_guarantee(whole):
+            return []
+        held_back = None if state.beyond_quota(whole) is None else whole
+        holders = replace(state.holders(now), ledger=ledger, held_back=held_back)
+        for reason, weaker in capacity_search.victim_sets(whole, holders, widely=True, shrink=state.config.shrink):
+            victims = self._choose([each for each in weaker if each.gang.name != whole.name], holders)
+            if victims and capacity_search.is_fair(whole, victims, holders):
+                return [self._leaving(victim, reason) for victim in victims]
+        return []
+
+    def _leaving(self, victim: victim_search.Running, reason: effects.Eviction) -> Leaving:
+        holding = self.state.held[victim.gang.name]
+        cause = reason.between(holding.gang, self.gang)
+        return Leaving(victim.gang.name, cause, len(holding.placement.grants) - len(victim.grants))
+
+    def _choose(self, weaker: Victims, holders: capacity_search.Holders) -> Victims:
+        """Return the victims with the grants that they lose. Searches are few, however many gangs run."""
+        quota, held = holders.lacking(weaker), self.state.held
+
+        def suffice(victims: Victims) -> bool:
+            return victim_search.quota(victims) >= quota and self._without(victims) is not None
+
+        if not suffice(weaker):
+            return []
+        elastic = {each.gang.name: holders.elastic(each) for each in weaker} if self.state.config.shrink else {}
+        # The spare pods of an elastic gang go before any equally important gang goes whole.
+        parts = [each.beyond(0) for each in elastic.values() if each is not None]
+        turns = sorted(
+            [*((False, each) for each in parts), *((True, each) for each in weaker)],
+            key=lambda turn: (bool(turn[1].broken), held[turn[1].gang.name].importance, turn[0], turn[1].burden),
+        )
+
+        def first(count: int) -> dict[str, victim_search.Running]:
+            return {each.gang.name: each for _, each in turns[:count]}
+
+        def least(sizes: Victims, others: Victims) -> victim_search.Running:
+            return sizes[bisect.bisect(sizes, False, hi=len(sizes) - 1, key=lambda part: suffice([*others, part]))]
+
+        victims = first(bisect.bisect(range(len(turns)), False, key=lambda count: suffice([*first(count).values()])))
+        place = self._without([*victims.values()])
+        nodes = {grant.node for grant in place.grants} if place else set()
+        near = {name: each for name, each in victims.items() if any(grant.node in nodes for grant in each.grants)}
+        victims = near if suffice([*near.values()]) else victims
+        for name in reversed(list(victims)):
+            whole = victims.pop(name)
+            if not suffice([*victims.values()]):
+                victims[name] = least(_ever_more(whole, elastic.get(name)), [*victims.values()])
+        return [*victims.values()]
+
+    def _kept(self) -> Mapping[int, snapshots.Grant]:
+        grants = self.state.held[self.gang.name].placement.grants
+        return {rank: grants[old] for rank, old in enumerate(self.stays) if 0 <= old < len(grants)}
+
+    def _spare(self) -> list[snapshots.Grant]:
+        """Return what the gang holds for pods that are gone."""
+        grants, stays = self.state.held[self.gang.name].placement.grants, set(self.stays)
+        return [grant for old, grant in enumerate(grants) if old not in stays]
+
+    def _without(self, victims: Victims) -> placements.Placement | None:
+        given_back = [*self._spare(), *(grant for victim in victims for grant in victim.grants)]
+        held = self.state.held
+        gone = {each.gang.name for each in victims if len(each.grants) == len(held[each.gang.name].placement.grants)}
+        return self._fill(self.state.open_to(self.gang, given_back), gone)
+
+    def _fill(self, room: snapshots.Snapshot, gone: Collection[str] = ()) -> placements.Placement | None:
+        state = self.state
+        asked = state.asked(self.gang, gone=gone)
+        answer = state.fill(room, asked, self._kept(), gone=gone)
+        return answer if isinstance(answer, placements.Placement) else None
+
+
+def _ever_more(most: victim_search.Running, elastic: spare_pods.Elastic | None) -> Victims:
+    """Return what a victim can give up, from the least to `most`."""
+    parts = [] if elastic is None else [elastic.beyond(step) for step in reversed(range(len(elastic.sizes)))]
+    return [*(part for part in parts if len(part.grants) < len(most.grants)), most]

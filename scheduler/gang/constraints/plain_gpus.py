@@ -1,0 +1,79 @@
+"""The last wish of pods with whole GPUs: to leave the GPUs in MIG mode to partitions, which can use no others."""
+
+import operator
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
+from typing import TypeGuard
+
+from scheduler.gang import holdings
+from scheduler.gang.constraints import even_domains, separate_roles
+from scheduler.model import gangs, node_admission, reasons, requests
+from scheduler.placement import placements, searches
+from scheduler.placement.feasibility import domain_capacity
+from scheduler.snapshot import fleet_caches, topologies
+
+
+def preferred(
+    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
+) -> placements.Placement:
+    """Return a place for a new gang without GPUs in MIG mode that is as good as an answer, or else that answer."""
+    fleet = search.snapshot.topology
+    plain = kept_to(fleet, gang, answer)
+    if plain is None:
+        return answer
+    if gang.replica is not None:  # its nodes were chosen for its pool
+        plain = even_domains.bound_to(fleet, plain, answer)
+    other = separate_roles.place(search, plain, held)
+    return replace(other, gang=answer.gang, wish=answer.wish) if is_as_good(other, answer, fleet) else answer
+
+
+def kept_to(
+    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, kept: Collection[int] = ()
+) -> gangs.Gang | None:
+    """Return a gang whose whole GPUs may not be in MIG mode; None if an answer gives no such GPU to a new pod."""
+    closed = _in_mig_mode(fleet)
+    if not closed:
+        return None
+    whole = {role.name for role in gang.roles if role.request.kind is requests.RequestKind.WHOLE}
+    new = (grant for rank, role, grant in answer.members() if rank not in kept and role.name in whole)
+    if not any(fleet.nodes[grant.node].gpus[gpu].mig_enabled for grant in new for gpu in grant.gpus):
+        return None
+    for name in sorted(whole):
+        gang = gangs.closed_to(gang, closed, name)
+    return gang
+
+
+def is_as_good(
+    other: placements.Placement | reasons.Rejection, answer: placements.Placement, fleet: topologies.Topology
+) -> TypeGuard[placements.Placement]:
+    """Return whether another placement has the same pods on the same models of GPUs, and is no slower and no wider."""
+    if isinstance(other, reasons.Rejection):
+        return False
+    if len(other.grants) != len(answer.grants) or other.choices != answer.choices:
+        return False
+    own, before = (
+        {fleet.nodes[grant.node].gpus[gpu].model.name for grant in each.grants for gpu in grant.gpus}
+        for each in (other, answer)
+    )
+    near = all(map(operator.ge, _levels(fleet, answer.gang, other), _levels(fleet, answer.gang, answer)))
+    return own == before and near and other.bandwidth_mb_s >= answer.bandwidth_mb_s
+
+
+def _levels(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> Iterator[int]:
+    """Yield the depth of the tightest domain of all pods, and of those of each role."""
+    nodes = defaultdict(list)
+    for (_, role, _), grant in zip(gang.ranks(), answer.grants, strict=False):
+        nodes[role.name].append(grant.node)
+    for own in (answer.nodes, *nodes.values()):
+        yield int(fleet.tree.level[domain_capacity.common(fleet.tree, min(own), max(own))])
+
+
+@fleet_caches.per_fleet(1)
+def _in_mig_mode(fleet: topologies.Topology) -> frozenset[str]:
+    """Return the GPUs in MIG mode as `Admission.closed` names them; none where no model is there in both modes."""
+    modes = {(gpu.model.name, gpu.mig_enabled) for shape in fleet.shapes for gpu in shape.machine.gpus}
+    if len(modes) == len({model for model, _ in modes}):
+        return frozenset()
+    cut = ((node.name, [gpu.name for gpu in node.gpus if gpu.mig_enabled]) for node in fleet.nodes)
+    return frozenset(node_admission.gpus_of(node, gpus) for node, gpus in cut if gpus)

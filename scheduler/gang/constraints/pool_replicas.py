@@ -1,0 +1,340 @@
+"""Where a replica of an inference pool had better go, of all places that have room for it now.
+
+What counts, in this order:
+
+1. It is near replicas that do the other part of the work, where these are more than those of its own stage.
+2. It is in a zone with such replicas.
+3. No zone, rack or node has more than a third of the replicas of its stage; half of them where there are only two.
+4. The same model ran there before, or runs there: on these GPUs it may be asleep, on this node its files may be in a cache.
+
+A replica never waits for any of that, and never gets slower links between its GPUs for it.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.gang import holdings
+from scheduler.gang.constraints import separate_roles
+from scheduler.model import gangs, node_admission, requests
+from scheduler.placement import placements, searches
+from scheduler.placement.feasibility import node_capacity
+from scheduler.snapshot import snapshots, topologies, trees
+
+Ints = NDArray[np.int64]
+
+PARTS = 3
+"""A domain gets no more than one part in so many of a pool's replicas."""
+
+ZONE = "zone"
+"""Level whose domains are so far from each other that what works together had better not be in two of them."""
+
+TRIES = 8
+"""Sets of nodes that are tried for one replica, the best first."""
+
+KEPT_S = 86_400.0
+"""A model that ran longer ago than this is forgotten."""
+
+PLACES = 64
+"""Places that are remembered of the replicas of one stage."""
+
+STAGES = 1000
+"""Stages of pools of which places are remembered."""
+
+LOADED, CACHED = 2, 1
+"""The same GPUs had the model before; the node had it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """GPUs of a node, by name, on which a replica ran until some time."""
+
+    node: str
+    gpus: frozenset[str]
+    until: float
+
+
+@dataclass(slots=True, eq=False)
+class PastReplicas:
+    """Where replicas ran that have ended, the latest first, by pool and stage."""
+
+    _places: dict[tuple[str, str], tuple[Place, ...]] = field(default_factory=dict)
+
+    def copy(self) -> "PastReplicas":
+        """Return a memory of its own."""
+        return PastReplicas(dict(self._places))
+
+    def add(self, holding: holdings.Holding, fleet: topologies.Topology, now: float) -> None:
+        """Remember where a gang is that gives its devices back; of gangs that are no replicas nothing is kept."""
+        replica = holding.gang.replica
+        if replica is None:
+            return
+        new = tuple(dict.fromkeys(_place(fleet, grant, now) for grant in holding.placement.grants))
+        same = {(place.node, place.gpus) for place in new}
+        before = self._places.pop((replica.pool, replica.stage), ())
+        others = (place for place in before if (place.node, place.gpus) not in same)
+        self._places[replica.pool, replica.stage] = (*new, *others)[:PLACES]
+        if len(self._places) > STAGES:
+            del self._places[next(iter(self._places))]
+
+    def of(self, replica: gangs.Replica, now: float) -> tuple[Place, ...]:
+        """Return where the model of a replica ran lately."""
+        places = self._places.get((replica.pool, replica.stage), ())
+        return tuple(place for place in places if now - place.until <= KEPT_S)
+
+
+def warm(held: Iterable[holdings.Holding]) -> frozenset[str]:
+    """Return the replicas that leave for no gang of higher priority, because their pools keep so many warm."""
+    stages: dict[tuple[str, str], list[holdings.Holding]] = {}
+    for holding in held:
+        replica = holding.gang.replica
+        if replica is not None and replica.warm:
+            stages.setdefault((replica.pool, replica.stage), []).append(holding)
+    names = []
+    for several in stages.values():
+        several.sort(key=lambda holding: (holding.since - holding.earlier_s, holding.number))
+        most = max(holding.gang.replica.warm for holding in several if holding.gang.replica)
+        names += [holding.gang.name for holding in several[:most]]
+    return frozenset(names)
+
+
+def is_warm(holding: holdings.Holding, held: Iterable[holdings.Holding]) -> bool:
+    """Return whether a gang is one of the replicas that `warm` names; the others are looked at only if it can be."""
+    replica = holding.gang.replica
+    return replica is not None and replica.warm > 0 and holding.gang.name in warm(held)
+
+
+def _place(fleet: topologies.Topology, grant: snapshots.Grant, now: float) -> Place:
+    machine = fleet.nodes[grant.node]
+    return Place(machine.name, frozenset(gpu.name for gpu in machine.gpus if grant.mask >> gpu.index & 1), now)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Grades:
+    """How well each node suits a replica, by each wish; more is better."""
+
+    near: Ints
+    apart: Ints
+    loaded: Ints
+
+    @property
+    def whole(self) -> Ints:
+        """Return one number for each node, in which the first wish counts most."""
+        return (self.near * (int(self.apart.max()) + 1) + self.apart) * (LOADED + 1) + self.loaded
+
+
+def preferred(
+    search: searches.Search,
+    gang: gangs.Gang,
+    answer: placements.Placement,
+    held: Iterable[holdings.Holding],
+    past: Sequence[Place],
+) -> placements.Placement:
+    """Return a place for a replica that fulfils more wishes than an answer of the engine, or else that answer.
+
+    Parameters
+    ----------
+    past : sequence of Place
+        Where its model ran lately.
+    """
+    if gang.replica is None:
+        return answer
+    fleet, others = search.snapshot.topology, list(held)
+    pool = [other for other in others if _is_of(other.gang, gang.replica.pool) and other.gang.name != gang.name]
+    if not (pool or past):
+        return answer
+    replicas = _others(pool, gang.replica)
+    grades = _grades(search, gang, replicas, past)
+    whole = grades.whole
+    room = node_capacity.pods_that_fit(search.snapshot, search.score.demand(gang.roles[0].request)) > 0
+    reached = min(int(whole[grant.node]) for grant in answer.grants)
+    if reached % (LOADED + 1) == LOADED and not _are_loaded(fleet, answer, past):
+        reached -= 1
+    for grade in np.flatnonzero(np.bincount(whole[room & (whole > reached)]))[::-1][:TRIES]:
+        closed = [*_closed(fleet.tree, whole >= grade)]
+        if grade % (LOADED + 1) == LOADED:
+            closed += _other_gpus(fleet, past)
+        better = separate_roles.place(search, gangs.closed_to(gang, closed), others)
+        if (
+            isinstance(better, placements.Placement)
+            and len(better.grants) == len(answer.grants)
+            and better.bandwidth_mb_s >= answer.bandwidth_mb_s
+        ):
+            answer = better
+            break
+    return replace(answer, wish=", ".join(_reasons(fleet, gang.replica, answer, replicas, past)))
+
+
+def _is_of(gang: gangs.Gang, pool: str) -> bool:
+    return gang.replica is not None and gang.replica.pool == pool
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Stage:
+    """Replicas as arrays, of which a large pool has hundreds: one entry for each pod, with its replica and its node."""
+
+    holdings: Sequence[holdings.Holding]
+    replicas: Ints
+    nodes: Ints
+
+    def __len__(self) -> int:
+        return len(self.holdings)
+
+    def above(self, tree: trees.CompiledTree, level: int) -> Ints:
+        """Return for each pod the domain of a level in which it is, -1 for none."""
+        return np.asarray(tree.ancestor[level][self.nodes], dtype=np.int64)
+
+    def counts(self, tree: trees.CompiledTree, level: int) -> Ints:
+        """Return for each node how many of the replicas have pods in its domain of a level."""
+        domains, size = self.above(tree, level) + 1, len(tree.names) + 1
+        if len(self.nodes) > len(self.holdings):
+            domains = np.unique(self.replicas * size + domains) % size
+        counts = np.bincount(domains, minlength=size)
+        counts[0] = 0
+        return np.asarray(counts[tree.ancestor[level] + 1])
+
+
+def _stage(several: Sequence[holdings.Holding]) -> _Stage:
+    pods = [(number, grant.node) for number, holding in enumerate(several) for grant in holding.placement.grants]
+    replicas, nodes = np.array(pods, dtype=np.int64).reshape(-1, 2).T
+    return _Stage(several, replicas, nodes)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Others:
+    """The other replicas of a pool: all of the same stage, those of them that have the same partners, and these partners."""
+
+    own: _Stage
+    rivals: _Stage
+    partners: _Stage
+
+
+def _others(pool: Iterable[holdings.Holding], replica: gangs.Replica) -> _Others:
+    """Sort the other replicas of a pool by what they are to a new one."""
+    own, rivals, partners = [], [], []
+    for holding in pool:
+        other = holding.gang.replica
+        if other is not None and other.stage == replica.stage:
+            own.append(holding)
+            rivals += [holding] if other.unit == replica.unit else []
+        elif other is not None and other.unit == replica.unit:
+            partners.append(holding)
+    return _Others(_stage(own), _stage(rivals), _stage(partners))
+
+
+def _grades(search: searches.Search, gang: gangs.Gang, others: _Others, past: Sequence[Place]) -> _Grades:
+    """Grade all nodes for a replica."""
+    tree, none = search.tree, np.zeros(len(search.snapshot.topology.nodes), dtype=np.int64)
+    return _Grades(
+        near=_near(tree, others.rivals, others.partners) if others.partners else none,
+        apart=_apart(search, gang, others.own) if others.own and gang.replica and gang.replica.spread else none,
+        loaded=_loaded(search.snapshot, gang, others.own, past),
+    )
+
+
+def _near(tree: trees.CompiledTree, rivals: _Stage, partners: _Stage) -> Ints:
+    """Return the finest level at which each node shares a domain with more partners than replicas of its own stage, plus 1.
+
+    1 where it only shares a zone with a partner, 0 where not even that.
+    """
+    near = np.zeros(tree.ancestor.shape[1], dtype=np.int64)
+    for level in range(1, len(tree.levels)):
+        theirs, ours = partners.counts(tree, level), rivals.counts(tree, level)
+        if _is_zone(tree, level):
+            near[theirs > 0] = np.maximum(near[theirs > 0], 1)
+        near[theirs > ours] = level + 1
+    return near
+
+
+def _is_zone(tree: trees.CompiledTree, level: int) -> bool:
+    return tree.levels[level].rpartition("/")[2] == ZONE
+
+
+def _apart(search: searches.Search, gang: gangs.Gang, own: _Stage) -> Ints:
+    """Return for each node at which levels its domain may have another replica, one bit each, the coarsest first."""
+    tree, able = search.tree, search.score.demand(gang.roles[0].request).eligible > 0
+    apart = np.zeros(len(able), dtype=np.int64)
+    for level in range(1, len(tree.levels)):
+        domains = int((np.bincount(tree.ancestor[level][able] + 1)[1:] > 0).sum())
+        parts = min(PARTS, max(1, domains))
+        most = -(-(len(own) + 1) // parts)
+        apart = apart * 2 + (own.counts(tree, level) < most)
+    return apart
+
+
+def _loaded(snapshot: snapshots.Snapshot, gang: gangs.Gang, own: _Stage, past: Sequence[Place]) -> Ints:
+    """Return where the model runs or ran: `LOADED` where the GPUs that had it are free, and as many as are asked for."""
+    fleet, asked = snapshot.topology, gang.roles[0].request
+    loaded = np.zeros(len(fleet.nodes), dtype=np.int64)
+    if gang.replica and gang.replica.spread:  # else the pods may have been told to keep off each other
+        loaded[own.nodes] = CACHED
+    for place in past:
+        row = fleet.row.get(place.node)
+        if row is not None:
+            gpus = [gpu.index for gpu in fleet.nodes[row].gpus if gpu.name in place.gpus]
+            same = asked.kind is requests.RequestKind.WHOLE and len(gpus) == asked.gpus
+            free = same and all(snapshot.is_free(row, gpu) for gpu in gpus)
+            loaded[row] = max(int(loaded[row]), LOADED if free else CACHED)
+    return loaded
+
+
+def _other_gpus(fleet: topologies.Topology, past: Iterable[Place]) -> Iterator[str]:
+    """Yield what is closed of the nodes where a model ran, so that only GPUs that had it are open."""
+    gpus: dict[str, frozenset[str]] = {}
+    for place in past:
+        gpus[place.node] = gpus.get(place.node, frozenset()) | place.gpus
+    for node, names in gpus.items():
+        row = fleet.row.get(node)
+        others = [gpu.name for gpu in fleet.nodes[row].gpus if gpu.name not in names] if row is not None else []
+        if others:
+            yield node_admission.gpus_of(node, others)
+
+
+def _are_loaded(fleet: topologies.Topology, answer: placements.Placement, past: Sequence[Place]) -> bool:
+    """Return whether all GPUs of a placement had the model before."""
+    had = {(place.node, gpu) for place in past for gpu in place.gpus}
+    places = [_place(fleet, grant, 0.0) for grant in answer.grants]
+    return all((place.node, gpu) in had for place in places for gpu in place.gpus)
+
+
+def _closed(tree: trees.CompiledTree, open_nodes: NDArray[np.bool_]) -> Iterator[str]:
+    """Yield the largest domains without any open node."""
+    before = np.concatenate(([0], np.cumsum(open_nodes)))
+    empty = before[tree.last_node] == before[tree.first_node]
+    largest = empty & ~empty[np.maximum(tree.parent, 0)]
+    yield from (tree.names[vertex] for vertex in np.flatnonzero(largest))
+
+
+def _reasons(
+    fleet: topologies.Topology,
+    replica: gangs.Replica,
+    answer: placements.Placement,
+    replicas: _Others,
+    past: Sequence[Place],
+) -> Iterator[str]:
+    """Yield what speaks for a place, in words."""
+    tree, node = fleet.tree, answer.grants[0].node
+    own, partners = replicas.own, replicas.partners
+    for level in range(len(tree.levels) - 1, 0, -1) if partners else ():
+        domain = int(tree.ancestor[level][node])
+        near = partners.replicas[partners.above(tree, level) == domain] if domain >= 0 else ()
+        if len(near):
+            others = {partners.holdings[number].gang.replica for number in set(near)}
+            names = sorted({other.stage or "others" for other in others if other})
+            yield f"near {' and '.join(names)} in {_domain(tree, level, node)}"
+            break
+    if own and replica.spread:
+        level = next((at for at in range(1, len(tree.levels)) if len(tree.domains_at(at)) > 1), 0)
+        beside = int(own.counts(tree, level)[node])
+        yield f"{beside or 'none'} of {len(own)} others in {_domain(tree, level, node)}"
+    if any(answer.grants[0].mask and place.node == fleet.nodes[node].name for place in past):
+        yield f"its model ran on {'these GPUs' if _are_loaded(fleet, answer, past) else 'this node'} before"
+    elif replica.spread and node in own.nodes:
+        yield "its model runs on this node too"
+
+
+def _domain(tree: trees.CompiledTree, level: int, node: int) -> str:
+    vertex = int(tree.ancestor[level][node])
+    return f"{tree.levels[level]} {tree.names[vertex]}" if vertex >= 0 else "its domain"

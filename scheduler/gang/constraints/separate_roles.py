@@ -1,0 +1,215 @@
+"""Gangs of which some roles may not share a domain, beside all that `even_domains` holds them to.
+
+Leaders of exclusive Jobs keep off each other so, and servers off the workers that would slow them down.
+"""
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+import numpy as np
+
+from scheduler.gang import holdings
+from scheduler.gang.constraints import even_domains, label_values
+from scheduler.gang.reservations import followed_gangs
+from scheduler.model import gangs, reasons
+from scheduler.placement import bandwidths, engine, placements, scorings, searches
+from scheduler.placement.feasibility import node_capacity, refusals
+from scheduler.snapshot import fleet_caches, topologies
+
+TRIES = 64
+"""Ways to keep roles out of domains that are tried for one gang."""
+
+
+def place(
+    search: searches.Search, gang: gangs.Gang, held: Iterable[holdings.Holding], quick: bool = False
+) -> placements.Placement | reasons.Rejection:
+    """Place a gang so that kube-scheduler can bind all of its pods.
+
+    Parameters
+    ----------
+    quick : bool
+        Whether the second search comes first. It needs few tries where there is much room, and may find worse places.
+
+    Notes
+    -----
+    Where two roles get a domain that they may not share, it is closed to either one: every right placement keeps one of
+    them out of it. So no placement is missed, as long as the tries last. They do not where many domains could hold both
+    roles, which then move on together from one to the next: in a second search the first role stays where it is.
+    """
+    others = list(held)
+    if gang.label_rules:
+        return label_values.place(
+            search, gang, lambda room, way: place(room, replace(way, label_rules=()), others, quick)
+        )
+    answer, exhausted = _search(search, gang, others, stays=quick)
+    if exhausted:
+        second, _ = _search(search, gang, others, stays=not quick)
+        return second if isinstance(second, placements.Placement) else answer
+    return answer
+
+
+def place_later(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:
+    """Place a gang by the rules among its own pods: nobody knows which others will run when it starts."""
+    if not gang.roles_apart:
+        return label_values.place(search, gang)
+    return place(search, replace(gang, balances=()), (), quick=True)
+
+
+def parted(search: searches.Search, gang: gangs.Gang, answer: placements.Placement) -> label_values.Answer:
+    """Return a placement if it keeps the roles of its gang apart, else what `place_later` finds."""
+    return answer if _shared(search.snapshot.topology, gang, answer) is None else place_later(search, gang)
+
+
+def never(search: searches.Search, gang: gangs.Gang) -> reasons.Rejection | None:
+    """Return the permanent refusal of a gang whose roles can't keep apart in the empty fleet; None where that is not proven.
+
+    Rules that count the pods of others are left out: these come and go.
+    """
+    if not gang.roles_apart or gang.minimum < gang.size:
+        return None
+    fleet = search.snapshot.topology
+    whole = refusals.lasting(followed_gangs.beside_leaders(gang, fleet))
+    anonymous = gangs.Gang("", whole.roles, constraint=gang.constraint, within=gang.within, alike=gang.alike)
+    detail = _unkept_rules(fleet, replace(anonymous, roles_apart=gang.roles_apart), search.score, search.tiers)
+    return (
+        reasons.Rejection(gang.name, reasons.Reason.SPREAD, missing=1, permanent=True, detail=detail)
+        if detail
+        else None
+    )
+
+
+@fleet_caches.per_fleet(1024)
+def _unkept_rules(
+    fleet: topologies.Topology, gang: gangs.Gang, score: scorings.Scoring, tiers: bandwidths.Tiers
+) -> str:
+    """Name the rules of which each placement in the empty fleet breaks one; "" where that is not proven."""
+    empty, broken = searches.Search(node_capacity.empty_fleet(fleet), score, tiers), set[gangs.RolesApart]()
+    if counted := [rule for rule in gang.roles_apart if _lacks_domains(empty, gang, rule)]:
+        return _words(counted[0])
+    # The proof would use all of its tries on a large fleet: the roles move on together from one domain to the next.
+    if isinstance(_search(empty, gang, [], stays=True)[0], placements.Placement):
+        return ""
+    ways = [gang]
+    for _ in range(TRIES):
+        way = ways.pop()
+        answer = engine.place(empty.snapshot, way, score, tiers)
+        if isinstance(answer, reasons.Rejection) and answer.reason is reasons.Reason.SEARCH_LIMIT:
+            answer = _one_by_one(empty, way)
+        if isinstance(answer, placements.Placement):
+            shared = _shared(fleet, way, answer)
+            if shared is None:
+                return ""
+            rule, domain = shared
+            broken.add(rule)
+            ways += [gangs.closed_to(way, (domain,), role) for role in rule.roles]
+        elif answer.reason is reasons.Reason.SEARCH_LIMIT or not broken:
+            return ""
+        if not ways:
+            return "; ".join(map(_words, sorted(broken)))
+    return ""
+
+
+def _lacks_domains(search: searches.Search, gang: gangs.Gang, rule: gangs.RolesApart) -> bool:
+    """Return whether two roles each fit alone, and need more domains in sum than have room for a pod of either."""
+    level = search.tree.level_index(rule.level)
+    roles = [role for role in gang.roles if role.name in rule.roles]
+    if level is None or len(roles) < 2:
+        return False
+    above, usable, needed = search.tree.ancestor[level], set[int](), 0
+    for role in roles:
+        fit = node_capacity.pods_at_most(search.snapshot, role.request, search.score.demand)
+        if fit[above < 0].any():  # nodes outside all domains may hold both roles
+            return False
+        room = np.bincount(above[above >= 0], fit[above >= 0])
+        room = np.minimum(room, role.spread.max_pods) if role.spread and role.spread.level == rule.level else room
+        if room.sum() < role.count:
+            return False
+        usable.update(np.flatnonzero(room).tolist())
+        needed += 1 + int(np.searchsorted(np.sort(room)[::-1].cumsum(), role.count))
+    return needed > len(usable)
+
+
+def _one_by_one(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:
+    """Place each role as if the others took no devices: the engine can prove more of one role than of several."""
+    placed = []
+    for role in gang.roles:
+        alone = gangs.Gang(gang.name, (role,), constraint=gang.constraint, within=gang.within)
+        answer = engine.place(search.snapshot, alone, search.score, search.tiers)
+        if isinstance(answer, reasons.Rejection):
+            return answer
+        placed.append(answer)
+    return replace(placed[0], gang=gang, grants=tuple(grant for each in placed for grant in each.grants))
+
+
+def _words(rule: gangs.RolesApart) -> str:
+    return f"its roles {' and '.join(rule.roles)} may not share one {rule.level}"
+
+
+def _search(
+    search: searches.Search, gang: gangs.Gang, others: list[holdings.Holding], stays: bool
+) -> tuple[placements.Placement | reasons.Rejection, bool]:
+    """Return a placement or the first refusal, and whether ways were left untried."""
+    ways = [gang]
+    refused: reasons.Rejection | None = None
+    for _ in range(TRIES):
+        way = ways.pop()
+        answer = even_domains.place(search, way, others)
+        if isinstance(answer, reasons.Rejection):
+            refused = refused or answer
+        else:
+            shared = _shared(search.snapshot.topology, gang, answer)
+            if shared is None:
+                return answer, False
+            rule, domain = shared
+            ways += [gangs.closed_to(way, (domain,), role) for role in rule.roles]
+            if stays:
+                ways.append(_staying(search.snapshot.topology, way, answer, rule))
+            uneven = reasons.Rejection(gang.name, reasons.Reason.SPREAD, rule.level, missing=1, detail=_words(rule))
+            refused = refused or uneven
+        if not ways:
+            break
+    assert refused is not None
+    return refused, bool(ways)
+
+
+def _staying(
+    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, rule: gangs.RolesApart
+) -> gangs.Gang:
+    """Return a gang whose first role of a rule keeps to the domains that it has got, and whose second keeps off them."""
+    tree, (first, second) = fleet.tree, rule.roles
+    level = tree.level_index(rule.level)
+    assert level is not None
+    placed = zip(answer.gang.ranks(), answer.grants, strict=False)
+    own = {int(tree.ancestor[level][grant.node]) for (_, role, _), grant in placed if role.name == first}
+    every = [int(vertex) for vertex in tree.domains_at(level)]
+    gang = gangs.closed_to(gang, (tree.names[vertex] for vertex in every if vertex not in own), first)
+    return gangs.closed_to(gang, (tree.names[vertex] for vertex in every if vertex in own), second)
+
+
+def is_broken(
+    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
+) -> bool:
+    """Return whether kube-scheduler could not bind all pods of a placement."""
+    if label_values.is_broken(fleet, gang, answer):
+        return True
+    return _shared(fleet, gang, answer) is not None or even_domains.broken(fleet, gang, answer, held) is not None
+
+
+def _shared(
+    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement
+) -> tuple[gangs.RolesApart, str] | None:
+    """Return a rule that a placement breaks, with the domain in which it does; None for none."""
+    if not gang.roles_apart:
+        return None
+    nodes, left = {}, [grant.node for grant in answer.grants]
+    for role in gang.roles:
+        nodes[role.name], left = left[: role.count], left[role.count :]
+    for rule in gang.roles_apart:
+        level = fleet.tree.level_index(rule.level)
+        if level is None:
+            continue
+        first, second = ({int(fleet.tree.ancestor[level][node]) for node in nodes.get(role, ())} for role in rule.roles)
+        both = sorted((first & second) - {-1})
+        if both:
+            return rule, fleet.tree.names[both[0]]
+    return None

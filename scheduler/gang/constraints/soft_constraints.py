@@ -1,0 +1,340 @@
+"""What a gang wishes of its nodes, where there is a choice: which nodes its pods had better leave to others.
+
+kube-scheduler would score nodes by these wishes. It has no choice any more when a plan has pinned the pods.
+"""
+
+import itertools
+import math
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import lru_cache
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.gang import holdings
+from scheduler.gang.constraints import even_domains, excluded_domains, separate_roles
+from scheduler.model import gangs, node_admission, requests
+from scheduler.placement import placements, searches
+from scheduler.placement.feasibility import node_capacity
+from scheduler.snapshot import admissions, snapshots, topologies
+
+MOST_EXCESSES = 8
+"""Sums of weights, or numbers of pods too many, that tell nodes apart; each costs a search where better nodes are full."""
+
+Names = frozenset[str]
+
+Placed = tuple[gangs.Gang, placements.Placement]
+"""A gang, bound by those of its wishes that it has got, and its place."""
+
+
+def granted(
+    search: searches.Search,
+    gang: gangs.Gang,
+    wishing: gangs.Gang,
+    answer: placements.Placement,
+    held: Iterable[holdings.Holding],
+) -> Placed:
+    """Return a placement of as many pods that comes nearest to a gang's wishes; `wishing` as in `kept_off`."""
+    fleet, best, missed = search.snapshot.topology, (gang, answer), []
+    for wished in kept_off(gang, wishing, held, fleet):
+        if better := _as_many(search, wished, answer, held):
+            best = better
+            break
+        missed.append(wished)
+    if len(answer.grants) < 2:
+        return best
+    if not any(rule.soft for rule in gang.balances):
+        for wished in dict.fromkeys(missed[-1:] + missed[:1]):
+            best = _partly(search, wished, best, held)
+        return best
+    narrowed, best = best[0] != gang, parted(search, *best, held)
+    if not narrowed or not any(crowding := _crowding(fleet, gang, best[1], held)):
+        return best
+    # The emptiest domains may be too few: then the pods are further apart with those that have some of their like.
+    plain = replace(wishing, balances=())
+    ways = (_as_many(search, wished, answer, held) for wished in kept_off(gang, plain, held, fleet))
+    wider = parted(search, *next(filter(None, ways), (gang, answer)), held)
+    return wider if _crowding(fleet, gang, wider[1], held) < crowding else best
+
+
+def _as_many(
+    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
+) -> Placed | None:
+    """Place a gang with as many pods as an answer has; None without room."""
+    trial = separate_roles.place(search, gang, held)
+    return (
+        (gang, trial) if isinstance(trial, placements.Placement) and len(trial.grants) == len(answer.grants) else None
+    )
+
+
+def _partly(search: searches.Search, wished: gangs.Gang, placed: Placed, held: Iterable[holdings.Holding]) -> Placed:
+    """Return a place with few of the nodes that a wish closes, where the others are too few; no slower, no wider."""
+    (gang, answer), fleet = placed, search.snapshot.topology
+    closed = {role.name: frozenset(role.request.nodes.closed) for role in wished.roles}
+
+    def closed_in(place: placements.Placement) -> list[str]:
+        pods = zip(gang.ranks(), (fleet.nodes[grant.node].name for grant in place.grants), strict=False)
+        return list(dict.fromkeys(node for (_, role, _), node in pods if node in closed[role.name]))
+
+    worse = closed_in(answer)
+    low, high = 1, len(worse)
+    if low >= high or (around := _roomiest(search, gang, wished, answer)) is None:
+        return placed
+    if not around[answer.grants[0].node]:
+        moved = _as_many(search, gangs.closed_to(gang, _names(fleet, ~around)), answer, held)
+        worse = closed_in(moved[1]) if moved else worse
+    count = high - 1  # if not even one can be spared, a single trial shows it
+    while low < high:
+        narrow = gang
+        for name, nodes in closed.items():
+            narrow = gangs.closed_to(narrow, nodes.difference(worse[:count]), name)
+        trial = _as_many(search, narrow, answer, held)
+        if (
+            trial
+            and trial[1].bandwidth_mb_s >= answer.bandwidth_mb_s
+            and _level(search, trial[1]) >= _level(search, answer)
+        ):
+            placed, high = trial, count
+        else:
+            low = count + 1
+        count = (low + high) // 2
+    return placed
+
+
+def _level(search: searches.Search, answer: placements.Placement) -> int:
+    """Return the finest level at which all pods are in one domain."""
+    above = search.tree.ancestor[:, [grant.node for grant in answer.grants]]
+    return int(np.flatnonzero(((above == above[:, :1]) & (above >= 0)).all(axis=1))[-1])
+
+
+def _roomiest(
+    search: searches.Search, gang: gangs.Gang, wished: gangs.Gang, answer: placements.Placement
+) -> admissions.Mask | None:
+    """Return the domain, as small as that of an answer, whose wished nodes have the most room; None where all are full."""
+    above = search.tree.ancestor[_level(search, answer)]
+    room = np.zeros(len(above), dtype=np.int64)
+    for role in (role for role in wished.roles if role not in gang.roles):
+        room += node_capacity.pods_at_most(search.snapshot, role.request, search.score.demand)
+    sums = np.bincount(above[above >= 0], room[above >= 0])
+    return np.asarray(above == sums.argmax(), dtype=np.bool_) if sums.any() else None
+
+
+def _crowding(
+    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
+) -> list[float]:
+    """Return for each wish, the coarsest first, how many of their like the pods find in their domains one by one."""
+    tree, crowding = fleet.tree, []
+    for level, wish in sorted((tree.level_index(rule.level) or 0, rule) for rule in gang.balances if rule.soft):
+        there = excluded_domains.pods_by_domain(gang, wish, held, fleet) if level else {}
+        new = Counter(int(tree.ancestor[level][node]) for node in excluded_domains.nodes_under(wish, gang, answer))
+        pairs = sum(pods * there.get(vertex, 0) + math.comb(pods, 2) for vertex, pods in new.items())
+        crowding.append(math.inf if wish.skew and -1 in new else pairs)
+    return crowding
+
+
+def kept_off(
+    gang: gangs.Gang, wishing: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology
+) -> Iterator[gangs.Gang]:
+    """Yield a gang with the nodes closed that its pods had better keep off, the most demanding first.
+
+    Parameters
+    ----------
+    wishing : Gang
+        Whose wishes count, role by role.
+    """
+    for names in _by_role(wishing, held, fleet):
+        closed = gang
+        for role, its_names in names.items():
+            closed = gangs.closed_to(closed, its_names, role)
+        yield closed
+
+
+def parted(
+    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
+) -> Placed:
+    """Return a placement of as many pods that comes nearest to the gang's wishes to spread or to keep apart.
+
+    Each wish in turn, the coarsest first, becomes a rule with the least slack at which the pods have room. The gang is
+    returned with these rules.
+    """
+    fleet, tree = search.snapshot.topology, search.tree
+    whole = (gang, *gang.roles) if len(gang.roles) == 1 else (gang,)
+    required = max(tree.level_index(each.constraint.required) or 0 for each in whole)
+    wishes = [rule for rule in gang.balances if rule.soft and rule.level in tree.levels[required + 1 :]]
+    if not wishes or len(answer.grants) < 2:
+        return gang, answer
+    others = list(held)
+    for wish in sorted(wishes, key=lambda rule: tree.levels.index(rule.level)):
+        there = excluded_domains.pods_by_domain(gang, wish, others, fleet)
+        slack, low, high, best = 0, 0, len(answer.grants) + max(there.values(), default=0), gang
+        while low < high:
+            # Even shares are counted out in one domain of the required level: a large fleet has hundreds.
+            inside = search.inside(int(tree.ancestor[required][answer.grants[0].node]))
+            if kept := _kept(inside, gang, wish, slack, answer, others):
+                (best, answer), high = kept, slack
+            else:
+                low = slack + 1
+            slack = (low + high) // 2
+        gang = best
+    return gang, answer
+
+
+def _kept(
+    search: searches.Search,
+    gang: gangs.Gang,
+    wish: gangs.Balance,
+    slack: int,
+    answer: placements.Placement,
+    held: list[holdings.Holding],
+) -> Placed | None:
+    """Return a gang that is bound by a wish with its place, None without room. With a cap the engine keeps its pods near."""
+    bound = _bound_by(gang, wish, slack)
+    if even_domains.broken(search.snapshot.topology, bound, answer, held) is None:
+        return bound, answer
+    capped = _capped(bound, wish, (wish.most or wish.skew) + slack)
+    return _as_many(search, capped, answer, held) or _as_many(search, bound, answer, held)
+
+
+def _capped(gang: gangs.Gang, wish: gangs.Balance, most: int) -> gangs.Gang:
+    """Return a gang with a limit for the pods of each wishing role in a domain, unless the role has its own."""
+
+    def capped(role: gangs.Role) -> gangs.Role:
+        caps = {wish.level: most} | dict(role.request.caps)
+        return replace(role, request=replace(role.request, caps=tuple(sorted(caps.items()))))
+
+    return replace(gang, roles=tuple(capped(role) if wish.is_for(role.name) else role for role in gang.roles))
+
+
+def _bound_by(gang: gangs.Gang, wish: gangs.Balance, slack: int) -> gangs.Gang:
+    """Return a gang for which a wish is a rule that allows a domain some more pods."""
+    rule = replace(wish, soft=False, most=wish.most and wish.most + slack, skew=wish.skew and wish.skew + slack)
+    return replace(gang, balances=tuple(sorted({*gang.balances, rule} - {wish})))
+
+
+def beside_own(
+    gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], fleet: topologies.Topology, only: Sequence[str] = ()
+) -> gangs.Gang:
+    """Return the missing pods of a gang, or `only` of some roles, as a gang whose balances count the pods that stay."""
+    if not (kept or only):
+        return gang
+    lacking = Counter(
+        role.name for rank, role, _ in gang.ranks() if rank not in kept and (not only or role.name in only)
+    )
+
+    def counting(rule: gangs.Balance) -> gangs.Balance:
+        level = fleet.tree.level_index(rule.level)
+        apart = {rank for rank, role, _ in gang.ranks() if not rule.is_for(role.name)}
+        staying = (grant.node for rank, grant in kept.items() if rank not in apart)
+        above = [int(fleet.tree.ancestor[level][node]) for node in staying] if level is not None else []
+        own = Counter(fleet.tree.names[vertex] for vertex in above if vertex >= 0)
+        return replace(rule, there=tuple(sorted((own + Counter(dict(rule.there))).items())), for_roles=())
+
+    roles = (gangs.Role(role.name, lacking[role.name], role.request) for role in gang.roles if role.name in lacking)
+    wishes = (rule for rule in gang.balances if rule.soft and all(map(rule.is_for, lacking)))
+    return gangs.Gang(gang.name, tuple(roles), balances=tuple(map(counting, wishes)))
+
+
+def _by_role(
+    gang: gangs.Gang,
+    held: Iterable[holdings.Holding],
+    fleet: topologies.Topology,
+) -> Iterator[Mapping[str, Names]]:
+    """Yield for each role the domains that its pods had better keep off, the most demanding first."""
+    tiers = {
+        role.name: _avoided(fleet, role.request.nodes.tolerations, _spread_levels(gang, role)) for role in gang.roles
+    }
+    for tier in range(max(map(len, tiers.values()))):
+        yield from _beside(gang, {name: _step(own, tier) for name, own in tiers.items()}, held, fleet)
+
+
+def _spread_levels(gang: gangs.Gang, role: gangs.Role) -> tuple[str, ...]:
+    return tuple(rule.level for rule in gang.balances if rule.soft and rule.skew and rule.is_for(role.name))
+
+
+def _beside(
+    gang: gangs.Gang,
+    avoided: dict[str, Names],
+    held: Iterable[holdings.Holding],
+    fleet: topologies.Topology,
+) -> Iterator[Mapping[str, Names]]:
+    """Yield the same while each role keeps off some nodes in any case."""
+    wishes = {role.name: list(_worse(fleet, role.request)) for role in gang.roles}
+    if not (gang.balances or any(avoided.values()) or any(wishes.values())):
+        return
+    excess = list(excluded_domains.excess(gang, held, fleet, soft=True))
+    crowded = frozenset(fleet.tree.names[vertex] for vertex, _ in excess)
+    steps = range(max(1, *map(len, wishes.values())))
+    graded = [{name: avoided[name] | _step(worse, step) for name, worse in wishes.items()} for step in steps]
+    sets = [{name: names | crowded for name, names in each.items()} for each in graded]
+    less = list(graded)
+    if sum(map(bool, wishes.values())) > 1:  # one role may have its wish where another can't
+        less += [avoided | {name: avoided[name] | worse[0]} for name, worse in wishes.items() if worse]
+    eased = (
+        {name: names | fuller for name, names in each.items()}
+        for each in (*less, avoided)
+        for fuller in (*_fuller(fleet, excess), frozenset())
+    )
+    said: list[Mapping[str, Names]] = []
+    for each in itertools.chain(sets, eased):
+        if each not in said and any(each.values()):
+            said.append(each)
+            yield each
+
+
+def _fuller(fleet: topologies.Topology, excess: Sequence[tuple[int, int]]) -> Iterator[Names]:
+    """Yield the nodes on which a pod breaks balances by more than the least number of pods, then by more than the next."""
+    if not excess:
+        return
+    pods = np.zeros(len(fleet.nodes), dtype=np.int64)
+    for vertex, above in excess:
+        pods[fleet.tree.first_node[vertex] : fleet.tree.last_node[vertex]] += above
+    for most in _some(np.unique(pods[pods > 0])[:-1]):
+        yield _names(fleet, pods > most)
+
+
+def _some(steps: NDArray[np.int64]) -> NDArray[np.int64]:
+    """Return few enough of some steps: the first ones, then ever fewer, and the last."""
+    if len(steps) <= MOST_EXCESSES:
+        return steps
+    return steps[np.geomspace(1, len(steps), MOST_EXCESSES).round().astype(np.int64) - 1]
+
+
+def _step(worse: Sequence[Names], step: int) -> Names:
+    return worse[min(step, len(worse) - 1)] if worse else frozenset()
+
+
+def _worse(fleet: topologies.Topology, pod: requests.PodRequest) -> Iterator[Names]:
+    """Yield the nodes with less than the highest sum of weights, then those with less than the next."""
+    if not pod.nodes.preferred:
+        return
+    grades = np.zeros(len(fleet.nodes), dtype=np.int64)
+    for weight, term in pod.nodes.preferred:
+        fulfilled = node_admission.Admission(terms=(term,), tolerations=node_admission.ANYTHING)
+        grades += weight * admissions.admitted(fleet, fulfilled).selected
+    able = admissions.admitted(fleet, pod.nodes).both
+    best = np.unique(grades[able])[:0:-1]
+    for grade in _some(best):
+        yield _names(fleet, grades < grade)
+
+
+@lru_cache(maxsize=16)
+def _avoided(
+    fleet: topologies.Topology, tolerations: tuple[node_admission.Toleration, ...], spread: tuple[str, ...]
+) -> tuple[Names, ...]:
+    """Return the nodes with a reason for pods to go elsewhere, then those with more reasons, and at last none.
+
+    A reason is a taint that asks for it and is not tolerated, or that the node is in no domain of a level in `spread`.
+    """
+    column = admissions.labelled(fleet, node_admission.AVOIDED)
+    taints = (() if value is None else value.split(",") for value in column.values)
+    asks = [sum(node_admission.avoided_by(taint, tolerations) for taint in own) for own in taints]
+    counts = np.array(asks, dtype=np.int64)[column.code]
+    for level in filter(None, map(fleet.tree.level_index, spread)):
+        counts += fleet.tree.ancestor[level] < 0
+    return tuple(_names(fleet, counts > most) for most in _some(np.union1d(counts, [0])))
+
+
+def _names(fleet: topologies.Topology, nodes: admissions.Mask) -> Names:
+    return frozenset(fleet.nodes[row].name for row in np.flatnonzero(nodes))

@@ -1,0 +1,1 @@
+"""Capacity that the decision machine reserves for gangs which can't start yet."""

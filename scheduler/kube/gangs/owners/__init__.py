@@ -1,1 +1,0 @@
-"""What each kind of owner object says about its gang."""

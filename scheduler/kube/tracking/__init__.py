@@ -1,1 +1,0 @@
-"""Each gang from its first pod to its last binding, and the sentences that users read about it."""

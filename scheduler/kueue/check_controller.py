@@ -1,0 +1,193 @@
+"""The admission check at work: changes of Kueue's objects in, questions to the planner and writes to the API out."""
+
+import asyncio
+import time
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Protocol
+
+import structlog
+
+from scheduler.cluster import mirror
+from scheduler.common import faultpoint
+from scheduler.common.apiserver import errors, paths
+from scheduler.common.apiserver.backoffs import Backoff
+from scheduler.common.apiserver.timestamps import timestamp
+from scheduler.kueue import admission_check
+from scheduler.messages import reservation_answer
+from scheduler.objects import kueue
+from scheduler.writer import fenced_client
+
+FIELD_MANAGER = kueue.FIELD_MANAGER
+TICK_S = 1.0
+PAUSES = Backoff(0.2, 30.0)
+"""Before a write that failed is tried again."""
+
+log = structlog.get_logger()
+
+
+class Planner(Protocol):
+    """Who reserves devices. Both calls return at once."""
+
+    def reserve(self, workload: kueue.Workload) -> None:
+        """Look for a place; `Controller.answer` is to be called once with the result, also when it is held already."""
+
+    def cancel(self, uid: str) -> None:
+        """Give back what is reserved for pods that have not come, or forget the question; a no-op where there is none."""
+
+
+class Controller:
+    """Carries out what the admission check decides about Workloads, for one leader.
+
+    `changed`, `answer` and `pods_came` are called on the event loop and never wait; the writes are made by `run`.
+
+    Parameters
+    ----------
+    api : FencedClient
+        Without patience: what fails is tried again here, after the other objects.
+    served : Mapping
+        The mirror's: the path that is watched, by kind, which says which version to write.
+    """
+
+    def __init__(
+        self,
+        api: fenced_client.FencedClient,
+        served: Mapping[str, str],
+        planner: Planner,
+        workloads: admission_check.CheckedWorkloads | None = None,
+        clock: Callable[[], float] = time.time,
+    ) -> None:
+        self.api, self.served, self.planner, self.clock = api, served, planner, clock
+        self.workloads = workloads or admission_check.CheckedWorkloads()
+        self._writes: dict[str, admission_check.Write] = {}
+        self._failures: dict[str, int] = {}
+        self._wake = asyncio.Event()
+
+    def changed(self, change: mirror.Change) -> None:
+        """Take a change of one of `KINDS`."""
+        workloads, now = self.workloads, self.clock()
+        match change.kind, change.after:
+            case kueue.WORKLOADS, None:
+                self._do(workloads.gone(change.before.uid))
+            case kueue.WORKLOADS, workload:
+                if change.before is not None and change.before.uid != workload.uid:
+                    self._do(workloads.gone(change.before.uid))
+                self._do(workloads.changed(workload, now))
+            case kueue.CHECKS, None:
+                self._do(workloads.check_gone(change.before.name))
+            case kueue.CHECKS, check:
+                self._do(workloads.check_changed(check, now))
+            case kueue.FLAVORS, flavor if flavor and change.before and change.before.nodes != flavor.nodes:
+                self._do(workloads.flavor_changed(flavor.name, now))
+
+    def answer(self, uid: str, answer: reservation_answer.Answer) -> None:
+        """Take the planner's answer about a Workload."""
+        self._do(self.workloads.answered(uid, answer, self.clock()))
+
+    def renew(self, is_outdated: Callable[[kueue.Workload], bool]) -> None:
+        """Ask the planner again about some of the Workloads for which it keeps devices."""
+        self._do(self.workloads.renew(is_outdated, self.clock()))
+
+    def reword(self, uid: str, message: str) -> None:
+        """Take what has become of the devices of a Workload that is Ready."""
+        self._do(self.workloads.reworded(uid, message, self.clock()))
+
+    def pods_came(self, uid: str) -> None:
+        """Take note that all pods of a Workload exist."""
+        self.workloads.pods_came(uid)
+
+    async def run(self) -> None:
+        """Write and watch the clock until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._tick(), name="kueue deadlines")
+            group.create_task(self._write_all(), name="kueue writes")
+
+    async def _tick(self) -> None:
+        while True:
+            await asyncio.sleep(TICK_S)
+            self._do(self.workloads.tick(self.clock()))
+
+    async def _write_all(self) -> None:
+        while True:
+            await self._wake.wait()
+            self._wake.clear()
+            for key in tuple(self._writes):
+                await self._write(key)
+
+    def _do(self, effects: Iterable[admission_check.Effect]) -> None:
+        for effect in effects:
+            match effect:
+                case admission_check.Reserve():
+                    self.planner.reserve(effect.workload)
+                case admission_check.Cancel():
+                    log.info("reservation given back", workload=effect.key, uid=effect.uid, because=effect.because)
+                    self.planner.cancel(effect.uid)
+                case admission_check.Report() | admission_check.Reset():
+                    self._queue(f"workload {effect.workload.key}", effect)
+                case admission_check.Activate():
+                    self._queue(f"check {effect.check.name}", effect)
+
+    def _queue(self, key: str, effect: admission_check.Write) -> None:
+        self._writes[key] = effect  # a newer write of the same object takes the place of an older one
+        self._wake.set()
+
+    async def _write(self, key: str) -> None:
+        """Write one object; what fails and may succeed later is tried again, unless a newer write has come."""
+        effect = self._writes.pop(key)
+        kind = kueue.WORKLOADS if isinstance(effect, admission_check.Report | admission_check.Reset) else kueue.CHECKS
+        watched = self.served.get(kind)
+        if watched is None:
+            return  # Kueue was taken away; when it comes back, everything is listed again
+        version = watched.removeprefix("/apis/").removesuffix(f"/{kind}")
+        try:
+            if isinstance(effect, admission_check.Report | admission_check.Reset):
+                await self._report(effect, version)
+            else:
+                await self._activate(effect, version)
+        except errors.ApiError as error:
+            if error.conflict or error.missing:  # its newer state, which the mirror reports, brings a new write
+                self._failures.pop(key, None)
+                return
+            self._later(key, effect, str(error))
+        except fenced_client.Fenced as error:
+            log.warning("status not written", object=key, cause=str(error))
+        except fenced_client.UNANSWERED as error:
+            self._later(key, effect, f"{type(error).__name__}: {error}")
+        else:
+            self._failures.pop(key, None)
+
+    def _later(self, key: str, effect: admission_check.Write, cause: str) -> None:
+        count = self._failures[key] = self._failures.get(key, 0) + 1
+        wait_s = PAUSES.pause_s(count)
+        log.warning("status not written", object=key, cause=cause, again_s=wait_s)
+        asyncio.get_running_loop().call_later(wait_s, self._again, key, effect)
+
+    def _again(self, key: str, effect: admission_check.Write) -> None:
+        if key not in self._writes:
+            self._queue(key, effect)
+
+    async def _report(self, effect: admission_check.Report | admission_check.Reset, version: str) -> None:
+        workload = effect.workload
+        metadata = {"name": workload.name, "namespace": workload.namespace, "resourceVersion": workload.version}
+        conditions = {"conditions": list(effect.conditions)} if effect.conditions else {}
+        body = _body(version, "Workload", metadata, {"admissionChecks": list(effect.entries), **conditions})
+        path = paths.of(version, kueue.WORKLOADS, workload.namespace, workload.name, "status")
+        await self.api.apply(path, body, FIELD_MANAGER)
+        faultpoint.reach("check-answered")
+
+    async def _activate(self, effect: admission_check.Activate, version: str) -> None:
+        check = effect.check
+        condition = {
+            "type": "Active",
+            "status": "True" if effect.active else "False",
+            "reason": effect.reason,
+            "message": effect.message,
+            "observedGeneration": check.generation,
+            "lastTransitionTime": timestamp(self.clock()),
+        }
+        body = _body(version, "AdmissionCheck", {"name": check.name}, {"conditions": [condition]})
+        await self.api.apply(paths.of(version, kueue.CHECKS, "", check.name, "status"), body, FIELD_MANAGER)
+        faultpoint.reach("check-activated")
+
+
+def _body(version: str, kind: str, metadata: Mapping[str, Any], status: Mapping[str, Any]) -> dict[str, Any]:
+    return {"apiVersion": version, "kind": kind, "metadata": dict(metadata), "status": dict(status)}

@@ -1,0 +1,48 @@
+"""Pods that exist before their Workload. They say more than it does: Kueue copies only the spec of one for each pod set."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from scheduler.cluster import world
+from scheduler.objects import kueue, pod_resources, pods, volumes
+from scheduler.workloads import observed_gangs, roles, well_known
+
+POD_SET = f"{kueue.GROUP}/role-hash"
+"""Annotation by which a pod of a plain group names its pod set."""
+
+
+def coming(
+    identity: observed_gangs.Identity, asked: kueue.Workload, known: world.World
+) -> list[tuple[kueue.PodSet, pods.Pod]]:
+    """Return the pods that an admission starts, each with its set; those that are not made yet are like the first.
+
+    Empty unless each set has a pod, and all pods wait for Kueue and for devices of their own.
+    """
+    members = [pod for pod in known.gangs.members(identity.key) if not (pod.gone or pod.deleting)]
+    if any(well_known.KUEUE_ADMISSION_GATE not in pod.gates or roles.shares_devices(pod) for pod in members):
+        return []
+    started: list[tuple[kueue.PodSet, pods.Pod]] = []
+    for podset in asked.podsets:
+        own = [pod for pod in members if identity.kind == "Pod" or pod.annotations.get(POD_SET) == podset.name]
+        if not 0 < len(own) <= podset.count:
+            return []
+        template = with_common_volumes(own[0], own, known)
+        own += [pods.like(template, f"{podset.name}/{index}") for index in range(len(own), podset.count)]
+        started += ((podset, pod) for pod in own)
+    return started
+
+
+def with_common_volumes(template: pods.Pod, members: Sequence[pods.Pod], known: world.World) -> pods.Pod:
+    """Return the template of a pod set with only the volumes that each of its pods will have.
+
+    While fewer than two pods exist, a claim counts as shared if it is for several nodes.
+    """
+
+    def is_common(volume: pod_resources.ClaimedVolume) -> bool:
+        if volume.coming is not None:
+            return all(any(each.coming == volume.coming for each in pod.volumes) for pod in members)
+        claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((template.namespace, volume.claim))
+        for_several = claim is not None and not claim.modes <= volumes.ONE_NODE
+        return (len(members) > 1 or for_several) and all(volume.claim in pod.mounts for pod in members)
+
+    return replace(template, volumes=tuple(filter(is_common, template.volumes)))

@@ -1,0 +1,521 @@
+"""A Kueue Workload as a gang whose pods do not exist yet: what an admission check is asked about."""
+
+import functools
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+
+from scheduler.cluster import fleet, gang_index, served_pools, webhook_lookup, world
+from scheduler.common import bad_input
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.kueue import admission_check, annotated_sets, coming_pods, plain_pods
+from scheduler.lifecycle.phases.operators import unannotated_pods
+from scheduler.lifecycle.views import gang_views, workload_priorities
+from scheduler.model import annotations, gangs, names, node_admission, requests
+from scheduler.node_rules import allocated_claims
+from scheduler.objects import kueue, node_selection, pod_defaults, pods
+from scheduler.workloads import (
+    identities,
+    kueue_domains,
+    model_gangs,
+    observed_gangs,
+    outlines,
+    recognition,
+    roles,
+    topology_requests,
+    well_known,
+)
+from scheduler.workloads.operators import batch_pod_groups, group_rules, jobs, jobsets, leader_worker_sets
+
+OWNERS = (well_known.JOBSET, well_known.JOB, well_known.LWS)
+"""Kinds whose spec says what their pods will be."""
+
+PLAIN = ("KueuePodGroup", "Pod")
+"""Kinds whose pods exist before their Workload."""
+
+NAMING = {well_known.JOBSET: jobsets.API, well_known.JOB: "batch/v1"}
+"""Those of them that may name a prebuilt Workload, with their API versions."""
+
+POD_SETS = {leader_worker_sets.BESIDE: leader_worker_sets.WORKER}
+"""Pod sets of the roles that are called otherwise."""
+
+POD_SET = plain_pods.POD_SET
+
+WISHES = (names.REQUIRED_LEVEL, names.PREFERRED_LEVEL, names.MIN_MEMBER)
+"""Annotations that are read from the templates of pod sets."""
+
+
+class NoGang(ValueError):
+    """The pods of a Workload are placed as they come, or not by Muster: there is nothing to reserve before."""
+
+
+class Outdated(ValueError):
+    """Kueue's assignment does not fit the Workload or the fleet any more; a new admission may."""
+
+
+def of(asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled) -> observed_gangs.ObservedGang:
+    """Return the gang that the pods of a Workload will be.
+
+    Raises
+    ------
+    NotYet
+        It is not seen in the other watch yet.
+    NoGang, Outdated
+    ValueError
+        It can't be planned; the message names the pod set and the remedy.
+    """
+    raw = _raw(asked, view)
+    if raw is None:
+        raise outlines.NotYet(f"Workload {asked.key}")
+    try:
+        return _gang(asked, raw, view, compiled)
+    except bad_input.BadInput as problem:
+        whole = _whole(asked, raw)
+        if whole == asked:
+            raise
+        _gang(whole, raw, view, compiled)  # what is wrong with all pods too is the job's own fault
+        admitted, wanted = (sum(podset.count for podset in each.podsets) for each in (asked, whole))
+        raise Outdated(f"Kueue has admitted {admitted} of {wanted} pods, which is no gang: {problem}") from problem
+
+
+def key(asked: kueue.Workload, view: gang_views.GangView) -> str:
+    """Return the key of a Workload's gang, or of its first stage; "" for none."""
+    raw = _raw(asked, view)
+    identity = identities.of_workload(raw) if raw is not None else None
+    return identity.key if identity is not None else ""
+
+
+def runs(asked: kueue.Workload, view: gang_views.GangView) -> bool:
+    """Return whether a pod of a Workload's job has got devices and is not asked to leave them."""
+    name = key(asked, view)
+    members = view.known.gangs.members(name) if name else ()
+    return any(pod.node and names.PLANNED_RANK in pod.annotations and not (pod.gone or pod.deleting) for pod in members)
+
+
+def _raw(asked: kueue.Workload, view: gang_views.GangView) -> JsonObject | None:
+    """Return a Workload as the API has it, a prebuilt one with the owner that it will get; None while that watch is behind.
+
+    Kueue may admit a prebuilt Workload long before it looks at the job again.
+    """
+    raw: JsonObject | None = view.known.store["workloads.raw"].get((asked.namespace, asked.name))
+    if raw is None or not kueue.is_unclaimed(raw["metadata"]):
+        return raw
+    if not asked.unclaimed:
+        return None
+    owner = _naming(asked, view)
+    return raw if owner is None else {**raw, "metadata": {**raw["metadata"], "ownerReferences": [owner]}}
+
+
+def _naming(asked: kueue.Workload, view: gang_views.GangView) -> JsonObject | None:
+    """Return the reference to a JobSet or Job that names a prebuilt Workload."""
+    for kind, api_version in NAMING.items():
+        for (namespace, name), item in view.known.store[gang_views.PLURALS[kind]].items():
+            named = outlines.annotations(item).get(kueue.PREBUILT) or outlines.labels(item).get(kueue.PREBUILT)
+            if (namespace, named) == (asked.namespace, asked.name) and "deletionTimestamp" not in item["metadata"]:
+                uid = item["metadata"]["uid"]
+                return {"apiVersion": api_version, "kind": kind, "name": name, "uid": uid, "controller": True}
+    return None
+
+
+def _whole(asked: kueue.Workload, raw: JsonObject) -> kueue.Workload:
+    """Return a Workload with all pods of the sets that Kueue has admitted in part."""
+    counts = {podset["name"]: podset["count"] for podset in raw["spec"]["podSets"] if podset.get("minCount")}
+    podsets = (
+        replace(podset, count=counts[podset.name], assignment=None)
+        if podset.count < counts.get(podset.name, 0)
+        else podset
+        for podset in asked.podsets
+    )
+    return replace(asked, podsets=tuple(podsets))
+
+
+def _gang(
+    asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView, compiled: fleet.Compiled
+) -> observed_gangs.ObservedGang:
+    asked, identity = _completed(asked, raw, view), identities.of_workload(raw)
+    every = asked.podsets
+    if identity is not None and (unmarked := unannotated_pods.text(view.known, identity, asked)):
+        raise NoGang(unmarked) if asked.admitted else outlines.NotYet(unmarked)
+    if identity is not None and identity.kind == "KueuePodGroup":
+        members = list(view.known.gangs.members(identity.key))
+        asked = _with_common_volumes(_with_wishes(_without_old_pins(asked, members), members), members, view)
+    podsets = tuple(podset for podset in asked.podsets if _has_devices(podset, asked, view, compiled))
+    if not podsets:
+        raise NoGang(f"the pods of Workload {asked.key} ask for no devices that Muster plans")
+    _check_queue(asked, view)
+    asked = replace(asked, podsets=_of_gang(identity, podsets, asked) if identity else ())
+    if (
+        not (identity and asked.podsets)
+        or _started_singly(asked, raw, view)
+        or _of_other_gangs(identity, asked, raw, view)
+    ):
+        raise NoGang(
+            f"the pods of {asked.owner.kind or 'Workload'} {asked.owner.name or asked.key} are placed as they come"
+        )
+    # The owner of a copy that MultiKueue has made comes when it is admitted, to one of its clusters.
+    first = None
+    if identity.kind in OWNERS and asked.owner.uid:
+        asked = coming_pods.of(asked, identity, view.object)
+        first = _of_owner(identity, asked, view, compiled)
+    _check_shared_claims(identity, asked, view)
+    if first is not None:
+        return _bound(*first, asked, view, compiled)
+    if identity.kind in PLAIN and (seen := _of_pods(identity, replace(asked, podsets=every), view, compiled)):
+        return seen
+    parts = tuple(_role(asked, podset, view, compiled) for podset in asked.podsets)
+    gang = gangs.Gang(
+        name=identity.key,
+        roles=parts,
+        min_member=min(_minimum(asked), sum(part.count for part in parts)),
+    )
+    sets = {podset.name: podset for podset in asked.podsets}
+    if identity.kind == "Annotated":
+        gang = annotated_sets.as_planned(gang, sets)
+    owner = asked.owner if asked.owner.uid else pods.Owner()
+    item = view.object(identity.kind, identity.namespace, identity.owner) if identity.kind in OWNERS else None
+    outline = outlines.GangOutline(identity, owner, f"Workload {asked.key}", (), item or {})
+    # Kueue copies only the specs of plain pods.
+    plain = view.known.gangs.members(identity.key) if identity.kind in PLAIN else ()
+    coming = [pod for pod in plain if pod.claims and not (pod.gone or pod.deleting)]
+    gang = model_gangs.as_foreseen(gang, outline, coming or [each.template for each in asked.podsets], view.object)
+    templates = {role.name: (sets.get(role.name) or sets[roles.origin(role.name)]).template for role in gang.roles}
+    return _bound(observed_gangs.ObservedGang(identity, owner, gang), templates, asked, view, compiled)
+
+
+def _of_pods(
+    identity: observed_gangs.Identity, asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled
+) -> observed_gangs.ObservedGang | None:
+    """Return the gang of plain pods as the planner will read it, each pod with its own labels and volumes.
+
+    None where the pods don't tell, or where it is open which of them gets which of the places that Kueue has assigned.
+    """
+    coming = plain_pods.coming(identity, asked, view.known)
+    if not coming:
+        return None
+    members = [replace(pod, nodes=_flavored(pod.nodes, podset, asked, view)) for podset, pod in coming]
+    wanted = functools.partial(view.wanted, compiled=compiled)
+    with view.known.unchanged():
+        by_name = {pod.name: wanted(pod) for pod in members}  # what they wait for is the check's answer
+    [seen] = recognition.recognize(identity, members, view.object, lambda pod: by_name[pod.name])
+    sets = {pod.name: podset for podset, pod in coming}
+    pairs = {(member.role, sets[member.pod.name].name) for member in seen.members}
+    one_to_one = len(pairs) == len(dict(pairs)) == len({name for _, name in pairs})
+    if seen.gang is None or (any(podset.assignment for podset in asked.podsets) and not one_to_one):
+        return None
+    within = _assigned(seen.gang, {member.role: sets[member.pod.name] for member in seen.members}, asked)
+    gang = gang_views.spelled(workload_priorities.given(seen.gang, asked), compiled.spellings)
+    owner = asked.owner if asked.owner.uid else pods.Owner()
+    ruled = view.ruled(observed_gangs.ObservedGang(identity, owner, gang, seen.members, within=within), compiled)
+    if ruled.problem:
+        raise Outdated(ruled.problem)
+    return replace(ruled, members=())
+
+
+def is_promised(asked: kueue.Workload, known: world.World) -> bool:
+    """Return whether a Workload is Ready by a check of ours."""
+    checks = known.store[kueue.CHECKS]
+    ours = {name for (_, name), check in checks.items() if check.controller == admission_check.CONTROLLER}
+    return any(check.state == "Ready" and check.name in ours for check in asked.checks)
+
+
+def _check_queue(asked: kueue.Workload, view: gang_views.GangView) -> None:
+    """Raise Outdated where the pods would wait for a Queue of Volcano, with their quota."""
+    states = view.known.store[gang_index.QUEUES]
+    if not states or asked.admitted or runs(asked, view):
+        return
+    coming = [replace(podset.template, namespace=asked.namespace) for podset in asked.podsets]
+    coming += (pod for pod in view.known.gangs.members(key(asked, view)) if not (pod.gone or pod.deleting))
+    if queue := batch_pod_groups.awaited_queue(coming, view.object, states):
+        raise Outdated(f"waiting for {queue}")
+
+
+def _check_shared_claims(identity: observed_gangs.Identity, asked: kueue.Workload, view: gang_views.GangView) -> None:
+    """Raise Outdated where a claim that the pods name has no room for all of them: they would wait with quota and devices."""
+    if asked.admitted:  # its pods wait by themselves
+        return
+
+    def coming(workload: kueue.Workload) -> allocated_claims.Coming:
+        return ((replace(each.template, namespace=workload.namespace), each.count) for each in workload.podsets)
+
+    promised = (
+        (key(other, view), coming(other))
+        for other in view.known.store[kueue.WORKLOADS].values()
+        if other.namespace == asked.namespace and other.uid != asked.uid and other.reserved
+        if is_promised(other, view.known) and not runs(other, view)
+    )
+    if room := allocated_claims.full_for(identity.key, coming(asked), promised, view.known):
+        raise Outdated(f"waiting for {room}")
+
+
+def _started_singly(asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView) -> bool:
+    """Return whether the pods of a job belong together, and it is too late to tell them so.
+
+    The check was Ready before a prebuilt Workload had its job, or under a release that did not tell them.
+    """
+    if asked.owner.kind not in identities.TOGETHER or not (asked.admitted or is_promised(asked, view.known)):
+        return False
+    updates = [update for check in raw["status"]["admissionChecks"] for update in check.get("podSetUpdates") or ()]
+    notes = [update.get("annotations") or {} for update in updates]
+    notes += [{**podset.template.annotations, **podset.template.labels} for podset in asked.podsets]
+    return not any(names.GANG_NAME in each for each in notes)
+
+
+def _of_other_gangs(
+    identity: observed_gangs.Identity, asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView
+) -> bool:
+    """Return whether the pods of a Workload are not of its gang: they would not get what is kept for it.
+
+    Kueue copies neither the labels and annotations nor the owners of plain pods into their Workload.
+    """
+    if identity.kind == well_known.JOB:
+        pod = replace(asked.podsets[0].template, namespace=asked.namespace, owner=asked.owner)
+        return well_known.JOBSET_NAME in pod.labels or group_rules.is_part(pod, view.object)
+    if identity.kind not in PLAIN:
+        return False
+    owners = (owner["name"] for owner in raw["metadata"].get("ownerReferences") or () if owner.get("kind") == "Pod")
+    theirs = (view.known.gangs.gang_of((identity.namespace, name)) for name in owners)
+    return any(gang is not None and gang.key != identity.key for gang in theirs)
+
+
+def _of_gang(
+    identity: observed_gangs.Identity, podsets: tuple[kueue.PodSet, ...], asked: kueue.Workload
+) -> tuple[kueue.PodSet, ...]:
+    """Return the pod sets that will be of a gang: the pods of others would wait for the devices that are kept for them."""
+    written = {podset.name: identities.written_name(podset.template) for podset in podsets}
+    named = identity.kind == "Annotated" and identity.owner in written.values()
+    own = tuple(podset for podset in podsets if written[podset.name] == (identity.owner if named else ""))
+    only_late = not named and all(podset.name == identities.LATE.get(asked.owner.kind) for podset in own)
+    return () if only_late else own
+
+
+def _has_devices(
+    podset: kueue.PodSet, asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled
+) -> bool:
+    """Return whether the pods of a set will be, and ask for devices; kube-scheduler places drivers and launchers."""
+    pod = replace(podset.template, namespace=asked.namespace)
+    return bool(podset.count) and roles.has_devices(view.wanted(pod, compiled))
+
+
+def _completed(asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView) -> kueue.Workload:
+    """Return a Workload with its owner, and templates as its pods will be: what the API server adds needs room too."""
+    whole = kueue.read_workload(pod_defaults.applied(raw, view.known.pod_defaults(asked.namespace)))
+    templates = {podset.name: podset.template for podset in whole.podsets}
+    podsets = (replace(podset, template=templates.get(podset.name, podset.template)) for podset in asked.podsets)
+    return replace(asked, podsets=tuple(podsets), owner=identities.owner_of_workload(raw["metadata"]))
+
+
+def _without_old_pins(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kueue.Workload:
+    """Return a pod group's Workload without the pins of plans.
+
+    Kueue copies the templates from a pod of the group. One that was placed has a pin, which says nothing of the next pods.
+    """
+    wished = {pod.pinned for pod in members if not pod.released}
+
+    def free(template: pods.Pod) -> pods.Pod:
+        if not template.pinned or template.pinned in wished:
+            return template
+        return replace(template, nodes=node_selection.unpinned(template.nodes))
+
+    return replace(asked, podsets=tuple(replace(podset, template=free(podset.template)) for podset in asked.podsets))
+
+
+def _with_wishes(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kueue.Workload:
+    """Return a pod group's Workload with what its pods ask of their gang: Kueue copies only their specs."""
+    living_last = sorted(members, key=lambda pod: not (pod.gone or pod.deleting))
+    notes = {pod.annotations.get(POD_SET): pod.annotations for pod in living_last}
+
+    def wishing(podset: kueue.PodSet) -> kueue.PodSet:
+        said = {key: value for key, value in notes.get(podset.name, {}).items() if key in WISHES}
+        return replace(podset, template=replace(podset.template, annotations={**said, **podset.template.annotations}))
+
+    return replace(asked, podsets=tuple(map(wishing, asked.podsets)))
+
+
+def _with_common_volumes(
+    asked: kueue.Workload, members: Sequence[pods.Pod], view: gang_views.GangView
+) -> kueue.Workload:
+    """Return a pod group's Workload without the volumes of single pods: Kueue takes the spec of one for all of a set."""
+
+    def common(podset: kueue.PodSet) -> kueue.PodSet:
+        own = [pod for pod in members if pod.annotations.get(POD_SET) == podset.name and not pod.gone]
+        template = plain_pods.with_common_volumes(podset.template, own, view.known)
+        return replace(podset, template=template) if podset.count > 1 else podset
+
+    return replace(asked, podsets=tuple(map(common, asked.podsets)))
+
+
+def _bound(
+    workload: observed_gangs.ObservedGang,
+    templates: Mapping[str, pods.Pod],
+    asked: kueue.Workload,
+    view: gang_views.GangView,
+    compiled: fleet.Compiled,
+) -> observed_gangs.ObservedGang:
+    """Return a workload whose gang is bound by what Kueue has assigned: flavours, and places of its own scheduling.
+
+    Raises
+    ------
+    Outdated
+        The assignment has places for another number of pods.
+    """
+    assert workload.gang is not None
+    named = {role.name: _pod_set(role.name, asked) for role in workload.gang.roles}
+    flavored, by_role = [], {}
+    for role in workload.gang.roles:
+        podset, template = named[role.name], templates[role.name]
+        add = functools.partial(_flavored, podset=podset, workload=asked, view=view)
+        flavored.append(replace(role, request=role.request.with_nodes(add)))
+        by_role[role.name] = replace(template, nodes=add(template.nodes))
+    gang = replace(
+        workload.gang, roles=tuple(flavored), decision_id=workload.gang.decision_id or _decision(workload, asked)
+    )
+    gang = gang_views.spelled(workload_priorities.given(gang, asked), compiled.spellings)
+    within = (*workload.within, *_assigned(gang, named, asked))
+    kept = view.foreseen(replace(workload, gang=gang, within=within), compiled, by_role)
+    if kept.problem:
+        raise Outdated(kept.problem)
+    return served_pools.served(kept, view.known, (podset.template for podset in asked.podsets))
+
+
+def _pod_set(role: str, asked: kueue.Workload) -> kueue.PodSet | None:
+    sets = {podset.name: podset for podset in asked.podsets}
+    only = asked.podsets[0] if len(asked.podsets) == 1 else None
+    return sets.get(POD_SETS.get(role, role)) or sets.get(roles.origin(role), only)
+
+
+def _wanted(
+    template: pods.Pod, role: str, asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled
+) -> requests.PodRequest:
+    """Return what the pods of a role will ask for; a spread compares only the domains that their flavours leave."""
+    if template.spreads_of_others:
+        template = replace(template, nodes=_flavored(template.nodes, _pod_set(role, asked), asked, view))
+    return view.wanted(template, compiled)
+
+
+def _assigned(
+    gang: gangs.Gang, sets: Mapping[str, kueue.PodSet | None], asked: kueue.Workload
+) -> tuple[observed_gangs.AssignedDomain, ...]:
+    """Return the places that Kueue has assigned to a gang; `sets` has the pod set of each role."""
+    places: list[observed_gangs.AssignedDomain] = []
+    for podset in {each.name: each for each in sets.values() if each is not None}.values():
+        if podset.assignment is None:
+            continue
+        _check_slices(podset, podset.assignment, asked)
+        together = podset.count > 1 and roles.shares_devices(podset.template)
+        own = (role for role in gang.roles if sets[role.name] is podset)
+        sharing = [kueue_domains.RoleRanks(role.name, role.count, together=together) for role in own]
+        try:
+            places += kueue_domains.places(podset.assignment, sharing, f"Workload {asked.key}, pod set {podset.name}")
+        except ValueError as problem:
+            raise Outdated(str(problem)) from problem
+    return tuple(places)
+
+
+def _check_slices(podset: kueue.PodSet, assignment: kueue.Assignment, asked: kueue.Workload) -> None:
+    """Raise Outdated where Kueue has left out the pods beyond the last whole slice: it keeps them gated."""
+    places = assignment.count
+    if places < podset.count and (podset.request.slice_size or podset.request.layers):
+        raise Outdated(
+            f"Workload {asked.key}, pod set {podset.name}: Kueue assigns places only to whole slices, for {places} of "
+            f"{podset.count} pods, and the gang needs all; create the job anew with a count that the slices divide"
+        )
+
+
+def _decision(workload: observed_gangs.ObservedGang, asked: kueue.Workload) -> str:
+    """Return the id that the webhook will give the pods, "" where their owner does not exist yet."""
+    owned = workload.identity.kind in (well_known.JOBSET, well_known.JOB)
+    name = identities.base(workload.identity).name
+    return webhook_lookup.shared_id(asked.owner.uid, asked.namespace, name) if owned else ""
+
+
+def _flavored(
+    own: node_admission.Admission, podset: kueue.PodSet | None, workload: kueue.Workload, view: gang_views.GangView
+) -> node_admission.Admission:
+    """Return a pod's nodes with the labels and tolerations that Kueue will write into the pods, for flavours and checks.
+
+    Raises
+    ------
+    NotYet
+        A flavour is not seen yet.
+    """
+    if podset is None:
+        return own
+    added = [nodes for name, nodes in workload.additions if name == podset.name]
+    for name in podset.flavors:
+        flavor: kueue.Flavor | None = view.known.store[kueue.FLAVORS].get(("", name))
+        if flavor is None:
+            raise outlines.NotYet(f"ResourceFlavor {name}")
+        added.append(flavor.nodes)
+    return functools.reduce(node_selection.both, added, own)
+
+
+def _of_owner(
+    identity: observed_gangs.Identity, asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled
+) -> tuple[observed_gangs.ObservedGang, dict[str, pods.Pod]] | None:
+    """Return the first stage with devices of the owner's gang, as its pods will be, and the template of each role.
+
+    None where Kueue admits other counts, or has spread leaders and their followers over several domains or flavours:
+    then room is kept for all pod sets as they are assigned, until the leaders come.
+    """
+    defaults = view.known.pod_defaults(asked.namespace)
+
+    def completed(kind: str, namespace: str, name: str) -> JsonObject | None:
+        item: JsonObject | None = pod_defaults.applied(view.object(kind, namespace, name), defaults)
+        return _as_admitted(item, asked) if item is not None and kind == identity.kind == well_known.JOB else item
+
+    def wanted(template: pods.Pod) -> requests.PodRequest:
+        return _wanted(template, template.name.removeprefix(f"{identity.owner}-"), asked, view, compiled)
+
+    stages = [
+        (stage, templates)
+        for stage, templates in recognition.with_templates(identity, completed, wanted)
+        if stage.gang is not None and any(roles.has_devices(role.request) for role in stage.gang.roles)
+    ]
+    size = sum(stage.gang.size for stage, _ in stages if stage.gang)
+    counts = (
+        min(podset.count, 1) if roles.shares_devices(podset.template) else podset.count for podset in asked.podsets
+    )
+    if not stages or size != sum(counts):
+        return None
+    stage, _ = stages[0]
+    first = stage.gang.roles if stage.gang else ()
+    flavors, assignments = [each.flavors for each in asked.podsets], [each.assignment for each in asked.podsets]
+    spread = any(kueue_domains.has_spread(role.followers, flavors, assignments) for role in first)
+    return None if spread else stages[0]
+
+
+def _as_admitted(job: JsonObject, asked: kueue.Workload) -> JsonObject:
+    """Return a Job with the parallelism that Kueue will write into it where it admits only a part."""
+    spec, count = jobs.defaulted(job["spec"]), asked.podsets[0].count
+    left = jobs.work(spec, job.get("status") or {}, (), f"Job {asked.namespace}/{asked.owner.name}")
+    return {**job, "spec": {**spec, "parallelism": count}} if count < len(left.slots) else job
+
+
+def _minimum(asked: kueue.Workload) -> int:
+    """Return the least pods to start with, 0 for all.
+
+    Kueue's own minimum bounds how many pods it admits. Those that it has admitted all come, and are one gang.
+    """
+    said = (
+        annotations.read(podset.template.annotations, f"Workload {asked.key}", whole=False) for podset in asked.podsets
+    )
+    return max(each.min_member or 0 for each in said)
+
+
+def _role(
+    asked: kueue.Workload, podset: kueue.PodSet, view: gang_views.GangView, compiled: fleet.Compiled
+) -> gangs.Role:
+    where = f"Workload {asked.key}, pod set {podset.name}"
+    said = annotations.read(podset.template.annotations, where, whole=False)
+    constraint = gangs.TopologyConstraint(
+        said.required or podset.request.required, said.preferred or podset.request.preferred, podset.request.group
+    )
+    pod = replace(podset.template, namespace=asked.namespace)
+    slices = podset.request.layers
+    if podset.request.slice_size:
+        slices = ((podset.request.slice_level, podset.request.slice_size),)
+    count, request = roles.together(pod, podset.count, lambda pod: _wanted(pod, podset.name, asked, view, compiled))
+    role = gangs.Role(podset.name, count, request, constraint, gangs.nested(slices) if count > 1 else None)
+    if asked.owner.kind not in identities.TOGETHER or count < 2:  # elsewhere a segment may run across pod sets
+        return role
+    own = topology_requests.of_role(pod.annotations, {}, outlines.RoleOutline(podset.name, where, (), ()), count)
+    return replace(role, segment=role.segment or own.segment, spread=own.spread)

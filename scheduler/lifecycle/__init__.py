@@ -1,0 +1,1 @@
+"""A gang's life cycle, from its first pod to its end."""

@@ -1,0 +1,162 @@
+"""Pods with devices that are being deleted and do not end, told with what their user can do.
+
+A kubelet that does not answer ends no pod: it stays for days, with its devices, until a person says that the machine is off.
+"""
+
+import math
+import time
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from scheduler.cluster import mirror, world
+from scheduler.common.apiserver import timestamps
+from scheduler.gang import effects
+from scheduler.model import gangs, reasons
+from scheduler.objects import pods
+from scheduler.snapshot import admissions, topologies
+from scheduler.workloads import observed_gangs
+
+LATE_S = 60.0
+"""A pod ends within its grace period; its kubelet needs some time to say so."""
+
+VICTIM_S = 600.0
+"""A pod that was evicted to make room is waited for so long after its time, as long as its node answers.
+
+kube-scheduler evicts nobody else for a pod while a victim of it ends on a node that is still open, however long that takes
+(``PodEligibleToPreemptOthers``). Here it has an end, since a process that hangs in a GPU's driver stays until a reboot.
+"""
+
+FOR_ROOM = frozenset(reason.value for reason in effects.CHOSEN)
+
+ALIKE_S = 2 * VICTIM_S
+"""Pods of one gang or owner that hang on two nodes which answer have the cause in common, such as a file server that is down.
+
+The others would hang too, so they are not evicted for so long after the last of these should have ended. One pod that hangs
+says nothing about others. This outlasts the wait for victims, so that other gangs leave first.
+"""
+
+NAMED = 2
+"""Pods that a sentence names."""
+
+OUT_OF_SERVICE = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
+
+
+@dataclass(slots=True, eq=False)
+class OverduePods:
+    """The pods that should have ended.
+
+    Attributes
+    ----------
+    next_due : float
+        When the next pod should have ended, in the time of the loop; infinite for never.
+    hanging : frozenset of str
+        Keys of gangs and UIDs of owners whose pods would not end; see `ALIKE_S`.
+    """
+
+    known: world.World
+    next_due: float = math.inf
+    _ending: set[mirror.Key] = field(default_factory=set)
+    _late: dict[mirror.Key, str] = field(default_factory=dict)
+    hanging: frozenset[str] = frozenset()
+
+    def __post_init__(self) -> None:
+        for change in self.known.present("pods"):
+            self.take(change)
+        self.known.listeners.append(self.take)
+
+    def take(self, change: mirror.Change) -> None:
+        """Take note of a pod that is being deleted, or has ended."""
+        if change.kind != "pods":
+            return
+        pod = change.after
+        if pod is not None and pod.ends and pod.node and pod.claims and not pod.finished:
+            self._ending.add(change.key)
+        else:
+            self._ending.discard(change.key)
+
+    def update(self, now: float) -> list[mirror.Key]:
+        """Return the pods of which something else is to be said than before."""
+        before, self._late, self.next_due = self._late, {}, math.inf
+        for key in sorted(self._ending):
+            pod = self.known.store["pods"][key]
+            left_s = timestamps.seconds(pod.ends) + LATE_S - time.time()
+            if left_s > 0:
+                self.next_due = min(self.next_due, now + left_s)
+            else:
+                awaited_s = left_s - LATE_S + VICTIM_S if is_victim(self.known, pod) else 0.0
+                self._late[key] = self._said(pod) + (_spares(pod) if awaited_s > 0 else "")
+                self.next_due = min(self.next_due, now + awaited_s if awaited_s > 0 else math.inf)
+        self._note_hanging(now)
+        return sorted(key for key in before.keys() | self._late.keys() if before.get(key) != self._late.get(key))
+
+    def hangs(self, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether the pods of a gang are not expected to end when they are deleted."""
+        if not self.hanging:
+            return False
+        return any(not self.hanging.isdisjoint(self._kin(member.pod)) for member in workload.members)
+
+    def _note_hanging(self, now: float) -> None:
+        alike: dict[str, list[pods.Pod]] = {}
+        for pod in (self.known.store["pods"][key] for key in self._late):
+            node = self.known.live.node(pod.node)
+            for kin in self._kin(pod) if node is not None and node.ready else ():
+                alike.setdefault(kin, []).append(pod)
+        left_s = {
+            kin: max(timestamps.seconds(pod.ends) for pod in late) + ALIKE_S - time.time()
+            for kin, late in alike.items()
+            if len({pod.node for pod in late}) > 1
+        }
+        self.hanging = frozenset(kin for kin in left_s if left_s[kin] > 0)
+        self.next_due = min([self.next_due, *(now + left_s[kin] for kin in self.hanging)])
+
+    def _kin(self, pod: pods.Pod) -> list[str]:
+        """Return the gang and the owner of a pod."""
+        identity = self.known.gangs.gang_of((pod.namespace, pod.name))
+        return [kin for kin in (identity.key if identity else "", pod.owner.uid) if kin]
+
+    def text(self, members: Iterable[pods.Pod] | None = None) -> str:
+        """Say which pods keep their devices, of some pods or of all, and how that ends; "" for none."""
+        keys = self._late if members is None else [(pod.namespace, pod.name) for pod in members]
+        late = [self._late[key] for key in keys if key in self._late]
+        others = reasons.counted(len(late) - NAMED, "more pod does", "more pods do")
+        more = f"; {others} not end either" if len(late) > NAMED else ""
+        return "".join(f"; {said}" for said in late[:NAMED]) + more
+
+    def in_the_way(self, gang: gangs.Gang, fleet: topologies.Topology) -> str:
+        """Say `text` of the pods on nodes that a gang may choose, whatever their taints: a dead node has some."""
+        if not self._late:
+            return ""
+        chosen = admissions.of_any_pod(fleet, gang).selected
+        late = filter(None, map(self.known.pod, self._late))
+        return self.text(pod for pod in late if pod.node not in fleet.row or chosen[fleet.row[pod.node]])
+
+    def _needs_driver(self, pod: pods.Pod) -> bool:
+        """Return whether a pod has devices that Muster plans on a node whose driver is down."""
+        own = filter(None, (self.known.claim(pod.namespace, ref.claim) for ref in pod.claims))
+        rows = (row for claim in own for row in claim.rows or ())
+        return self.known.live.lacks_driver(pod.node) and any(map(self.known.options.plans, rows))
+
+    def _said(self, pod: pods.Pod) -> str:
+        node = self.known.live.node(pod.node)
+        keeps = f"pod {pod.key} should have ended at {pod.ends} and keeps its devices"
+        if node is not None and node.ready:
+            if self._needs_driver(pod):
+                why = f"the kubelet needs their driver to end it, and none publishes them on node {pod.node}"
+                return f"{keeps}: {why}; start the driver there, or end the pod with kubectl delete pod --force"
+            finalizers = "at its finalizers, and " if pod.retained else ""
+            return f"{keeps}: look {finalizers}at what its containers do on node {pod.node}"
+        return (
+            f"{keeps}, since node {pod.node} does not answer: once that machine is certainly off, "
+            f"kubectl delete pod --force ends it, or the taint {OUT_OF_SERVICE} on the node"
+        )
+
+
+def is_victim(known: world.World, pod: pods.Pod) -> bool:
+    """Return whether a pod was evicted to make room, on a node that answers."""
+    node = known.live.node(pod.node)
+    return (pod.evicted or pod.disrupted) in FOR_ROOM and node is not None and node.ready
+
+
+def _spares(victim: pods.Pod) -> str:
+    until = timestamps.timestamp(timestamps.seconds(victim.ends) + VICTIM_S)
+    return f" (it was evicted to make room, and no other pod has to leave in its place before {until})"

@@ -1,0 +1,158 @@
+"""Passes a shared claim on when the pod ends that got its devices.
+
+The gang of its heir is adopted, also if it has a plan already. Until then the claim counts for that gang's tenant under a
+name of its own. Nobody asks the quota for an heir, since it runs already: an Event says where the quota is exceeded.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+
+from scheduler.claims import pod_requests
+from scheduler.cluster import shared_claims
+from scheduler.gang import events, queue_config
+from scheduler.lifecycle import tracked_gangs
+from scheduler.model import devices, gangs
+from scheduler.objects import claims, pods
+from scheduler.service.loop import decisions, usage_updates
+from scheduler.writer import kubernetes_events
+
+
+@dataclass(slots=True, eq=False)
+class InheritedClaims:
+    """Looks at the claims on which pods stay without the first one.
+
+    Attributes
+    ----------
+    _counted : set of str
+        The names under which the machine counts them.
+    _seen : set of (namespace, name)
+        The claims that were looked at in this turn.
+    _told : dict of (namespace, name) to str
+        UID of the pod that has been told that the claim keeps its tenant above the quota.
+    """
+
+    core: decisions.Decisions
+    usage: usage_updates.UsageUpdates
+    _counted: set[str] = field(default_factory=set)
+    _seen: set[tuple[str, str]] = field(default_factory=set)
+    _told: dict[tuple[str, str], str] = field(default_factory=dict)
+
+    def count(self, now: float) -> None:
+        """Count them before the gang of their first pod gives its quota back: a waiting one would start on that."""
+        self._seen |= self.core.known.unsettled
+        counted = {gang.name: gang for gang in self._orphans()}
+        for name, gang in counted.items():
+            if self.core.machine.hidden.get(name) != gang:
+                self.core.decide(events.GangHidden(gang), now)
+        for name in sorted(self._counted - counted.keys()):
+            self.core.decide(events.GangCancelled(name), now)
+        self._counted = set(counted)
+
+    def pass_on(self, now: float) -> Iterator[tracked_gangs.TrackedGang]:
+        """Yield the gangs that inherit a claim and have given up their plan: each is to be adopted at once."""
+        known = self.core.known
+        for claim in self._unsettled() if self._counted else ():
+            name = _name(claim)
+            heir = shared_claims.heir(claim, known) if name in self._counted else None
+            gang = self.core.registry.gangs.get(known.holders.get(heir.uid, "")) if heir else None
+            holding = self.core.holding(gang) if gang is not None and self._runs(gang) else None
+            if gang is None or holding is None or claim.uid in known.receivers:
+                continue
+            both = replace(holding.gang, roles=(*holding.gang.roles, *self.core.machine.hidden[name].roles))
+            # In this order the tenant has the same count whenever the machine looks at its queue.
+            self.core.decide(events.GangHidden(replace(both, name=name)), now)
+            self.core.drop_plan(gang)
+            gang.reopen()
+            self.usage.update_foreign_usage(now)
+            self.core.decide(events.GangCancelled(gang.key), now)
+            self.core.decide(events.GangHidden(both), now)
+            self.core.decide(events.GangCancelled(name), now)
+            self._counted.remove(name)
+            yield gang
+
+    def say_excess(self) -> None:
+        """Tell the first pod of a claim once that its tenant is above the quota; all gangs of the turn have to be counted."""
+        known, quotas = self.core.known, self.core.machine.ledger.quotas
+        seen, self._seen = self._seen, set()
+        self._told = {key: uid for key, uid in self._told.items() if key in known.standalone}
+        for key in sorted(key for key in seen if key in known.standalone) if quotas else ():
+            claim = known.standalone[key]
+            pod, tenant = self._counted_for(claim)
+            if pod is None or self._told.get(key) == pod.uid:
+                continue
+            quota = quotas.get(tenant) or queue_config.Quota(tenant, 0)
+            if (used := self._used_gpus(tenant)) > quota.nominal + quota.borrow:
+                self._told[key] = pod.uid
+                text = (
+                    f"ResourceClaim {claim.key} counts for tenant {tenant}, since {pod.name} is its first pod now; "
+                    f"the tenant uses {used:g} of {quota.nominal}+{quota.borrow} GPUs, and its further gangs wait for "
+                    "quota: raise the quota, or end some of its pods"
+                )
+                subject = kubernetes_events.Subject.pod(pod)
+                self.core.executor.recorder.record(subject, kubernetes_events.Reason.QUOTA_EXCEEDED, text)
+
+    def _counted_for(self, claim: claims.Claim) -> tuple[pods.Pod | None, str]:
+        """Return the pod that stays on a claim and the tenant for which the claim counts; None and "" for no such pod."""
+        known = self.core.known
+        if (orphan := self.core.machine.hidden.get(_name(claim))) is not None:
+            return shared_claims.heir(claim, known), orphan.tenant
+        pod, tenant = known.pod_of(known.receivers.get(claim.uid, "")), self._planned_for(claim)
+        return (pod, tenant) if pod is not None and tenant is not None and shared_claims.stays(pod) else (None, "")
+
+    def _planned_for(self, claim: claims.Claim) -> str | None:
+        """Return the tenant of the gang whose plan has a claim."""
+        key, held = self.core.known.holders.get(claim.uid, ""), self.core.machine.held
+        return held[key].gang.tenant if key in held else None
+
+    def _used_gpus(self, tenant: str) -> float:
+        """Return what a tenant holds. The ledger has a claim twice while its first pod ends and the heir is of the same."""
+        machine = self.core.machine
+        own = (machine.hidden.get(_name(claim)) for claim in self._unsettled() if self._planned_for(claim) == tenant)
+        twice = sum(machine.ledger.need(orphan) for orphan in own if orphan is not None and orphan.tenant == tenant)
+        return (machine.ledger.used.get(tenant, 0) - twice) / devices.WHOLE_GPU_MILLI
+
+    def _runs(self, gang: tracked_gangs.TrackedGang) -> bool:
+        """Return whether all pods of a gang's plan are bound and stay: an adoption would lose the place of any other."""
+        if gang.plan is None or not gang.settled or gang.unwritten:
+            return False
+        planned = (self.core.known.pod_of(pod.uid) for pod in gang.plan.pods)
+        return all(pod is not None and pod.node and shared_claims.stays(pod) for pod in planned)
+
+    def _unsettled(self) -> list[claims.Claim]:
+        known = self.core.known
+        return [known.standalone[key] for key in sorted(known.unsettled)]
+
+    def _may_pass(self, claim: claims.Claim) -> bool:
+        """Return whether a claim can get an heir while it, its pods and its receiver stay as they are."""
+        known = self.core.known
+        users = filter(None, map(known.pod, known.gangs.users(claim)))
+        staying = {user.uid for user in users if shared_claims.stays(user)}
+        ours = any(known.options.plans(row) for row in claim.rows or ())
+        return ours and bool(staying) and known.receivers.get(claim.uid) not in staying
+
+    def _orphans(self) -> Iterator[gangs.Gang]:
+        """Yield each of the claims as a gang of one pod."""
+        known, held = self.core.known, self.core.machine.held
+        for claim in self._unsettled():
+            pod = shared_claims.heir(claim, known)
+            if pod is None:
+                if not self._may_pass(claim):
+                    known.unsettled.discard((claim.namespace, claim.name))
+                continue
+            key = known.holders.get(pod.uid, "")
+            passes = key in held or claim.uid in known.receivers or _name(claim) in self._counted
+            if passes and (role := self._role(claim, pod)) is not None:
+                tenant = held[key].gang.tenant if key in held else self.core.view.tenant_of(pod)
+                yield gangs.Gang(_name(claim), (role,), priority=pod.priority, tenant=tenant)
+
+    def _role(self, claim: claims.Claim, pod: pods.Pod) -> gangs.Role | None:
+        """Return what a claim asks for; None where that can't be read now, so that no adoption could count it either."""
+        try:
+            request = pod_requests.of(pod, {claim.name: claim.spec}, self.core.view.classes(), self.core.known.live)
+        except ValueError:
+            return None
+        return gangs.Role(_name(claim), 1, request)
+
+
+def _name(claim: claims.Claim) -> str:
+    return f"{claim.namespace}/claim:{claim.name}"

@@ -1,0 +1,80 @@
+"""Gangs whose priority stands on their group alone: kube-scheduler would evict their pods for a less important gang's master."""
+
+from collections.abc import Iterator
+
+from scheduler.cluster import world
+from scheduler.gang import decision_machine
+from scheduler.lifecycle import patience, preemptible_gangs, tracked_gangs
+from scheduler.model import gangs, names
+from scheduler.objects import pods
+from scheduler.service.loop import decisions
+from scheduler.snapshot import admissions
+
+
+def danger(
+    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, asked: gangs.Gang, member: pods.Pod, now: float
+) -> str:
+    """Say what a gated member without devices waits for, if it has room only in the place of such a gang; "" else.
+
+    Its gang is looked at again: no pod of it changes when there is room.
+    """
+    machine, fleet = core.machine, core.compiled.topology
+    if names.GATE not in member.gates or not member.preempts or len(fleet.nodes) < len(core.known.store["nodes"]):
+        return ""
+    exposed = [
+        each for each in machine.held if each.gang.in_pods < member.priority and each.gang.priority > asked.priority
+    ]
+    if not exposed:
+        return ""
+    if core.known.awaits_labels(member.nodes):
+        core.registry.look_at(gang, now + patience.LOOK_S)
+        return f"the labels of the nodes for pod {member.name}"
+    own = {gang.key} if gang.plan is None else set()  # kube-scheduler does not see what is only kept
+    leaving, least = own | preemptible_gangs.names(machine, asked), min(each.gang.in_pods for each in exposed)
+    usable = admissions.admitted(fleet, member.nodes).both & machine.snapshot.up
+    if (usable & _has_room(machine, member, leaving, least)).any():
+        return ""
+    theirs = {each.gang.name for each in exposed}
+    nodes = sorted({fleet.nodes[row].name for each in exposed for row in each.placement.nodes if usable[row]})
+    hit = (
+        core.known.holders.get(pod.uid) for node in nodes for pod in _victims(core.known, member, node, leaving, theirs)
+    )
+    other = next((name for name in hit if name in theirs), "")
+    if not other:
+        return ""
+    core.registry.look_at(gang, now + patience.BEHIND_S)
+    return (
+        f"room for pod {member.name}, which needs no devices; kube-scheduler would evict pods of the more important gang "
+        f"{other} for it, since their own priority is lower"
+    )
+
+
+def _has_room(machine: decision_machine.Machine, member: pods.Pod, leaving: set[str], least: int) -> admissions.Mask:
+    """Return the nodes with room for a member once some gangs have left, and all pods below a priority: these go first."""
+    foreign = machine.foreign
+    gangs_gone = [each for each in machine.held if each.gang.name in leaving or each.gang.in_pods < least]
+    gone = foreign.pressed((node.name for node in machine.scoring.topology.nodes), least) | foreign.ending
+    gone |= {holder for holder, name in foreign.members.items() if name in leaving}
+    room = foreign.without(machine.snapshot, gone, [grant for each in gangs_gone for grant in each.placement.grants])
+    return (room.cpu_free >= member.cpu_milli) & (room.memory_free >= member.memory_mib)
+
+
+def _victims(
+    known: world.World, member: pods.Pod, name: str, leaving: set[str], theirs: set[str]
+) -> Iterator[pods.Pod]:
+    """Yield the pods that kube-scheduler would evict from a node: it spares each that still fits, the most important first.
+
+    Among equals those of the gangs `theirs` are taken to come last.
+    """
+    node = known.live.node(name)
+    there = [pod for pod in known.indexed.on_node(name) if not (pod.finished or pod.deleting)]
+    there = [pod for pod in there if known.holders.get(pod.uid) not in leaving]
+    staying = [member, *(pod for pod in there if pod.priority >= member.priority)]
+    cpu = (node.cpu_milli if node else 0) - sum(pod.cpu_milli for pod in staying)
+    memory = (node.memory_mib if node else 0) - sum(pod.memory_mib for pod in staying)
+    lower = [pod for pod in there if pod.priority < member.priority] if min(cpu, memory) >= 0 else []
+    for pod in sorted(lower, key=lambda pod: (-pod.priority, known.holders.get(pod.uid) in theirs)):
+        if pod.cpu_milli > cpu or pod.memory_mib > memory:
+            yield pod
+        else:
+            cpu, memory = cpu - pod.cpu_milli, memory - pod.memory_mib

@@ -1,0 +1,305 @@
+"""Pods that an affinity or a claim draws to their own kind: the first chooses the domain, and those that run tie the rest."""
+
+import bisect
+import itertools
+import time
+from collections import Counter
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from scheduler.cluster import world
+from scheduler.common.apiserver import timestamps
+from scheduler.gang import effects, events
+from scheduler.lifecycle import patience, tracked_gangs
+from scheduler.messages import true_reasons
+from scheduler.model import gangs, names, node_admission, requests
+from scheduler.node_rules import allocated_claims, pod_affinity
+from scheduler.node_rules.volumes import peer_volumes
+from scheduler.objects import pods
+from scheduler.placement import engine, placements
+from scheduler.placement.feasibility import node_capacity
+from scheduler.service.loop import decisions
+from scheduler.snapshot import snapshots
+from scheduler.workloads import assigned_domains, identities, observed_gangs
+
+FELLOWS = 64
+"""Pods for which the first one looks for room at most."""
+
+VOLUME_OF = "the volume of pod "
+"""Begins the `Requirement.passing` of a first pod that keeps to the volumes of its fellows."""
+
+
+@dataclass(frozen=True, slots=True)
+class Tie:
+    """What keeps pods together: one domain of a level, or some nodes; nothing by default."""
+
+    level: str = ""
+    nodes: tuple[str, ...] = ()
+
+    def applied(self, gang: gangs.Gang) -> gangs.Gang:
+        """Return a gang that keeps to it."""
+        if self.level:
+            return replace(gang, constraint=gangs.TopologyConstraint(self.level))
+        return _within(self.nodes, gang) if self.nodes else gang
+
+
+def untie(core: decisions.Decisions, gang: tracked_gangs.TrackedGang, now: float) -> None:
+    """Evict the pods that tie a new pod of their gang to a domain without room, if all of them fit elsewhere.
+
+    So the followers of an exclusive Job tie its next leader. The machine takes that rule for one that would stay.
+    """
+    machine, asked = core.machine, gang.workload.gang
+    if asked is None or asked.waits_in_place or not gang.settled:
+        return
+    if not (gang.key in machine.short or gang.key in machine.queue.waiting):
+        return
+    tying = _tying(core, gang, asked)
+    if not tying or (asked.anchored and gang in tying):
+        return
+    core.registry.look_at(gang, now + decisions.RENEW_S)  # room may appear elsewhere
+    refusal = true_reasons.why(machine, gang.key) if gang.key in machine.queue.waiting else None
+    if refusal is not None and refusal.reason in decisions.NOT_FOR_ROOM:
+        return
+    stays = gang.stays(gang.uids)
+    if machine.fits_without(pod_affinity.undrawn(asked), stays, [other.key for other in tying]):
+        for other in tying:
+            core.note_evicted(member.pod for member in other.workload.members)
+            core.drop_plan(other)
+            other.evicted(now)
+            core.executor.evict(other, effects.Eviction.MEMBER_LOST)
+            core.decide(events.BindFailed(other.key, "its domain has no room for a lost pod"), now)
+
+
+def _tying(
+    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, asked: gangs.Gang
+) -> list[tracked_gangs.TrackedGang]:
+    """Return who ties the new pods of a gang: itself or its followers. Nobody does unless all of these can move."""
+    known, members = core.known, (member.pod for member in gang.workload.members)
+    new = [pod for pod in members if pod.drawn and not (pod.place or pod.gone or pod.evicted)]
+    if not new or any(pod_affinity.is_drawn(pod, known) for pod in new):
+        return []
+
+    def ties(other: pods.Pod) -> bool:
+        runs = other.node and not (other.gone or other.deleting or other.evicted)
+        return bool(runs) and any(pod_affinity.beside(pod, other, known) for pod in new)
+
+    stages = core.registry.stages(identities.base(gang.workload.identity).key)
+    tying = [stage for stage in stages if any(ties(member.pod) for member in stage.workload.members)]
+    leads = any(role.followers and role.followers.level for role in asked.roles)
+    along = all(stage is gang or (leads and stage.key.startswith(f"{gang.key}.")) for stage in tying)
+    return (
+        tying if along and all(stage.plan is not None and stage.settled and not stage.bare for stage in tying) else []
+    )
+
+
+def with_room_for_fellows(
+    core: decisions.Decisions, workload: observed_gangs.ObservedGang
+) -> observed_gangs.ObservedGang:
+    """Return a lone pod that is the first of its kind with a wish for nodes where the most of those fit that wait for it."""
+    gang, known = workload.gang, core.known
+    if gang is None or workload.identity.kind != "Pod" or len(workload.members) != 1:
+        return workload
+    pod = workload.members[0].pod
+    if known.node_of(pod) or (tied := _by_affinity(core, pod) or _by_claim(core, pod)) is None:
+        return workload
+    tracked = core.registry.gangs.get(gang.name)
+    succeeds = tracked is not None and tracked.plan is not None and pod.uid not in tracked.ranked
+    if gang.name in core.machine.held and not succeeds:
+        return workload
+    ties, fellows = tied
+    nodes = _roomiest(core, gang, pod, list(itertools.islice(fellows, FELLOWS - 1)), ties)
+    if not nodes:
+        return workload
+    [role] = gang.roles
+    own = role.request.nodes
+    there = node_admission.Requirement(node_admission.NAME, "In", nodes, field=True)
+    wish = 1 + sum(weight for weight, _ in own.preferred), (there,)
+    request = role.request.with_nodes(lambda each: replace(each, preferred=(*each.preferred, wish)))
+    return replace(workload, gang=replace(gang, roles=(replace(role, request=request),)))
+
+
+def beside_volumes(
+    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, now: float
+) -> observed_gangs.ObservedGang:
+    """Return a lone pod that is the first of its kind, kept to the domains of its fellows' volumes while a node may come.
+
+    It evicts nobody meanwhile. A fellow that can run does that itself, and one that can't is not worth it.
+    """
+    known = core.known
+    if workload.gang is None or workload.identity.kind != "Pod" or len(workload.members) != 1:
+        return workload
+    pod = workload.members[0].pod
+    if not pod.drawn or known.node_of(pod) or pod_affinity.is_drawn(pod, known):
+        return workload
+    left_s = timestamps.seconds(pod.created) + patience.NODE_S - time.time()
+    if left_s <= 0 or not pod_affinity.beside(pod, pod, known):
+        return workload
+    fellows = itertools.islice(_with_volumes(core, pod), FELLOWS)
+    with known.unchanged():
+        reach = peer_volumes.reached(pod, (each for each in fellows if not pod_affinity.is_drawn(each, known)), known)
+    if reach is None:
+        return workload
+    core.registry.look_at(gang, now + min(left_s + patience.LOOK_S, decisions.RENEW_S))
+    nodes, fellow = reach
+    why = (
+        f"{VOLUME_OF}{fellow}, which has to run beside it "
+        f"(this holds until the pod is {patience.NODE_S / 60:g} minutes old)"
+    )
+    return replace(workload, gang=replace(_within(nodes, workload.gang, why), preempts=False))
+
+
+def is_beside_volumes(workload: observed_gangs.ObservedGang) -> bool:
+    """Return whether `beside_volumes` keeps a pod from some nodes."""
+    roles = workload.gang.roles if workload.gang else ()
+    return any(each.passing.startswith(VOLUME_OF) for role in roles for each in role.request.nodes.selector)
+
+
+def _with_volumes(core: decisions.Decisions, pod: pods.Pod) -> Iterator[pods.Pod]:
+    """Yield the pods with volumes that would have to follow a pod: those that wait, and those that StatefulSets will make."""
+    known = core.known
+    waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.drawn and other.volumes)
+    last = (gang.last_pod for gang in core.registry.gangs.values() if gang.lone)
+    others = itertools.chain(
+        (other for other in waiting if not other.deleting and set(other.gates) <= {names.GATE}),
+        (other for other in last if other and other.drawn and other.volumes and _is_remade(other, known)),
+        _unmade(pod, known) if pod.volumes else (),
+    )
+    return (other for other in others if other.key != pod.key and pod_affinity.beside(other, pod, known))
+
+
+def _is_remade(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether a pod is gone or has lost its node, and its StatefulSet wants the next one."""
+    there = known.pod((pod.namespace, pod.name))
+    wanted = any(pod.name == f"{pod.owner.name}-{number}" for number in _ordinals(pod, known))
+    return wanted and (there is None or there.gone or known.live.is_absent(there.node))
+
+
+def _ordinals(pod: pods.Pod, known: world.World) -> Sequence[int]:
+    """Return the numbers of the pods that the StatefulSet of a pod wants; none for a pod of another owner."""
+    of_set = (pod.owner.api_version, pod.owner.kind) == ("apps/v1", "StatefulSet")
+    return known.store["statefulsets"].get((pod.namespace, pod.owner.name), ()) if of_set else ()
+
+
+def _by_affinity(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
+    """Return the ties and the fellows of a pod that is the first with an affinity to its kind."""
+    known, tree = core.known, core.compiled.topology.tree
+    if not pod.drawn or not pod_affinity.beside(pod, pod, known) or pod_affinity.is_drawn(pod, known):
+        return None
+    asked = (
+        assigned_domains.level_of(term.topology, core.compiled.spellings) for term in pod.affinity if not term.apart
+    )
+    depths = {level: depth for level in asked if (depth := tree.level_index(level)) is not None}
+    if not depths:
+        return None
+    waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.drawn)
+    fellows = (other for other in waiting if other.uid != pod.uid and pod_affinity.beside(other, pod, known))
+    return [Tie(max(depths, key=depths.__getitem__))], itertools.chain(fellows, _unmade(pod, known))
+
+
+def _by_claim(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
+    """Return the ties and the fellows of a pod that is the first of a claim for devices which only some nodes reach."""
+    undecided = next(allocated_claims.undecided(pod, core.known), None)
+    if undecided is None:
+        return None
+    reaches, others = undecided
+    # These controllers make their first pod before the others, and each later one names the claim too.
+    grows = pod.owner.api_version == "apps/v1" and pod.owner.kind in ("ReplicaSet", "StatefulSet")
+    return [Tie(nodes=nodes) for nodes in reaches], itertools.chain(others, itertools.repeat(pod) if grows else ())
+
+
+def _within(nodes: tuple[str, ...], gang: gangs.Gang, passing: str = "") -> gangs.Gang:
+    """Return a gang that keeps to some nodes."""
+    there = node_admission.Requirement(node_admission.NAME, "In", nodes, field=True, passing=passing)
+    return gangs.with_nodes(gang, lambda own: replace(own, selector=tuple(sorted({*own.selector, there}))))
+
+
+def _unmade(pod: pods.Pod, known: world.World) -> Iterator[pods.Pod]:
+    """Yield the fellows that the StatefulSet of a pod has still to make: by default each comes when the last is ready."""
+    for number in _ordinals(pod, known)[:FELLOWS]:
+        name = f"{pod.owner.name}-{number}"
+        own = {"statefulset.kubernetes.io/pod-name": name, "apps.kubernetes.io/pod-index": str(number)}
+        volumes = tuple(
+            replace(volume, claim=f"{volume.claim.removesuffix(pod.name)}{name}")
+            if volume.claim.endswith(f"-{pod.name}")
+            else volume
+            for volume in pod.volumes
+        )
+        other = replace(pod, name=name, uid="", labels={**pod.labels, **own}, volumes=volumes)
+        if known.pod((pod.namespace, name)) is None and pod_affinity.beside(pod, other, known):
+            yield other
+
+
+def _requests(
+    core: decisions.Decisions, first: pods.Pod, own: requests.PodRequest, fellows: Iterable[pods.Pod]
+) -> Iterator[requests.PodRequest]:
+    """Yield what each fellow asks for. One that can't be read yet, or has no claims, counts as a copy of the first pod."""
+
+    def kind(pod: pods.Pod) -> Hashable:
+        claims = tuple(ref.template or ref.claim for ref in pod.claims)
+        return pod.namespace, pod.nodes, pod.volumes, claims, pod.cpu_milli, pod.memory_mib
+
+    read = {kind(first): own}  # reading compares a pod with all others, so replicas are read once
+    for pod in fellows:
+        if kind(pod) not in read:
+            try:
+                read[kind(pod)] = core.view.wanted(pod, core.compiled) if pod.claims else own
+            except ValueError:
+                read[kind(pod)] = own
+        yield read[kind(pod)]
+
+
+def _kept_for(core: decisions.Decisions, waiting: Iterable[pods.Pod]) -> list[snapshots.Grant]:
+    """Return the devices that are kept for some lone pods, as those of their predecessors are."""
+    own = {gang.key for pod in waiting if (gang := core.known.gangs.gang_of((pod.namespace, pod.name))) is not None}
+    held = (core.machine.held[key].placement.grants for key in sorted(own) if key in core.machine.held)
+    return [grants[0] for grants in held if len(grants) == 1]
+
+
+def _roomiest(
+    core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod, fellows: list[pods.Pod], ties: Iterable[Tie]
+) -> tuple[str, ...]:
+    """Return the nodes on which a lone pod would run together with the most of its fellows; none where that is with none."""
+    machine, fleet = core.machine, core.compiled.topology
+    room = machine.open_to(gang, _kept_for(core, [pod, *fellows]))
+
+    [first] = gang.roles
+
+    def beside(some: list[requests.PodRequest], tie: Tie) -> gangs.Gang:
+        counts = enumerate(Counter([first.request, *some]).items())
+        roles = tuple(replace(first, name=f"pod-{n}", request=request, count=count) for n, (request, count) in counts)
+        return machine.asked(pod_affinity.undrawn(tie.applied(replace(gang, roles=roles))))
+
+    def fit(some: list[requests.PodRequest], tie: Tie) -> bool:
+        return engine.fits(room, beside(some, tie), machine.scoring, machine.tiers)
+
+    wanted = list(_requests(core, pod, first.request, fellows))
+
+    def with_most(tie: Tie, least: int) -> gangs.Gang | None:
+        """Return the pod with as many fellows as fit, if these are so many pods at least."""
+        possible = {request for request in set(wanted) if fit([request], tie)}
+        able = [request for request in wanted if request in possible]
+        if len(able) < least - 1 or not fit(able[: least - 1], tie):
+            return None
+        counts = range(1, len(able) + 1)
+        return beside(able[: bisect.bisect(counts, False, least - 1, key=lambda n: not fit(able[:n], tie))], tie)
+
+    if not wanted or not fit([], Tie()):
+        return ()
+    best, everyone = None, beside(wanted, Tie())
+    by_node = [
+        (role.count, node_capacity.pods_at_most(room, role.request, machine.scoring.demand)) for role in everyone.roles
+    ]
+
+    def at_most(tie: Tie) -> int:
+        """Return a bound from counts alone: a fleet may have hundreds of ties, and each search reads all of its nodes."""
+        rows = [fleet.row[node] for node in tie.nodes if node in fleet.row]
+        return sum(min(count, int(fitting[rows].sum())) for count, fitting in by_node) if tie.nodes else everyone.size
+
+    for most, tie in sorted(((at_most(tie), tie) for tie in ties), key=lambda pair: -pair[0]):
+        least = best.size + 1 if best else 2
+        if most < least:
+            break
+        best = with_most(tie, least) or best
+    answer = engine.place(room, best, machine.scoring, machine.tiers) if best else None
+    rows = answer.nodes[: best.roles[0].count] if best and isinstance(answer, placements.Placement) else ()
+    return tuple(sorted({fleet.nodes[row].name for row in rows}))

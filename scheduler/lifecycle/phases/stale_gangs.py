@@ -1,0 +1,189 @@
+"""For how long a gang that has lost pods stays where it is: for its grace period, and while a move would not help.
+
+A new leader begins the period anew.
+"""
+
+import itertools
+import math
+from dataclasses import dataclass, field, replace
+
+from scheduler.cluster import world
+from scheduler.lifecycle import patience, tracked_gangs
+from scheduler.lifecycle.phases import wanted_capacity
+from scheduler.model import gangs, node_admission, requests
+from scheduler.node_rules import pod_affinity
+from scheduler.node_rules.volumes import volume_nodes
+from scheduler.objects import pods, volumes
+from scheduler.service.loop import decisions
+from scheduler.snapshot import snapshots
+from scheduler.workloads import identities, observed_gangs, well_known
+from scheduler.workloads.operators import batch_pod_groups, group_rules, task_minimums
+
+SUBGROUP_GRACE_S = 120.0
+"""The least time that a subgroup has to get its lost pods back."""
+
+
+@dataclass(slots=True, eq=False)
+class StaleSubgroups:
+    """Evicts what is left of subgroups that do no work and that their gang does not need, for gangs that then fit.
+
+    Attributes
+    ----------
+    _since : dict of gang key to dict of str to float
+        Since when each such subgroup is below its minimum.
+    _due : dict of gang key to list
+        The pods of each whose grace period is over.
+    """
+
+    core: decisions.Decisions
+    _since: dict[str, dict[str, float]] = field(default_factory=dict)
+    _due: dict[str, list[list[pods.Pod]]] = field(default_factory=dict)
+
+    def check(self, identity: observed_gangs.Identity, now: float) -> None:
+        """Look at the subgroups of a gang, and forget one that has ended."""
+        before, gang = self._since.pop(identity.key, {}), self.core.registry.gangs.get(identity.key)
+        self._due.pop(identity.key, None)
+        if gang is None or identity.kind != well_known.MARKED_GROUP or gang.plan is None or gang.workload.evicted:
+            return
+        if not self.core.machine.config.preempt or not (stale := self._stale(identity)):
+            return
+        since = self._since[identity.key] = {name: before.get(name, now) for name in stale}
+        grace_s = {name: batch_pod_groups.grace_s(rest, self.core.view.object) for name, rest in stale.items()}
+        due = {name: since[name] + max(SUBGROUP_GRACE_S, grace_s[name]) for name in stale}
+        self._due[identity.key] = [rest for name, rest in stale.items() if now >= due[name]]
+        self.core.registry.look_at(gang, max(min(due.values()), now + patience.SAY_S))
+        for name, rest in stale.items():
+            if now >= due[name] and self._is_needed(gang, rest):
+                self.core.note_evicted(rest)
+                self.core.executor.evict_subgroup(gang, name, rest)
+                # Its devices may make another subgroup whole, so the others get their time anew.
+                self._since[identity.key] = dict.fromkeys(stale, now)
+                return
+
+    def _stale(self, identity: observed_gangs.Identity) -> dict[str, list[pods.Pod]]:
+        members, objects = self.core.known.gangs.members(identity.key), self.core.view.object
+        group = batch_pod_groups.of(members[0], objects) if members else None
+        if group is None or group.kind != well_known.KAI_POD_GROUP or group.name != identity.owner:
+            return {}
+        if group_rules.beside(identity.namespace, group_rules.marked(group.name), members, objects):
+            return {}  # a subgroup may have pods of those gangs too
+        try:
+            return task_minimums.stale(group, members)
+        except ValueError:  # the gang's status says what is wrong
+            return {}
+
+    def _is_needed(self, gang: tracked_gangs.TrackedGang, rest: list[pods.Pod]) -> bool:
+        """Return whether a waiting gang needs the room of a subgroup, alone or with that of other such subgroups."""
+        machine, tracked = self.core.machine, self.core.registry.gangs
+        if not (own := self._spare(gang, rest)):
+            return False
+        rests = ((tracked[key], each) for key, several in self._due.items() if key in tracked for each in several)
+        idle = [(machine.held[other.key].gang, grant) for other, each in rests for grant in self._spare(other, each)]
+        return wanted_capacity.is_needed(machine, machine.held[gang.key].gang, own, idle)
+
+    def _spare(self, gang: tracked_gangs.TrackedGang, rest: list[pods.Pod]) -> list[snapshots.Grant]:
+        """Return the grants of what is left of a subgroup; none where it may not leave."""
+        holding = self.core.holding(gang)
+        if holding is None or not gang.settled or not holding.may_leave or self.core.machine.budgets.get(gang.key):
+            return []
+        uids = {pod.uid for pod in rest} if all(pod.replaceable for pod in rest) else set()
+        return [grant for uid, grant in zip(gang.ranked, holding.placement.grants, strict=False) if uid in uids]
+
+
+def graced(
+    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, now: float
+) -> observed_gangs.ObservedGang:
+    """Return a gang as it is to be planned: it waits in place no more once it has lacked pods for its grace period."""
+    asked = workload.gang
+    if asked is None:
+        return workload
+    members = [member.pod for member in workload.members]
+    grace_s = batch_pod_groups.grace_s(members, core.view.object) if asked.waits_in_place else 0.0
+    if not (0 < grace_s < math.inf and _is_stale(core, workload, asked.minimum)):
+        gang.needs_no_grace()
+        return workload
+    gang.is_stale(grace_s, now)
+    if now < gang.grace_until:
+        core.registry.look_at(gang, gang.grace_until)
+        return workload
+    return replace(workload, gang=replace(asked, waits_in_place=False))
+
+
+def anchored(
+    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang
+) -> observed_gangs.ObservedGang:
+    """Return a gang below its minimum as one that stays where it is, unless it may start anew and would then get nodes."""
+    asked = workload.gang
+    if asked is None or asked.waits_in_place or gang.plan is None or gang.key not in core.machine.held:
+        return workload
+    if not 0 < gang.count_ranked(workload) < asked.minimum:
+        return workload
+    if yields_soon(core, gang, workload) or core.budgets_against_move(gang, workload):
+        return replace(workload, gang=replace(asked, waits_in_place=True))
+    anew = _made_anew(workload, asked, core.known)
+    if anew is None or core.machine.fits_without(pod_affinity.undrawn(anew), (), (gang.key,)):
+        return workload
+    return replace(workload, gang=replace(asked, anchored=True))
+
+
+def yields_soon(
+    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang
+) -> bool:
+    """Return whether a pod of a gang is about to end, and to leave an open node to a new pod that may not run beside it."""
+    had = set(gang.ranked)
+    new = [member.pod for member in workload.members if member.pod.uid not in had]
+    if not new:
+        return False
+    everyone = core.known.gangs.members(identities.base(gang.workload.identity).key)
+    ending = (pod for pod in everyone if pod.node and pod.deleting and not (pod.finished or core.overdue.text((pod,))))
+    return any(
+        pod_affinity.are_apart(old, pod, core.known) and not core.compiled.closes(old.node, pod.nodes)
+        for old in ending
+        for pod in new
+    )
+
+
+def _made_anew(workload: observed_gangs.ObservedGang, asked: gangs.Gang, known: world.World) -> gangs.Gang | None:
+    """Return a gang with what volumes and other pods would ask of the successors of its running pods; None for nothing.
+
+    Pods that run are read without that, so the machine would move them to nodes that they can't use. A role whose pods
+    differ is parted and loses its own topology: the answer may have room where the gang has none, but not the other way.
+    """
+    with known.unchanged():
+        ties = {member.rank: _ties(member.pod, known) for member in workload.members if member.pod.node}
+    if not any(any(each) for each in ties.values()):
+        return None
+    roles, ranks = [], itertools.count()
+    for role in asked.roles:
+        runs = [
+            (tie, len(list(same))) for tie, same in itertools.groupby(ties.get(next(ranks)) for _ in range(role.count))
+        ]
+        for number, (tie, count) in enumerate(runs):
+            request = _tied(role.request, *tie) if tie else role.request
+            part = gangs.Role(f"{role.name}/{number}" if number else role.name, count, request)
+            roles.append(part if len(runs) > 1 else replace(role, request=request))
+    return replace(asked, roles=tuple(roles))
+
+
+def _ties(pod: pods.Pod, known: world.World) -> tuple[volumes.Terms, tuple[node_admission.Requirement, ...]]:
+    """Return where the volumes are that outlast a pod, and what other pods leave of the nodes."""
+    lasting = replace(pod, volumes=tuple(volume for volume in pod.volumes if volume.coming is None))
+    return volume_nodes.bound(lasting, known), pod_affinity.requirements(pod, known)
+
+
+def _tied(
+    request: requests.PodRequest, places: volumes.Terms, beside: tuple[node_admission.Requirement, ...]
+) -> requests.PodRequest:
+    return request.with_nodes(lambda nodes: volumes.joined(nodes, [places, (beside,)]))
+
+
+def _is_stale(core: decisions.Decisions, workload: observed_gangs.ObservedGang, minimum: int) -> bool:
+    """Return whether a stage is below its minimum while pods run, maybe those of another stage."""
+    if workload.identity.key in core.machine.short:
+        return True
+    everyone = core.known.gangs.members(identities.base(workload.identity).key)
+    return sum(_runs(member.pod) for member in workload.members) < minimum and any(map(_runs, everyone))
+
+
+def _runs(pod: pods.Pod) -> bool:
+    return bool(pod.claims and pod.place) and not (pod.gone or pod.deleting)

@@ -1,0 +1,445 @@
+"""Keeps devices for gangs whose pods do not exist yet, as Kueue's admission check asks."""
+
+import math
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field, replace
+
+from scheduler.cluster import mirror
+from scheduler.gang import events, replacements, serving
+from scheduler.gang.constraints import growing_gangs
+from scheduler.lifecycle import gang_updates, patience, tracked_gangs
+from scheduler.lifecycle.phases import queued_groups
+from scheduler.lifecycle.phases.operators import unannotated_pods
+from scheduler.lifecycle.views import recreated_gangs
+from scheduler.messages import gang_messages, reservation_answer, true_reasons
+from scheduler.model import gangs, names, reasons
+from scheduler.objects import kueue, pods
+from scheduler.placement import placements
+from scheduler.placement.packing import assigned_domains
+from scheduler.service.loop import capacity_offers, decisions
+from scheduler.snapshot import admissions, snapshots
+from scheduler.workloads import identities, observed_gangs
+
+ASKS_AGAIN_S = 60.0
+"""Kueue has asked again so long after a Retry, unless the Workload has got no quota since."""
+
+LACKS_PODS = "WaitingForReplacementPods"
+"""The condition of the Workload of a pod group that has lost pods."""
+
+
+@dataclass(slots=True, eq=False)
+class ReservationRequests:
+    """What was asked since the last turn, in order: Kueue may cancel a request and repeat it at once.
+
+    Attributes
+    ----------
+    _untold : dict of gang key to float
+        When it is to be said that devices are kept for a gang.
+    _obstacles : dict of gang key to str
+        What was last said to keep the pods from those devices.
+    _unrecorded : dict of gang key to float
+        When that has lasted long enough for an Event: every start passes several obstacles in moments.
+    _unasked : dict of gang key to float
+        When it is to be said that a refusal is an old one.
+    _ended : set of str
+        UIDs of the Workloads that have come to ask for nothing any more since the last turn.
+    _offered : dict of UID to tuple of str
+        Way, place and other gangs of the last offer to a Workload: its gang is forgotten with each refusal.
+    _growing : dict of gang key to UID
+        The Workload for which the status of a gang that runs says that it has no room to grow.
+    """
+
+    core: decisions.Decisions
+    updates: gang_updates.GangUpdates
+    asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
+    _untold: dict[str, float] = field(default_factory=dict)
+    _unasked: dict[str, float] = field(default_factory=dict)
+    _ended: set[str] = field(default_factory=set)
+    _obstacles: dict[str, str] = field(default_factory=dict)
+    _unrecorded: dict[str, float] = field(default_factory=dict)
+    _offered: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    _growing: dict[str, str] = field(default_factory=dict, kw_only=True)
+    _rooms: capacity_offers.ImmediateSearch = field(default_factory=capacity_offers.ImmediateSearch)
+
+    def changed(self, change: mirror.Change) -> None:
+        """Take note of Workloads that will not ask again, or whose pods wait for something else now."""
+        if change.kind != kueue.WORKLOADS:
+            return
+        before, after = (each and queued_groups.state(each) for each in (change.before, change.after))
+        if before != after:
+            for key in self.core.told_of_workloads.pop(change.key, ()):
+                if key in self.core.registry.gangs:
+                    self.core.registry.look_again(self.core.registry.gangs[key])
+                    self.core.known.wake.set()
+        if change.before is None:
+            return
+        if change.after is None or change.after.uid != change.before.uid or _has_ended(change.after):
+            self._ended.add(change.before.uid)
+            self.core.known.wake.set()
+        elif _asks_otherwise(change.before, change.after):
+            self._outdate(change.after.uid)
+        elif self._obstacles and (change.after.true, change.after.checks) != (change.before.true, change.before.checks):
+            self.core.known.wake.set()
+
+    def _outdate(self, reserver: str) -> None:
+        """Have the next turn say that the refusal of a Workload is an old one."""
+        for key, (uid, _) in self.core.declined.items():
+            if uid == reserver and key in self._unasked:
+                self._unasked[key] = 0.0
+        self.core.known.wake.set()
+
+    def take(self, now: float) -> None:
+        """Handle the requests for gangs without pods, and their ends."""
+        requests = list(self.asked)
+        self.asked.clear()
+        for workload, reserver in requests:
+            if workload is not None:
+                self._reserve(workload, reserver, now)
+                self._end_prebuilt(workload, reserver, now)
+                continue
+            for gang in self.core.registry.reserved_for(reserver):
+                self._withdraw(gang, now)
+            for key in [key for key, uid in self._growing.items() if uid == reserver]:
+                self._end_growth(key)
+
+    def _prebuilt(self, workload: observed_gangs.ObservedGang, reserver: str) -> tracked_gangs.TrackedGang | None:
+        """Return the gang that has stood for a prebuilt Workload, if its job is known by now."""
+        return next((gang for gang in self.core.registry.reserved_for(reserver) if _is_other_job(gang, workload)), None)
+
+    def _end_prebuilt(self, workload: observed_gangs.ObservedGang, reserver: str, now: float) -> None:
+        """Forget that gang, also where only its record is left to say that it had no room."""
+        if (gang := self._prebuilt(workload, reserver)) is not None:
+            self._withdraw(gang, now)
+        for key, (uid, gang) in list(self.core.declined.items()):
+            if uid == reserver and _is_other_job(gang, workload):
+                del self.core.declined[key]
+                self.core.executor.finished(gang)
+
+    def _end_growth(self, key: str) -> None:
+        """Have a gang say no more that it has no room to grow: no change of its pods may follow."""
+        gang = self.core.registry.gangs.get(key)
+        if self._growing.pop(key, "") and gang is not None:
+            gang.may_grow("")
+            self.core.registry.look_again(gang)
+
+    def answer(self, now: float) -> None:
+        """Answer Kueue about the gangs that have no room, and forget them: the answer makes Kueue take back their quota.
+
+        At the end of a turn, since what had no room at first may have been given some.
+        """
+        answers, self.core.answers = self.core.answers, {}
+        for key, answer in answers.items():
+            gang = self.core.registry.gangs.get(key)
+            if gang is not None and gang.reserver and key not in self.core.machine.held:
+                self.core.executor.answer(gang.reserver, self._with_offer(gang, answer, now))
+                if isinstance(answer, reservation_answer.Wait):
+                    self.core.declined[key] = gang.reserver, gang
+                    self._unasked[key] = now + ASKS_AGAIN_S
+                self._withdraw(gang, now, keep_record=True)
+        self._say_unasked(now)
+        self._forget_ended()
+        self._say_kept(now)
+        if self.core.answers:  # what was given back started some, and was too little for others
+            self.core.known.wake.set()
+
+    def _with_offer(
+        self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer, now: float
+    ) -> reservation_answer.Answer:
+        """Return a refusal with what would let the gang start, and say that in its status: Kueue sees no devices."""
+        if not isinstance(answer, reservation_answer.Wait) or answer.soon:
+            return answer
+        offer = self._rooms.offer(self.core.machine, gang.key, now)
+        refusal = true_reasons.why(self.core.machine, gang.key) if offer is not None else None
+        if offer is None or refusal is None:
+            return answer
+        beside = self.core.beside(gang, refusal)
+        gist = offer.way, offer.placement.where, *sorted(entry.gang.name for entry in offer.gone)
+        self.core.executor.say_offered(gang, refusal, offer, beside, quiet=self._offered.get(gang.reserver) == gist)
+        self._offered[gang.reserver] = gist
+        return replace(answer, message=f"{gang_messages.refusal_text(refusal)}; {gang_messages.offered(offer)}{beside}")
+
+    def _forget_ended(self) -> None:
+        """Delete the records that say why Workloads wait which do not any more: their owners may stay for long."""
+        ended, self._ended = self._ended, set()
+        for uid in ended:
+            self._offered.pop(uid, None)
+        for key, (reserver, gang) in list(self.core.declined.items()) if ended else ():
+            if reserver in ended:
+                del self.core.declined[key]
+                if key in self.core.registry.gangs:
+                    self.core.registry.look_again(self.core.registry.gangs[key])
+                else:
+                    self.core.executor.finished(gang)
+
+    def _say_unasked(self, now: float) -> None:
+        """Say that Kueue does not ask any more: what the gang lacked may be free by now."""
+        for key, due in list(self._unasked.items()):
+            reserver, gang = self.core.declined.get(key, ("", None))
+            if gang is not None and now < due:
+                self.core.registry.look_at(gang, due)
+                continue
+            del self._unasked[key]
+            tracked = self.core.registry.gangs.get(key)
+            if gang is None or reserver in self._ended:
+                continue
+            if self._is_deserted(gang, reserver):
+                self._ended.add(reserver)
+            elif tracked is None or self.core.is_answered(tracked):
+                self.core.executor.say_unasked(gang)
+
+    def _is_deserted(self, gang: tracked_gangs.TrackedGang, reserver: str) -> bool:
+        """Return whether only the Workload is left of a pod group: no pod waits, and Kueue makes none."""
+        members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
+        if any(not (pod.deleting or pod.finished) for pod in members):
+            return False
+        workloads = self.core.known.store[kueue.WORKLOADS].values()
+        return any(each.uid == reserver and LACKS_PODS in each.true for each in workloads)
+
+    def _say_kept(self, now: float) -> None:
+        """Say that devices are kept for pods which Kueue does not let start yet: another check may take minutes."""
+        workloads: dict[str, kueue.Workload] = {}
+        for key, due in list(self._untold.items()):
+            gang = self.core.registry.gangs.get(key)
+            if gang is None or not gang.reserver or gang.plan is not None:
+                del self._untold[key]
+                self._obstacles.pop(key, None)
+                self._unrecorded.pop(key, None)
+            elif now < due:
+                self.core.registry.look_at(gang, due)
+            elif gang.placement is not None:
+                workloads = workloads or {each.uid: each for each in self.core.known.store[kueue.WORKLOADS].values()}
+                if self._ends_for_unmarked(gang, workloads.get(gang.reserver), now):
+                    continue
+                members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
+                suspended = recreated_gangs.is_suspended(self.core.view, gang.workload.identity)
+                self._say_obstacle(gang, _held_by(members, workloads.get(gang.reserver), suspended), now)
+
+    def _ends_for_unmarked(self, gang: tracked_gangs.TrackedGang, workload: kueue.Workload | None, now: float) -> bool:
+        """Give back what is kept for pods that have come as no gang; return whether they have."""
+        if workload is None or not workload.admitted:
+            return False
+        if why := unannotated_pods.text(self.core.known, gang.workload.identity, workload):
+            self.core.executor.came(gang.reserver)
+            self.core.executor.reword(gang.reserver, why)
+            self._withdraw(gang, now)
+            self.core.known.wake.set()
+        return bool(why)
+
+    def _say_obstacle(self, gang: tracked_gangs.TrackedGang, obstacle: str, now: float) -> None:
+        """Say in the status at once what keeps the pods from their devices, and in an Event when it lasts."""
+        if obstacle != self._obstacles.get(gang.key):
+            if gang.key in self._obstacles:
+                self._unrecorded[gang.key] = now + patience.SAY_S
+            self._obstacles[gang.key] = obstacle
+            self.core.executor.say_reserved(gang, obstacle, quiet=True)
+        due = self._unrecorded.get(gang.key, math.inf)
+        if now < due:
+            self.core.registry.look_at(gang, due)
+        else:
+            del self._unrecorded[gang.key]
+            self.core.executor.record_reserved(gang, obstacle)
+
+    def _reserve(self, workload: observed_gangs.ObservedGang, reserver: str, now: float) -> None:
+        """Ask for devices for a gang without pods."""
+        self.updates.catch_up(workload, now)
+        gang = self.updates.track(workload)
+        if _is_superseded(gang, workload):
+            self._change(gang, workload, reserver, now)
+        moves = self._moves(gang, workload) or _is_superseded(gang, workload)
+        if moves:
+            self.updates.end(gang, now, keep_record=True)
+            gang = self.updates.track(workload)
+        waited = self.core.declined.pop(gang.key, None) is not None  # its record says that there is no room
+        self._untold[gang.key] = now if waited or moves else now + patience.SAY_S
+        self._obstacles.pop(gang.key, None)
+        self._unrecorded[gang.key] = now + patience.SAY_S
+        more = self._more(gang, workload)
+        if more:
+            refusal = self._no_room_to_grow(gang, workload)
+            self.core.executor.say_growth(gang, more, refusal)
+            if refusal is not None:
+                self._growing[gang.key] = reserver
+                self.core.executor.answer(reserver, reservation_answer.Wait(gang.growth))
+                return
+        self._end_growth(gang.key)
+        gang.reserved_by(reserver)
+        refusal = true_reasons.why(self.core.machine, gang.key)
+        if gang.placement is not None:
+            self.core.executor.reserved(gang, more)
+        elif refusal is not None:
+            text = gang_messages.refusal_text(refusal) + self.core.beside(gang, refusal)
+            self.core.answers[gang.key] = reservation_answer.Wait(text)
+        elif not self.core.machine.knows(gang.key) and workload.gang is not None:
+            gang.see(workload)
+            prebuilt = self._prebuilt(workload, reserver)
+            self.core.submit(workload, now, instead_of=prebuilt.key if prebuilt else "")
+        self._refuse_at_once(gang)
+
+    def _refuse_at_once(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Pass on the refusal of a gang whose pods came before its admission, as those of an elastic job do.
+
+        These end the reservation within this turn, so the check would get no answer at its end.
+        """
+        members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
+        let_in = any(set(pod.gates) == {names.GATE} and not (pod.gone or pod.deleting) for pod in members)
+        if gang.key not in self.core.answers or not let_in:
+            return
+        workloads = self.core.known.store[kueue.WORKLOADS].values()
+        if any(each.uid == gang.reserver and not each.admitted for each in workloads):
+            self.core.executor.answer(gang.reserver, self.core.answers[gang.key])
+
+    def _change(
+        self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, reserver: str, now: float
+    ) -> None:
+        """Exchange what is kept in one step where there is room: gangs that wait would take what is given back first."""
+        if gang.placement is not None and workload.gang is not None:
+            gang.reserved_by(reserver)
+            gang.see(workload)
+            self.core.decide(events.GangChanged(workload.gang), now)
+            if holding := self.core.holding(gang):
+                gang.holds(holding.placement)
+            self.core.answers.pop(gang.key, None)
+
+    def _moves(self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether the pods of a gang end, and the next ones can't have their places.
+
+        Kueue admits an evicted Workload again while its pods still end, maybe for other nodes.
+        """
+        if gang.plan is None or gang.placement is None or workload.gang is None or gang.runs_in(gang.workload):
+            return False
+        holding = self.core.holding(gang)
+        if holding is None or any(self.core.known.live.node(pod.node) is None for pod in gang.plan.pods):
+            return True
+        return not _suits(holding.placement, workload.gang, self.core.machine.open_to(workload.gang))
+
+    def _more(self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> int:
+        """Return how many more pods are asked for than run; 0 for a gang that does not run."""
+        holding = self.core.holding(gang)
+        if gang.plan is None or holding is None or workload.gang is None:
+            return 0
+        return max(0, workload.gang.size - len(holding.placement.grants))
+
+    def _no_room_to_grow(
+        self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang
+    ) -> reasons.Rejection | None:
+        """Return why a gang that runs can't have as many pods as is asked; nothing is reserved for the new ones."""
+        machine, asked = self.core.machine, workload.gang
+        assert asked is not None
+        beyond = machine.beyond_quota(asked)
+        if beyond is not None:
+            return beyond
+        before = machine.held[gang.key].placement
+        kept = dict(enumerate(before.grants))
+        chosen = replacements.choices(before, kept)
+        answer = machine.fill(machine.open_to(asked), machine.asked(asked), kept, chosen)
+        if not isinstance(answer, reasons.Rejection):
+            return None
+        if machine.foreign.ending and growing_gangs.Growth(machine, asked, tuple(kept)).is_possible_soon():
+            return replace(answer, detail="; ".join(filter(None, (answer.detail, serving.ENDING))))
+        return answer
+
+    def _withdraw(self, gang: tracked_gangs.TrackedGang, now: float, keep_record: bool = False) -> None:
+        """Keep nothing for a gang without pods any more; one with pods is looked at as any other.
+
+        Parameters
+        ----------
+        keep_record : bool
+            Its GangPlacement, which says why there is no room, stays for people to read.
+        """
+        gang.end_reservation()
+        if gang.plan is None and all(member.pod.gone for member in gang.workload.members):
+            self.updates.end(gang, now, keep_record)
+            return
+        if gang.plan is None and not gang.workload.complete and self.core.machine.knows(gang.key):
+            gang.reopen()
+            self.core.decide(events.GangCancelled(gang.key), now)
+        self.core.registry.look_again(gang)
+
+
+def _is_other_job(gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:
+    return identities.base(gang.workload.identity).key != identities.base(workload.identity).key
+
+
+def _is_superseded(gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:
+    """Return whether another Workload of the job has asked for other pods, which have not come.
+
+    Kueue gives the next Workload of an elastic job its quota before it ends the last one.
+    """
+    asked = gang.placement.gang if gang.placement is not None else gang.workload.gang
+    return bool(gang.reserver) and gang.plan is None and asked != workload.gang
+
+
+def _suits(held: placements.Placement, asked: gangs.Gang, room: snapshots.Snapshot) -> bool:
+    """Return whether each rank of an admission may have the node and the devices that this rank holds.
+
+    The two gangs can't be compared: pods name their places by node selectors, and an admission by flavours and domains.
+    """
+    fleet = room.topology
+    if _devices(held.gang) != _devices(asked) or assigned_domains.broken(fleet, asked, held.grants):
+        return False
+    fit = {wanted: admissions.admitted(fleet, wanted).lasting & room.up for wanted in admissions.asked_by(asked)}
+    picks = held.choices or (0,) * len(held.grants)
+    for (_, role, _), grant, pick, place in zip(asked.ranks(), held.grants, picks, _places(asked), strict=False):
+        request = (role.request, *role.request.alternatives)[pick]
+        assigned = (admissions.rows_of(fleet, domain) for domain in (asked.within, place) if domain)
+        if not (fit[request.nodes][grant.node] and all(at and at.start <= grant.node < at.stop for at in assigned)):
+            return False
+    return True
+
+
+def _devices(gang: gangs.Gang) -> list[object]:
+    """Return by rank which devices a pod asks for, in each of its alternatives."""
+    ways = ((role.request, *role.request.alternatives) for _, role, _ in gang.ranks())
+    return [[(way.gpus, way.gpu_milli, way.mig, way.nics) for way in own] for own in ways]
+
+
+def _places(gang: gangs.Gang) -> Iterator[str]:
+    """Yield by rank the domain that is assigned to a pod, "" for none."""
+    for role in gang.roles:
+        for place in role.places or (gangs.Place("", role.count),):
+            yield from [place.domain] * place.count
+
+
+def _held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None, suspended: bool) -> str:
+    """Say who keeps the pods from their devices: Kueue removes only its own gates, and makes no pods."""
+    living = [pod for pod in members if not (pod.deleting or pod.finished)]
+    for pod in living:
+        for gate in pod.gates:
+            if gate != names.GATE and not gate.startswith(f"{kueue.GROUP}/"):
+                return f"the gate {gate} of pod {pod.name} has still to be taken away by its owner"
+    if not living and workload is not None and workload.unclaimed and not suspended:
+        return f"no job has named the Workload yet ({kueue.PREBUILT}), or Kueue has still to notice that"
+    if not living and workload is not None and workload.admitted:
+        if LACKS_PODS in workload.true:
+            return "its pods have to be made anew, by their owner or by hand: Kueue makes none"
+        why = "; if none come, look for Events FailedCreate or JobCreationFailed in the namespace, or at the status of its job"
+        if suspended:
+            why = ": Kueue has admitted the job and not resumed it yet; if that lasts, see Kueue's log"
+        return f"its pods have still to be made{why}"
+    if living and all(gate == names.GATE for pod in living for gate in pod.gates):
+        return "some of its pods or their claims have still to be made"
+    awaited = _awaited_checks(workload)
+    return f"its pods have still to be started by Kueue{awaited and f': the Workload {awaited}'}"
+
+
+def _awaited_checks(workload: kueue.Workload | None) -> str:
+    """Say for which checks a Workload with quota waits; "" while none is ready, since Muster's answer is on its way."""
+    if workload is None or not workload.reserved or all(check.state != "Ready" for check in workload.checks):
+        return ""
+    return queued_groups.state(workload)
+
+
+def _asks_otherwise(before: kueue.Workload, after: kueue.Workload) -> bool:
+    """Return whether a Workload that waits for quota was given other pods, another priority or another queue.
+
+    Pod sets also change when their admission goes, which is no news.
+    """
+    if after.reserved:
+        return False
+    same_flavors = [each.flavors for each in before.podsets] == [each.flavors for each in after.podsets]
+    other_pods = same_flavors and before.podsets != after.podsets
+    return other_pods or (before.priority, before.queue) != (after.priority, after.queue)
+
+
+def _has_ended(workload: kueue.Workload) -> bool:
+    return workload.deleting or not workload.active or "Finished" in workload.true

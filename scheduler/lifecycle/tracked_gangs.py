@@ -1,0 +1,629 @@
+"""A gang as the control loop tracks it: what the cluster shows, what the machine let it hold, and how far the writing is.
+
+Only the methods here change the state. `check` says which combinations of fields are legal.
+"""
+
+import asyncio
+import contextlib
+import math
+from collections.abc import Container, Iterator
+from dataclasses import dataclass, field
+from enum import Enum
+
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.objects import pods
+from scheduler.placement import placements
+from scheduler.snapshot import snapshots
+from scheduler.workloads import observed_gangs, plans, recreated_owners
+
+
+class State(Enum):
+    """How far a gang is.
+
+    ``NEW``: the machine has not answered yet. ``WAITING``: it waits for room, or for pods that its owner recreates.
+    ``RESERVED``: it has devices and no plan yet, because pods are missing. ``WRITING``: its plan is being written.
+    ``RUNNING``: all its pods were released. ``REJECTED``: it can never start as it is.
+    """
+
+    NEW = "New"
+    WAITING = "Waiting"
+    RESERVED = "Reserved"
+    WRITING = "Allocating"
+    RUNNING = "Running"
+    REJECTED = "Rejected"
+
+
+PLANNED = frozenset({State.WRITING, State.RUNNING})
+"""States with a plan."""
+
+
+class IllegalState(AssertionError):
+    """Fields of a tracked gang contradict each other."""
+
+
+@dataclass(slots=True, eq=False)
+class TrackedGang:
+    """One gang.
+
+    Attributes
+    ----------
+    placement : Placement or None
+        What the machine lets it hold.
+    plan : Plan or None
+        What is written, or being written.
+    decision : int
+        The machine's number of the start.
+    because : str
+        The event that led to the start.
+    reserver : str
+        UID of the Kueue Workload for which devices are kept before the pods exist, "" for none.
+    promised : str
+        UID of the Workload whose check has named its devices; it stays when the pods have come.
+    evicted_at : float or None
+        When Muster last began to delete its pods.
+    failures : int
+        Writes that failed since the last one that succeeded.
+    said : str
+        The last message about it in Events and status.
+    said_of : frozenset of str
+        UIDs of the pods that it had then: they have the Events, and may own the record.
+    told_of_wait : frozenset of str
+        UIDs of the pods that it had at its last Event about a wait.
+    follows_bound : bool
+        Whether that message is about what keeps pods of its bound plan from running: it is renewed when these change.
+    lone : bool
+        Whether it is a single pod without a group, see `ObservedGang.lone`; kept when the pod is gone.
+    renamed : bool
+        Whether its owner recreates it as another gang, see `ObservedGang.renamed`; kept when the pod is gone.
+    last_pod : Pod or None
+        One of the pods that it had last, which names its Workload of Kueue; kept when all are gone.
+    invalid : bool
+        Whether it is rejected for a contradiction, or an object that does not exist: that can be mended.
+    lacks : bool
+        Whether it waits for a pod or a claim: one that it had, or any once it runs.
+    growth : str
+        Why Kueue got no room for more pods of it, "" if it did not ask for any since the gang had all its pods.
+    ranked : tuple of str
+        UIDs of the pods by rank, as in the machine's holding: a plan may not be written yet.
+    announced : frozenset of str
+        UIDs of the pods whose release was announced in an Event.
+    recorded : bool
+        Whether it has a GangPlacement.
+    complete_at : float or None
+        When all its pods and claims were there first; seconds since 1970.
+    incomplete_since : float or None
+        Since when pods or claims are missing; by the loop's clock.
+    unplaced_since : float or None
+        Since when the successors of lost pods are there and can't have the devices of those.
+    stale_since : float or None
+        Since when a gang with a grace period runs below its minimum.
+    grace_until : float
+        When that period ends.
+    unserved_since : float or None
+        Since when it can't be planned because something is not there.
+    gone_since : float or None
+        Since when an evicted gang has no pods at all.
+    released_at : float or None
+        When its pods were released; None once all of them are bound.
+    ran_together : frozenset of str
+        Its pods, by UID, when all that were released last had their nodes.
+    unexplained_since : float
+        Since when released pods that had a known cause for not being bound have none; infinite while they have one.
+    lacks_nodes_since : float or None
+        Since when it waits for room that more nodes would give.
+    shown_at : float
+        When the conditions of its pods last got the reason why it waits.
+    avoided : str
+        Which nodes are not tried for it now, and why; begins with a semicolon.
+    tried_at : float
+        When a node is tried again that its kubelet closed for it; 0 for none.
+    unwritten : bool
+        Whether devices that the machine chose for new pods could not be written: they are asked for again.
+    task : Task or None
+        Writes its plan.
+    given_up : frozenset of str
+        UIDs of the pods whose devices another gang has got, while the others run on.
+    owners : Owners
+        Those for whose pods it has its devices; kept when they are gone.
+    driverless_since : float
+        Since when bound pods of it wait for the driver of their node; infinite while none does.
+    stranded_since : dict of UID to float
+        Since when released pods of it hold their devices in vain: they are pinned to nodes that do not take them.
+    preparing_since : dict of UID to float
+        Since when bound pods of it are known to lack their sandboxes.
+    nodeless : frozenset of str
+        UIDs of the pods that it has lost with their nodes, and that may come back with these.
+    reason, offer
+        What the status of its record has beside the last message.
+    """
+
+    workload: observed_gangs.ObservedGang
+    state: State = State.NEW
+    placement: placements.Placement | None = None
+    plan: plans.Plan | None = None
+    decision: int = 0
+    because: str = ""
+    reserver: str = ""
+    evicted_at: float | None = None
+    failures: int = 0
+    said: str = ""
+    said_of: frozenset[str] = frozenset()
+    told_of_wait: frozenset[str] = frozenset()
+    follows_bound: bool = field(default=False, kw_only=True)
+    lone: bool = False
+    renamed: bool = False
+    invalid: bool = False
+    lacks: bool = False
+    growth: str = ""
+    ranked: tuple[str, ...] = ()
+    announced: frozenset[str] = frozenset()
+    stays_near: bool = field(default=True, init=False)
+    recorded: bool = False
+    complete_at: float | None = None
+    incomplete_since: float | None = None
+    unplaced_since: float | None = None
+    stale_since: float | None = None
+    grace_until: float = -math.inf
+    unserved_since: float | None = None
+    gone_since: float | None = None
+    released_at: float | None = None
+    lacks_nodes_since: float | None = None
+    task: asyncio.Task[None] | None = None
+    unwritten: bool = False
+    avoided: str = ""
+    tried_at: float = 0.0
+    given_up: frozenset[str] = frozenset()
+    owners: recreated_owners.Owners = field(default_factory=dict)
+    shown_at: float = -math.inf
+    reason: str = ""
+    offer: JsonDict | None = None
+    promised: str = ""
+    unexplained_since: float = -math.inf
+    driverless_since: float = math.inf
+    nodeless: frozenset[str] = field(default=frozenset(), kw_only=True)
+    stranded_since: dict[str, float] = field(default_factory=dict)
+    preparing_since: dict[str, float] = field(default_factory=dict, kw_only=True)
+    last_pod: pods.Pod | None = field(default=None, kw_only=True)
+    ran_together: frozenset[str] = field(default=frozenset(), kw_only=True)
+
+    @property
+    def key(self) -> str:
+        """Return the name of the model's gang."""
+        return self.workload.identity.key
+
+    @property
+    def uids(self) -> tuple[str, ...]:
+        """Return its pods by rank."""
+        return tuple(member.pod.uid for member in self.workload.members)
+
+    @property
+    def settled(self) -> bool:
+        """Return whether nothing is being written."""
+        return self.task is None or self.task.done()
+
+    @property
+    def bare(self) -> bool:
+        """Return whether no controller makes its pods anew."""
+        return any(not member.pod.owner.uid for member in self.workload.members)
+
+    @property
+    def left(self) -> bool:
+        """Return whether it was evicted for good: its pods go, and no other ones come by themselves."""
+        if self.evicted_at is None:  # by a leader before, of whose plan only the marks on the pods tell
+            return self.plan is None and self.bare and all(member.pod.evicted for member in self.workload.members)
+        ranked = set(self.ranked)  # a driver, or a pod that had no devices yet, has only the mark
+        return self.bare and all(member.pod.uid in ranked or member.pod.evicted for member in self.workload.members)
+
+    @property
+    def has_old_pods(self) -> bool:
+        """Return whether it was evicted, and still has a pod of its last plan."""
+        return self.evicted_at is not None and not set(self.uids).isdisjoint(self.ranked)
+
+    def check(self) -> None:
+        """Compare the fields with the state.
+
+        Raises
+        ------
+        IllegalState
+        """
+        planned, placed = self.plan is not None, self.placement is not None
+        legal = {
+            "a plan stands if and only if the gang is written or runs": planned == (self.state in PLANNED),
+            "a gang that waits or is rejected holds nothing": not placed or self.state in PLANNED | {State.RESERVED},
+            "a reserved gang has a placement": placed or self.state is not State.RESERVED,
+            "only a rejected gang is invalid": not self.invalid or self.state is State.REJECTED,
+            "only a running gang has released pods that are not bound": self.released_at is None or planned,
+        }
+        broken = [rule for rule, kept in legal.items() if not kept]
+        if broken:
+            raise IllegalState(f"gang {self.key} is {self.state.value}: {'; '.join(broken)}")
+
+    # What the cluster shows.
+
+    def see(self, workload: observed_gangs.ObservedGang) -> None:
+        """Take what the gang is now; one that was rejected begins anew when it is mended, changes or loses a pod.
+
+        What was said of pods that are all gone is said again of the next ones.
+        """
+        asked, self.workload = self.workload.gang, workload
+        self.owners = {**(self.owners if self.plan is not None else {}), **recreated_owners.owners(workload)}
+        if workload.members:
+            self.lone = workload.lone
+            self.renamed = workload.renamed
+            self.last_pod = workload.members[0].pod
+            self.gone_since = None
+        differs = not workload.complete or (workload.gang is not None and workload.gang != asked)
+        if self.plan is None and workload.members and self.said_of and self.said_of.isdisjoint(self.uids):
+            self.said_of, self.said, self.lacks, differs = frozenset(), "", True, True
+            self.follows_bound = False
+        if not workload.problem if self.invalid else self.state is State.REJECTED and differs:
+            self.reopen()
+        if workload.complete:
+            self.incomplete_since = None
+        if not workload.problem:
+            self.unserved_since = None
+
+    def has_namesake(self, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether an owner was deleted and made again since it was last seen.
+
+        A gang that waits has none while it keeps a pod, while Kueue has asked for it, or after an eviction: its operator may
+        make the owners anew then.
+        """
+        if self.plan is None:
+            staying = {member.pod.uid for member in workload.members if not member.pod.deleting}
+            if self.promised or self.evicted_at is not None or not staying.isdisjoint(self.uids):
+                return False
+        return recreated_owners.differ(self.owners, recreated_owners.owners(workload))
+
+    def runs_in(self, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether a pod that has devices of this gang stays, as a member of what is seen."""
+        staying = {member.pod.uid for member in workload.members if not (member.pod.gone or member.pod.deleting)}
+        return not staying.isdisjoint(self.ranked)
+
+    def avoids(self, nodes: str, tried_at: float) -> None:
+        """Take note of nodes that are not tried for it."""
+        self.avoided, self.tried_at = nodes, tried_at
+
+    @contextlib.contextmanager
+    def seen_as(self, part: observed_gangs.ObservedGang) -> Iterator[None]:
+        """Be only a part of the gang for the time of a decision."""
+        whole, since = self.workload, self.incomplete_since
+        self.see(part)
+        try:
+            yield
+        finally:
+            self.see(whole)
+            self.incomplete_since = since
+
+    def completed(self, at: float) -> bool:
+        """All pods and claims are there; return whether they are for the first time."""
+        first = self.complete_at is None
+        if first:
+            self.complete_at = at
+        return first
+
+    def misses_pods(self, now: float) -> float:
+        """Pods or claims are missing; return since when."""
+        if self.incomplete_since is None:
+            self.incomplete_since = now
+        return self.incomplete_since
+
+    def misses_places(self, now: float) -> float:
+        """Pods are there that can't have the devices of those before them; return since when."""
+        if self.unplaced_since is None:
+            self.unplaced_since = now
+        return self.unplaced_since
+
+    def is_stale(self, grace_s: float, now: float) -> None:
+        """It runs below its minimum, and may not be evicted for that for some time."""
+        if self.stale_since is None:
+            self.stale_since = now
+        self.grace_until = self.stale_since + grace_s
+
+    def needs_no_grace(self) -> None:
+        """It has its minimum, or no grace period that ends."""
+        self.stale_since, self.grace_until = None, -math.inf
+
+    def misses_objects(self, now: float) -> float:
+        """Something is not there that a pod asks for; return since when."""
+        if self.unserved_since is None:
+            self.unserved_since = now
+        return self.unserved_since
+
+    def lacks_driver(self, lacks: bool, now: float) -> float:
+        """Take note of whether bound pods wait for their driver; return since when they do."""
+        self.driverless_since = min(self.driverless_since, now) if lacks else math.inf
+        return self.driverless_since
+
+    def strands(self, uids: list[str], now: float) -> None:
+        """Take note of which released pods are pinned to nodes that do not take them."""
+        self.stranded_since = {uid: self.stranded_since.get(uid, now) for uid in uids}
+
+    def prepares(self, now: float, patience_s: float) -> float:
+        """Take note of which bound pods lack their sandboxes; return when the next one has done so for too long."""
+        lacking = (each.pod.uid for each in self.workload.members if each.pod.unprepared)
+        self.preparing_since = {uid: self.preparing_since.get(uid, now) for uid in lacking}
+        due = (since + patience_s for since in self.preparing_since.values())
+        return min((at for at in due if at > now), default=math.inf)
+
+    def vanishes(self, now: float) -> float:
+        """No pod is left; return since when."""
+        if self.gone_since is None:
+            self.gone_since = now
+        return self.gone_since
+
+    def waits_for_lost(self, submitted: bool) -> bool:
+        """Return whether a gang without a plan waits for what it had; `submitted` if the machine knows it."""
+        self.lacks = submitted and self.complete_at is not None
+        return self.lacks
+
+    def runs_short(self) -> None:
+        """Wait for pods while others run."""
+        self.lacks = True
+
+    def may_grow(self, refusal: str) -> None:
+        """Take note of why there is no room for more pods, "" if there is."""
+        self.growth = refusal
+
+    def regained(self) -> bool:
+        """All pods and claims are there; return whether it waited for one."""
+        lacked, self.lacks = self.lacks, False
+        self.growth = ""
+        return lacked
+
+    def reserved_by(self, workload_uid: str) -> None:
+        """Keep devices for a Workload of Kueue whose pods do not exist yet."""
+        self.reserver = self.promised = workload_uid
+
+    def runs_for(self, workload_uid: str) -> None:
+        """Be the gang of a Workload of Kueue that was admitted earlier."""
+        self.promised = workload_uid
+
+    def end_reservation(self) -> str:
+        """Be a gang like any other; return the UID of the Workload for which devices were kept, "" for none."""
+        reserver, self.reserver = self.reserver, ""
+        return reserver
+
+    def bound(self) -> None:
+        """All released pods have their nodes, or those without are given up."""
+        self.released_at = None
+
+    def runs(self) -> None:
+        """All released pods have their nodes: later ones join work that is under way."""
+        self.bound()
+        self.ran_together = frozenset(member.pod.uid for member in self.workload.members if member.pod.node)
+
+    @property
+    def under_way(self) -> bool:
+        """Return whether a pod with devices still runs from an earlier start."""
+        staying = (member.pod for member in self.workload.members if not (member.pod.gone or member.pod.deleting))
+        return any(pod.claims and pod.uid in self.ran_together for pod in staying)
+
+    # What the machine decided.
+
+    def placed(self, placement: placements.Placement, decision: int, because: str) -> None:
+        """Take the devices that the machine chose. They are reserved until a plan is written."""
+        self.placement = placement
+        self.decision = decision
+        self.because = because
+        self.invalid = False
+        self.unwritten = False
+        self.lacks_nodes_since = None
+        if self.plan is None:
+            self.state = State.RESERVED
+
+    def holds(self, placement: placements.Placement) -> None:
+        """Take the devices as the machine counts them: of a plan that was adopted, or in another fleet."""
+        self.placement = placement
+
+    def waits(self) -> None:
+        """Hold nothing and wait; a gang with a plan keeps what it has while it waits for more."""
+        if self.plan is None:
+            self.placement = None
+            self.state = State.WAITING
+            self.invalid = False
+
+    def refused(self, lacks_nodes: bool, now: float) -> None:
+        """Take note of whether it waits for nodes, or for something else."""
+        if not lacks_nodes:
+            self.lacks_nodes_since = None
+        elif self.lacks_nodes_since is None:
+            self.lacks_nodes_since = now
+
+    def rejected(self, invalid: bool = False) -> None:
+        """Never start, unless the gang or the fleet changes."""
+        self.placement = None
+        self.state = State.REJECTED
+        self.invalid = invalid
+
+    def reopen(self) -> None:
+        """Be submitted again."""
+        self.placement = None
+        self.state = State.NEW
+        self.invalid = False
+
+    def evicted(self, now: float) -> plans.Plan | None:
+        """Wait for pods that the owner recreates; return the plan that was in force."""
+        plan = self.drop_plan()
+        self.evicted_at = now
+        self.waits()
+        return plan
+
+    def shrinks(self, uids: frozenset[str], unwritten: bool) -> None:
+        """Give up some pods; `unwritten` if the devices of others that stay have still to be written."""
+        self.given_up = self.given_up & set(self.uids) | uids
+        self.unwritten = unwritten
+
+    def sheds(self, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether pods that it has given up still look as if they stayed."""
+        members = (member.pod for member in workload.members) if self.given_up else ()
+        return any(pod.uid in self.given_up and not (pod.deleting or pod.gone) for pod in members)
+
+    # What was written.
+
+    def writes(self, plan: plans.Plan) -> None:
+        """Have a plan in force from now on; it is being written."""
+        self._plan(plan, State.WRITING)
+        self.evicted_at = None
+
+    def keeps(self, plan: plans.Plan) -> None:
+        """Have a plan in force that needs no write: no pod is new in it."""
+        self._plan(plan, self.state if self.state in PLANNED else State.RUNNING)
+        self.evicted_at = None
+
+    def written_by(self, task: asyncio.Task[None]) -> None:
+        """Have a task write the plan, or the rest of it."""
+        self.task = task
+
+    def released(self, now: float) -> None:
+        """All pods were released."""
+        self.state = State.RUNNING
+        self.failures = 0
+        self.released_at = now
+
+    def write_failed(self, stands: plans.Plan | None, now: float, begun: bool = False) -> None:
+        """A write failed; `stands` is what still is in force, `begun` whether that is the plan that was not written whole."""
+        self.failures += 1
+        if begun:
+            self.plan = stands
+            self.state = State.WRITING
+            self.released_at = self.released_at or now  # from then on `bindings` bounds how long it may take
+        else:
+            self._falls_back(stands)
+
+    def takes_back(self, stands: plans.Plan | None) -> None:
+        """Have a plan in force no more of which nothing was written; `stands` is the one before."""
+        self.task = None
+        self._falls_back(stands)
+
+    def _falls_back(self, stands: plans.Plan | None) -> None:
+        self.plan = stands
+        if stands is None:
+            self.released_at = None
+            self.waits()
+        else:
+            self.state = State.RUNNING
+            self.unwritten = True
+
+    def stays(self, uids: tuple[str, ...], retry: bool = False) -> tuple[int, ...]:
+        """Return for each pod the rank whose devices it has in the machine's holding, -1 for none.
+
+        Parameters
+        ----------
+        retry : bool
+            Pods whose devices could not be written have none.
+        """
+        written = {pod.uid for pod in self.plan.pods} if retry and self.plan else set(self.ranked)
+        ranks = {uid: rank for rank, uid in enumerate(self.ranked) if uid in written}
+        return tuple(ranks.get(uid, -1) for uid in uids)
+
+    def busy(self, uids: tuple[str, ...], alive: Container[str], retry: bool = False) -> tuple[int, ...]:
+        """Return the ranks in the machine's holding whose devices an ending pod still has.
+
+        Those are devices of pods that are no members any more and still run, and with `retry` those that could not be written.
+        """
+        written = {pod.uid for pod in self.plan.pods} if self.plan else set()
+        return tuple(
+            rank
+            for rank, uid in enumerate(self.ranked)
+            if (retry and uid not in written if uid in uids else uid in alive)
+        )
+
+    def count_ranked(self, workload: observed_gangs.ObservedGang) -> int:
+        """Return how many members of what is seen have ranks in the machine's holding."""
+        ranked = set(self.ranked)
+        return sum(member.pod.uid in ranked for member in workload.members)
+
+    def idle(self, alive: Container[str]) -> tuple[snapshots.Grant, ...]:
+        """Return the grants that are kept for pods which its owner has still to make."""
+        grants = self.placement.grants if self.placement is not None and not self.reserver else ()
+        if self.plan is None:
+            return () if self.workload.complete else grants
+        lost = (grant for grant, uid in zip(grants, self.ranked, strict=False) if uid not in alive)
+        return tuple(lost) if self.lacks else ()
+
+    def ranks(self, uids: tuple[str, ...]) -> None:
+        """Take the ranks that the pods have in the machine's holding by now."""
+        self.ranked = uids
+
+    def loses_nodes(self, uids: frozenset[str]) -> None:
+        """Take the pods that may come back with their nodes."""
+        self.nodeless = uids
+
+    def adopted(self, plan: plans.Plan, now: float, gated: bool) -> None:
+        """Take over what an earlier leader, or kube-scheduler, wrote; `gated` if a pod was not released yet."""
+        self._plan(plan, State.WRITING if gated else State.RUNNING)
+        self.released_at = now
+        members = [member.pod for member in self.workload.members if not member.pod.gone]
+        came = min((pod.created for pod in members if not pod.node), default="")
+        self.ran_together |= {pod.uid for pod in members if pod.started and (not came or pod.started < came)}
+
+    def recognised(self, plan: plans.Plan, placement: placements.Placement | None, gated: bool) -> None:
+        """Be shown by a replica that does not lead: it has no times of the gang."""
+        self._plan(plan, State.WRITING if gated else State.RUNNING)
+        self.placement = placement
+
+    def explained(self, known: bool, now: float) -> None:
+        """Note whether a cause is known for which its released pods are not bound."""
+        self.unexplained_since = math.inf if known else min(self.unexplained_since, now)
+
+    def drop_plan(self) -> plans.Plan | None:
+        """Have no plan in force any more, and return the last one."""
+        plan, self.plan = self.plan, None
+        self.released_at = None
+        if self.state in PLANNED:
+            self.reopen()
+        return plan
+
+    # What was said of it.
+
+    def says(self, text: str) -> bool:
+        """Take the last message, "" if none holds any more; return whether it is another one than before."""
+        changed = self.said != text
+        if changed:
+            self.said, self.said_of, self.follows_bound = text, frozenset(self.uids), False
+        return changed
+
+    def has_told_of_wait(self) -> None:
+        """Its pods have got an Event that says why some of them wait."""
+        self.told_of_wait = frozenset(self.uids)
+
+    def waits_untold(self) -> bool:
+        """Return whether pods wait beside its plan, and all of them were made since it last got such an Event."""
+        waiting = set(self.uids).difference(self.ranked)
+        return self.plan is not None and bool(waiting) and waiting.isdisjoint(self.told_of_wait)
+
+    def has_said_of_bound(self) -> None:
+        """The last message, if there is one, is about what keeps pods of its bound plan from running."""
+        self.follows_bound = bool(self.said)
+
+    def gives_reason(self, reason: str, offer: JsonDict | None = None) -> None:
+        """Take what the status has beside the last message."""
+        self.reason, self.offer = reason, offer
+
+    def shows(self, now: float) -> None:
+        """The conditions of its pods get the last message."""
+        self.shown_at = now
+
+    def is_late(self, stays_near: bool) -> None:
+        """Other pods still have its devices; while it `stays_near`, it takes no wider place instead."""
+        self.stays_near = stays_near
+
+    def announces(self) -> bool:
+        """All pods of the plan were released; return whether one of them is new since the last Event about that."""
+        before = self.announced
+        self.announced = frozenset(pod.uid for pod in self.plan.pods) if self.plan else frozenset()
+        self.told_of_wait = self.announced  # the latest Event says nothing of pods that still wait
+        return not self.announced <= before
+
+    def gets_record(self, grows: bool = False) -> bool:
+        """Return whether the gang has a GangPlacement from now on: a single pod has one only if its gang `grows`."""
+        self.recorded |= grows or not self.lone
+        return self.recorded
+
+    def _plan(self, plan: plans.Plan, state: State) -> None:
+        self.plan = plan
+        self.unplaced_since = None
+        self.ranked = tuple(pod.uid for pod in plan.pods)
+        self.state = state
+        self.invalid = False

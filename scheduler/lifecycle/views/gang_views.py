@@ -1,0 +1,713 @@
+"""What the mirror shows of one gang: its workload, and which devices its pods have already."""
+
+import contextlib
+import functools
+import math
+from collections.abc import Container, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from scheduler.claims import device_catalog, needs, pod_requests
+from scheduler.cluster import fleet, foreign_usage, gang_index, ownership, served_pools, shared_claims, world
+from scheduler.lifecycle import tracked_gangs
+from scheduler.lifecycle.views import running_parts
+from scheduler.model import annotations, gangs, names, node_admission, requests
+from scheduler.node_rules import (
+    allocated_claims,
+    declared_features,
+    job_rules,
+    label_rules,
+    member_affinity,
+    pod_affinity,
+    spread_counts,
+    unpinned_pods,
+)
+from scheduler.node_rules.volumes import attached_volumes, local_disks, shared_volumes, volume_nodes
+from scheduler.objects import claims, device_classes, node_selection, pods, tenants
+from scheduler.placement import engine
+from scheduler.snapshot import admissions, snapshots
+from scheduler.workloads import (
+    assigned_domains,
+    identities,
+    kueue_domains,
+    model_gangs,
+    observed_gangs,
+    outlines,
+    plans,
+    ranks,
+    recognition,
+    roles,
+    well_known,
+)
+from scheduler.workloads.operators import batch_pod_groups, labelled_groups
+
+PLURALS = {
+    **gang_index.GROUPS,
+    well_known.JOBSET: "jobsets",
+    well_known.LWS: "leaderworkersets",
+    well_known.WORKLOAD: "workloads.raw",
+    well_known.PRIORITY_CLASS: "priorityclasses",
+}
+"""Store by kind of the objects that describe gangs."""
+
+MOST_ODD = 32
+"""So many waiting pods of a group are left out, one after the other, until the rest fill whole segments."""
+
+
+@dataclass(slots=True, eq=False)
+class GangView:
+    """Reads gangs from a world."""
+
+    known: world.World
+    _loose: unpinned_pods.LoosePods = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._loose = unpinned_pods.LoosePods(self.known)
+
+    def see(
+        self, identity: observed_gangs.Identity, compiled: fleet.Compiled, without: Container[str] = ()
+    ) -> Iterator[observed_gangs.ObservedGang]:
+        """Yield the gangs of an identity, without some pods by UID; pods that ask for none of our devices make none."""
+        with self.known.unchanged():
+            seen = list(self._see(identity, compiled, without))
+        yield from seen
+
+    def _see(
+        self, identity: observed_gangs.Identity, compiled: fleet.Compiled, without: Container[str]
+    ) -> Iterator[observed_gangs.ObservedGang]:
+        every = self.known.gangs.members(identity.key)
+        members = [self._loose.ruled(identity, pod) for pod in every if pod.uid not in without]
+        if not any(self._concerns(pod) for pod in members):
+            yield from self._ignored(identity, members)
+            return
+        if shared_claims.all_served(members, self.known):
+            return
+        asked, wanted = (functools.partial(ask, compiled=compiled) for ask in (self._asked, self.wanted))
+        hopeless = functools.partial(_is_hopeless, compiled=compiled)
+        for workload in recognition.recognize(identity, members, self.object, asked, wanted, hopeless):
+            if workload.gang is None or any(map(_devices, workload.gang.roles)):
+                known = replace(workload, gang=workload.gang and spelled(workload.gang, compiled.spellings))
+                known = replace(known, problem=known.problem or shared_claims.problem(members, self.known))
+                if not known.problem:
+                    known = self.ruled(known, compiled)
+                yield replace(known, unpublished=tuple(self.unpublished(known, compiled))) if known.problem else known
+
+    def ruled(self, seen: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> observed_gangs.ObservedGang:
+        """Return a gang with the rules between its pods, or with its problem."""
+        seen = self._related(seen, compiled)
+        seen = job_rules.kept(seen, self.known, compiled)
+        seen = local_disks.limited(seen, self.known)
+        seen = attached_volumes.limited(seen, self.known)
+        seen = shared_claims.kept(seen, self.known)
+        return served_pools.served(seen, self.known)
+
+    def foreseen(
+        self, seen: observed_gangs.ObservedGang, compiled: fleet.Compiled, templates: Mapping[str, pods.Pod]
+    ) -> observed_gangs.ObservedGang:
+        """Return the same of a gang that has only a template for each role."""
+        assert seen.gang is not None
+        templates = member_affinity.with_shared_labels(templates)
+        alike = {role: member_affinity.stand_in(pod, templates.values()) for role, pod in templates.items()}
+        members = tuple(
+            observed_gangs.Member(rank, role.name, index, pods.like(alike[role.name], f"{role.name}/{index}"))
+            for rank, role, index in seen.gang.ranks()
+            if role.name in alike
+        )
+        coming = self._related(replace(seen, members=members), compiled, alike)
+        coming = attached_volumes.limited(local_disks.limited(coming, self.known), self.known)
+        gang = coming.gang
+        if gang is not None and gang.roles_apart != seen.gang.roles_apart:  # those of the owner are in no template
+            gang = replace(gang, roles_apart=tuple(sorted({*seen.gang.roles_apart, *gang.roles_apart})))
+        return replace(coming, gang=gang, members=seen.members)
+
+    def _related(
+        self,
+        seen: observed_gangs.ObservedGang,
+        compiled: fleet.Compiled,
+        templates: Mapping[str, pods.Pod] | None = None,
+    ) -> observed_gangs.ObservedGang:
+        """Return a gang with the rules that keep its pods together, apart or even."""
+        seen = shared_volumes.confined(seen, self.known, compiled)
+        seen = allocated_claims.confined(seen, self.known, compiled)
+        seen = spread_counts.evened(seen, self.known, compiled)
+        seen = label_rules.added(seen, self.known, compiled, templates)
+        seen = spread_counts.wished(seen, self.known, compiled)
+        seen = assigned_domains.confined(seen, compiled.topology, compiled.spellings)
+        seen = spread_counts.counted(seen, self.known, compiled)
+        seen = member_affinity.separated(seen, self.known, compiled)
+        return member_affinity.gathered(seen, self.known, compiled, templates)
+
+    def able(self, identity: observed_gangs.Identity, compiled: fleet.Compiled) -> observed_gangs.ObservedGang | None:
+        """Return a gang without its waiting pods that can't be planned; None if there are none, or it can't be read anyhow."""
+        first = identities.base(identity)
+        waiting = [pod for pod in self.known.gangs.members(first.key) if not (pod.node or pod.gone)]
+        unable = {pod.uid for pod in waiting if not self._is_plannable(pod, compiled)}
+        rest = sorted((pod for pod in waiting if not (pod.released or pod.uid in unable)), key=_by_name)
+        # Pods with segments are left out first: those of other roles have no part in an odd number.
+        rest = sorted(rest, key=lambda pod: names.SEGMENT_SIZE in pod.annotations)[-MOST_ODD:]
+        if not (unable or rest):
+            return None
+        while True:
+            seen = next((each for each in self.see(first, compiled, unable) if each.identity == identity), None)
+            if seen is None or seen.gang is not None or not (seen.role_is_short and rest):
+                return seen if unable and seen and seen.gang and not seen.role_is_short else None
+            unable.add(rest.pop().uid)  # it fills no segment
+
+    def group_problem(self, pod: pods.Pod, compiled: fleet.Compiled) -> str:
+        """Say why a pod of the PodGroup of a pod can't be planned; "" where all can."""
+        identity = self.known.gangs.gang_of((pod.namespace, pod.name)) if pod.group else None
+        members = self.known.gangs.members(identity.key) if identity is not None else []
+        asked = functools.partial(self._asked, compiled=compiled)
+        own = (other for other in members if other.group == pod.group and not other.gone)
+        return next(filter(None, (roles.problem(other, asked) for other in own)), "")
+
+    def _is_plannable(self, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
+        """Return whether what a pod asks for is there and can be read, and no other controller holds the pod back."""
+        try:
+            self._asked(pod, compiled)
+        except ValueError:
+            return False
+        return not recognition.foreign_gate(pod)
+
+    def _ignored(
+        self, identity: observed_gangs.Identity, members: list[pods.Pod]
+    ) -> Iterator[observed_gangs.ObservedGang]:
+        """Yield a refusal where pods that take no devices of ours ask for something that no scheduler would give them."""
+        if problem := next(filter(None, (ownership.barred(pod, self.known) for pod in members if not pod.gone)), ""):
+            yield _refused(identity, members, f"{identity.where}: {problem}")
+            return
+        item = self.object(identity.kind, identity.namespace, identity.owner) if identity.kind in PLURALS else None
+        notes = [pod.annotations for pod in members if not (pod.gone or identities.is_cleanup(pod))]
+        notes.append(outlines.annotations(item or {}))
+        wish = next((key for key in (*annotations.PLACING, names.GANG_SIZE) for each in notes if key in each), "")
+        if wish and any(not pod.gone for pod in members) and not self.misses_pods(identity, members):
+            other = next((pod.scheduler for pod in members if pod.scheduler in ownership.OTHER_SCHEDULERS), "")
+            why = f"{other} places these pods itself" if other else "no pod asks for a device that Muster plans"
+            remedy = "remove it, and use pod affinity or Kueue's topology-aware scheduling"
+            if unmanaged := [pod for pod in members if not ownership.wants_other_devices(pod, self.known)]:
+                if not any(ownership.planned_requests(pod, self.known) for pod in unmanaged):
+                    return  # their claims are not known yet
+                why = f"Muster does not manage namespace {identity.namespace}, so kube-scheduler places these pods"
+                remedy = f"label the namespace {names.MANAGED}=true and recreate them"
+            problem = f"{identity.where}: metadata.annotations[{wish}]: has no effect, since {why}; {remedy}"
+            yield _refused(identity, members, problem)
+
+    def without_level(self, identity: observed_gangs.Identity) -> tuple[batch_pod_groups.Group, pods.Pod] | None:
+        """Return a PodGroup whose required level nobody keeps, and its first pod: kube-scheduler places all of them."""
+        members = self.known.gangs.members(identity.key)
+        living = [pod for pod in members if not pod.gone and pod.scheduler not in ownership.OTHER_SCHEDULERS]
+        group = batch_pod_groups.of(living[0], self.object) if living else None
+        if group is None or group.item is None or any(map(self._concerns, members)):
+            return None
+        try:
+            has_level = group.level or group.neighbours(living)
+        except ValueError:
+            return None
+        return (group, living[0]) if has_level and not self.misses_pods(identity, members) else None
+
+    def misses_pods(self, identity: observed_gangs.Identity, members: list[pods.Pod]) -> bool:
+        """Return whether pods are still to come, which may ask for devices: those of a driver or a head are there first."""
+        seen = recognition.recognize(identity, members, self.object, lambda pod: requests.PodRequest(pod.cpu_milli))
+        return any(each.missing for each in seen)
+
+    def _concerns(self, pod: pods.Pod) -> bool:
+        """Return whether a pod asks for devices of ours; devices of a device plugin are its node's business."""
+        claimed = bool(pod.claims) and not ownership.foreign(pod, self.known)
+        return claimed or ownership.backed(pod, self.known) is not None
+
+    def strays(self, identity: observed_gangs.Identity) -> list[pods.Pod]:
+        """Return the pods that were gated in vain: none of their claims is ours, or others have got the devices for them."""
+        members = self.known.gangs.members(identity.key)
+        gated = [pod for pod in members if names.GATE in pod.gates and pod.claims]
+        served = bool(gated) and shared_claims.all_served(members, self.known)
+        return [
+            pod
+            for pod in gated
+            if served or ownership.foreign(pod, self.known) or shared_claims.follows(pod, self.known)
+        ]
+
+    def companions(self, workload: observed_gangs.ObservedGang) -> list[pods.Pod]:
+        """Return the living pods of a gang that have no claims."""
+        return [pod for pod in self.known.gangs.members(workload.identity.key) if not (pod.claims or pod.gone)]
+
+    def unranked(
+        self, identity: observed_gangs.Identity, seen: Sequence[observed_gangs.ObservedGang]
+    ) -> list[pods.Pod]:
+        """Return the pods that only our gate holds, and for which no stage has a rank; none while ranks are not known."""
+        if not seen or any(stage.gang is None for stage in seen):
+            return []
+        ranked = {member.pod.uid for stage in seen for member in stage.members}
+        others = (pod for pod in self.known.gangs.members(identity.key) if pod.uid not in ranked)
+        return [
+            pod
+            for pod in others
+            if set(pod.gates) == {names.GATE} and not (pod.gone or pod.deleting)
+            if not ownership.foreign(pod, self.known) and shared_claims.holder(pod, self.known) is None
+        ]
+
+    def left_alone(self, workload: observed_gangs.ObservedGang) -> bool:
+        """Return whether a lone pod gets its devices from kube-scheduler."""
+        return workload.lone and ownership.left_alone(workload.members[0].pod, self.known)
+
+    def wanted(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest:
+        """Return what a pod asks for.
+
+        Raises
+        ------
+        ValueError
+            It can't be planned; the message says why.
+        """
+        mirror = self.known.store
+        specs = pod_requests.asked(pod, mirror["claims"], mirror["templates"])
+        gang = self.known.gangs.gang_of((pod.namespace, pod.name))
+        if gang is not None and len(specs) > 1:  # one of them may be for devices of another driver, which come later
+            self.known.gangs.by_node.add(gang.key)
+        if len(specs) > 1:
+            for name in (
+                *allocated_claims.counted_with_others(pod, self.known),
+                *shared_claims.borrowed(pod, self.known),
+            ):
+                specs.pop(name, None)
+        counted, *beside = map(self.counted, (pod, *shared_claims.followers(pod, self.known)))
+        pod = shared_claims.together(spread_counts.narrowed(counted, self.known, compiled, pod), beside)
+        request = pod_requests.of(pod, specs, self.classes(), self.known.live)
+        selects = any(part.closed for way in (request, *request.alternatives) for part in way.gpu_parts)
+        if gang is not None and (selects or request.nodes.closed != pod.nodes.closed):
+            self.known.gangs.by_node.add(gang.key)
+        return request
+
+    def may_come(self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> bool:
+        """Return whether a gang that can't be planned only lacks devices which the cluster may still get."""
+        for member in workload.members:
+            try:
+                self.wanted(member.pod, compiled)
+            except needs.RequestError as error:
+                if error.passing:
+                    return True
+            except ValueError:
+                return False
+        return False
+
+    def awaits_devices(self, identity: observed_gangs.Identity, compiled: fleet.Compiled) -> bool:
+        """Return whether a gang, read anew, asks for a class of which no node publishes a device."""
+        stages = list(self.see(identities.base(identity), compiled))
+        own = [stage for stage in stages if stage.identity == identity] or stages  # its stage can't be told apart now
+        return any(stage.unpublished for stage in own)
+
+    def unpublished(self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> list[str]:
+        """Return the classes without any published device, if the problem of a gang is a request that only these serve."""
+        for member in workload.members:
+            try:
+                self.wanted(member.pod, compiled)
+            except needs.RequestError as error:
+                if error.passing and str(error) in workload.problem:
+                    return self._empty_classes(member.pod, str(error))
+            except ValueError:
+                break
+        return []
+
+    def _empty_classes(self, pod: pods.Pod, problem: str) -> list[str]:
+        """Return the classes of the request that a problem names, if all of them exist and have no device."""
+        classes, catalog = self.classes(), self.known.live.catalog()
+        with contextlib.suppress(needs.RequestError, device_catalog.SelectorError):
+            specs = pod_requests.asked(pod, self.known.store["claims"], self.known.store["templates"])
+            asked = (
+                each
+                for name, spec in specs.items()
+                for each in spec.requests
+                if problem.startswith(f"{needs.place(name, each.name)}:")
+            )
+            named = {way.device_class for each in asked for way in each.alternatives or (each,)}
+            matches = (catalog.match(device_catalog.DeviceFilter(classes[name].selectors)) for name in named)
+            if named <= classes.keys() and not any(any(match.devices) for match in matches):
+                return sorted(named)
+        return []
+
+    def counted(self, pod: pods.Pod) -> pods.Pod:
+        """Return a pod with all that it asks of its node beside devices."""
+        return attached_volumes.counted(self._with_nodes(pod), self.known)
+
+    def _with_nodes(self, pod: pods.Pod) -> pods.Pod:
+        """Return a pod that still needs a node with what its volumes and other pods leave of the nodes."""
+        if pod.node or names.PLANNED_RANK in pod.annotations:
+            return pod
+        nodes = allocated_claims.narrowed(volume_nodes.admission(pod, self.known), pod, self.known)
+        beside = (*pod_affinity.requirements(pod, self.known), *declared_features.requirements(pod, self.known))
+        nodes = pod_affinity.as_wished(nodes, pod, self.known)
+        if beside or pod_affinity.is_concerned(pod, self.known):
+            self.known.follow_terms(pod)
+        return replace(pod, nodes=replace(nodes, selector=tuple(sorted({*nodes.selector, *beside}))))
+
+    def offered(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest | None:
+        """Return what a pod asks of nodes that kube-scheduler offers for it, None where that is nothing of ours.
+
+        Raises
+        ------
+        ValueError
+            It can't be planned; the message says why.
+        """
+        if pod.claims and (
+            ownership.wants_other_devices(pod, self.known) or shared_claims.all_served([pod], self.known)
+        ):
+            return None
+        return replace(self.wanted(pod, compiled), nodes=node_admission.EVERYWHERE, caps=(), resources=())
+
+    def _asked(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest:
+        """Return what a pod asks for, once there are claims to write it into.
+
+        Raises
+        ------
+        NotYet
+            A claim of it is not made yet, or not seen.
+        RequestError
+            It asks by an extended resource, so that there is no claim to write into.
+        """
+        ownership.check_claims(pod, self.known)
+        expected = not pod.node or self.fixed(pod)
+        if expected and any(self.known.claim(pod.namespace, ref.claim) is None for ref in pod.claims):
+            if awaited := self.known.awaited_templates(pod):
+                why = self.known.unmade.get((pod.namespace, awaited[0]))
+                refused = f", which Muster can't make: {why}" if why else ""
+                raise outlines.NotYet(f"ResourceClaimTemplate {pod.namespace}/{awaited[0]}{refused}")
+            self.wanted(pod, compiled)  # a claim that can't be planned is reported before it is waited for
+            raise outlines.NotYet(f"claims of pod {pod.key}")
+        if claim := shared_claims.being_deleted(pod, self.known):
+            raise outlines.NotYet(f"ResourceClaim {claim}, which is being deleted, to be made anew")
+        if claim := shared_claims.given_up(pod, self.known):
+            raise outlines.NotYet(f"ResourceClaim {claim}, {shared_claims.GIVEN_UP}")
+        if room := allocated_claims.full(pod, self.known):
+            raise outlines.NotYet(room)
+        if (first := shared_claims.awaited(pod, self.known)) is not None:
+            raise outlines.NotYet(f"pod {first.key}, whose devices it shares")
+        if shared_claims.holder(pod, self.known) is not None:
+            return requests.PodRequest(cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib)
+        wanted, levels = self.wanted(pod, compiled), kueue_domains.levels_of(pod, self.object)
+        if self.fixed(pod):
+            if pod.node:
+                volume_nodes.check_without_scheduler(pod, self.known)
+            return wanted.with_nodes(lambda own: replace(node_selection.only(pod.place), closed=own.closed))
+        if owned := ownership.requirements(pod, self.known):
+            wanted = wanted.with_nodes(lambda own: node_selection.both(own, node_admission.Admission(owned)))
+        return wanted.with_nodes(lambda own: own.without(levels)) if levels else wanted
+
+    def fixed(self, pod: pods.Pod) -> bool:
+        """Return whether a pod can start on one node alone, and waits there for devices.
+
+        It was made with that node, so that no scheduler looks at it; or released for it, and its devices were taken back
+        while no scheduler led.
+        """
+        planned = names.PLANNED_RANK in pod.annotations if pod.node else pod.uid in self.known.planned
+        if pod.gone or planned or pod.loose or self.known.live.node(pod.place) is None:
+            return False
+        own = (self.known.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, self.known))
+        return any(claim is None or claim.rows is None for claim in own)
+
+    def grants(
+        self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
+    ) -> tuple[snapshots.Grant, ...] | None:
+        """Return what the gang's pods hold, by rank; None unless every one of them has all its claims allocated."""
+        if workload.gang is None or len(workload.members) < workload.gang.minimum:
+            return None
+        asked = {rank: role.request for rank, role, _ in workload.gang.ranks()}
+        grants = []
+        for member in workload.members:
+            grant = self._held(member.pod, asked[member.rank], compiled)
+            if grant is None:
+                return None
+            grants.append(grant)
+        return tuple(grants)
+
+    def unplugged(self, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
+        """Return whether a pod has lost its node: that left the cluster, or closed without devices before the pod was bound.
+
+        A closed node may open again: a pod that nobody would make anew waits for that.
+        """
+        place = pod.place
+        if not place or self.known.live.node(place) is None:
+            return bool(place) and place not in compiled.topology.row
+        replaceable = not pod.node and bool(pod.owner.uid)
+        return replaceable and compiled.closes(place, pod.nodes) and self._unpublished(pod, compiled)
+
+    def hidden(self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> str:
+        """Return a node, still there, that does not publish the devices with which a pod runs or was released, "" for none."""
+        there = (member.pod for member in workload.members if self.known.live.node(member.pod.place))
+        held = (pod for pod in there if not (pod.finished or self.unplugged(pod, compiled)))
+        return next((pod.place for pod in held if self._unpublished(pod, compiled)), "")
+
+    def _unpublished(self, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
+        """Return whether a pod has devices that its node does not publish now."""
+        plans = self.known.live.options.plans
+        held = [row for claim in self.claims_of(pod).values() for row in claim.rows or () if plans(row)]
+        machine = self.known.live.machine(pod.place) if pod.place in compiled.topology.row else None
+        return bool(held) and (machine is None or foreign_usage.devices(machine, held) is None)
+
+    def remaining(
+        self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
+    ) -> observed_gangs.ObservedGang | None:
+        """Return what runs of a gang, without the pods that have no devices, its ranks closed up; None if no pod runs."""
+
+        def holds(member: observed_gangs.Member, asked: requests.PodRequest | None) -> bool:
+            return self._held(member.pod, asked or requests.PodRequest(), compiled) is not None
+
+        return self._part(workload, holds, compiled)
+
+    def allocated(
+        self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
+    ) -> observed_gangs.ObservedGang | None:
+        """Return what runs of a gang, also on devices that are not published now; None if no pod runs."""
+
+        def holds(member: observed_gangs.Member, _: requests.PodRequest | None) -> bool:
+            return any(claim.rows for claim in self.claims_of(member.pod).values())
+
+        return self._part(workload, holds, compiled)
+
+    def present(
+        self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
+    ) -> observed_gangs.ObservedGang | None:
+        """Return what is there of a gang that runs, with the pods that have no devices yet; None if no pod runs.
+
+        Pods that need no devices are no part of it, as in a whole gang.
+        """
+
+        def there(member: observed_gangs.Member, asked: requests.PodRequest | None) -> bool:
+            pod = member.pod
+            claimed = all(self.known.claim(pod.namespace, ref.claim) for ref in pod.claims)
+            if not claimed or pod.deleting or pod.gone or recognition.foreign_gate(pod):
+                return False
+            return roles.has_devices(asked or self._asked(pod, compiled))
+
+        part = self._part(workload, there, compiled)
+        groups = (
+            well_known.POD_GROUP,
+            well_known.COMPOSITE_POD_GROUP,
+            well_known.SIGS_POD_GROUP,
+            well_known.MARKED_GROUP,
+        )
+        if part is None or part.gang is None or workload.identity.kind not in groups:
+            return part
+        least = workload.gang.minimum if workload.gang is not None else workload.min_member or math.inf
+        return part if part.gang.size >= least else None  # kube-scheduler would bind none of them, or they wait in vain
+
+    def _part(
+        self, workload: observed_gangs.ObservedGang, holds: running_parts.Holds, compiled: fleet.Compiled
+    ) -> observed_gangs.ObservedGang | None:
+        try:
+            part = running_parts.of(
+                workload, holds, lambda member: self.wanted(member.pod, compiled), self._tenant(workload)
+            )
+            if part is None or part.gang is None or workload.gang is not None:
+                return part
+            members = self.known.gangs.members(identities.base(workload.identity).key)
+            owner = self._owner(workload.identity)
+            return replace(part, gang=model_gangs.with_standing(part.gang, owner, members, self.object))
+        except (outlines.NotYet, ValueError):
+            return None
+
+    def _tenant(self, workload: observed_gangs.ObservedGang) -> str:
+        """Return whose a gang is that can't be read now."""
+        identity = workload.identity
+        named = next(filter(None, (member.pod.labels.get(names.TENANT) for member in workload.members)), "")
+        above = self.known.store["namespaces"].get(("", identity.namespace)) or {}
+        owner = outlines.labels(self._owner(identity)).get(names.TENANT)
+        owner = owner or batch_pod_groups.tenant((member.pod for member in workload.members), self.object)
+        return tenants.of(identity.namespace, above, named, owner)
+
+    def tenant_of(self, pod: pods.Pod) -> str:
+        """Return whose a pod is whose gang has no devices: its owner, its queue or its PodGroup may say it."""
+        identity = self.known.gangs.gang_of((pod.namespace, pod.name))
+        if identity is not None:
+            with contextlib.suppress(ValueError):  # its gang is refused for that
+                alone = (observed_gangs.Member(0, "", 0, pod),)
+                return self._tenant(observed_gangs.ObservedGang(identity, pods.Owner(), None, alone))
+        return self.known.tenant(pod.namespace, pod.labels.get(names.TENANT, ""))
+
+    def _owner(self, identity: observed_gangs.Identity) -> Mapping[str, Any]:
+        """Return the object that describes a gang; empty where there is none."""
+        if identity.kind == well_known.MARKED_GROUP:
+            return labelled_groups.described(self.known.gangs.members(identity.key), self.object)
+        described = identity.kind in PLURALS
+        return (self.object(identity.kind, identity.namespace, identity.owner) if described else None) or {}
+
+    def standing(self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> plans.Plan:
+        """Return the plan that a gang's allocated claims amount to."""
+        planned = []
+        for member in workload.members:
+            own = self.claims_of(member.pod).values()
+            had = tuple(
+                plans.PlannedClaim(claim.name, claim.uid, claim.rows) for claim in own if claim.rows is not None
+            )
+            node = member.pod.node or next((claim.node for claim in own if claim.node), "")
+            planned.append(
+                plans.PlannedPod(member.written_rank, member.role, member.pod.name, member.pod.uid, node, had)
+            )
+        return plans.Plan(workload.identity, tuple(planned), 0)
+
+    def writable(self, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled | None = None) -> bool:
+        """Return whether all pods can still be placed."""
+        return bool(gang.workload.members) and not self.obstacle(gang, compiled)
+
+    def outdated(self, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled) -> bool:
+        """Return whether the places of a gang were chosen before another pod was planned that they depend on.
+
+        So they were on a node that has just come, of which the gang does not know yet what other drivers publish there,
+        or that its volumes count for a limit.
+        """
+        with self.known.unchanged():
+            return self._outdated(gang, compiled)
+
+    def _outdated(self, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled) -> bool:
+        if gang.plan is not None or gang.placement is None:
+            return False
+        if label_rules.is_outdated(gang.workload, self.known, compiled):
+            return True
+        able: dict[node_admission.Admission, admissions.Mask] = {}
+        for member, grant in zip(gang.workload.members, gang.placement.grants, strict=False):
+            identity = self.known.gangs.gang_of((member.pod.namespace, member.pod.name))
+            index = self.known.gangs
+            if identity is None or not (index.is_sensitive(identity.key) or identity.key in index.by_node):
+                return False
+            try:
+                asked = self._asked(member.pod, compiled)
+            except ValueError:
+                return True
+            uncounted = dict(asked.resources).keys() - dict(grant.resources).keys()
+            if identity.key in index.dirty and any(name.startswith(requests.VOLUMES) for name in uncounted):
+                return True
+            choices = [choice.nodes for choice in (asked, *asked.alternatives)]
+            able |= {
+                nodes: admissions.admitted(compiled.topology, nodes).both for nodes in choices if nodes not in able
+            }
+            if not any(able[nodes][grant.node] for nodes in choices):
+                return True
+        return False
+
+    def obstacle(self, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled | None = None) -> str:
+        """Return why the devices of a gang can't be written yet: a pod is about to go, or runs by another plan.
+
+        Without a fleet, no pod counts as made with the node that was chosen for it.
+        """
+        had = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
+        grants = gang.placement.grants if gang.placement else ()
+        nodes = [compiled.topology.nodes[grant.node].name for grant in grants] if compiled else []
+        had |= {
+            member.pod.uid
+            for member, node in zip(gang.workload.members, nodes, strict=False)
+            if member.pod.place == node and self.fixed(member.pod)
+        }
+        for pod in (member.pod for member in gang.workload.members):
+            if pod.deleting or pod.evicted:
+                return f"pod {pod.name} is being deleted"
+            if pod.node and pod.uid not in had:
+                return f"pod {pod.name} runs on {pod.node} without devices of this gang; delete it"
+            if compiled is not None and pod.uid not in had and self.unplugged(pod, compiled):
+                return f"pod {pod.name} was released for {pod.place}, where it can't start any more; delete it"
+        return ""
+
+    def unwritten(self, plan: plans.Plan, before: plans.Plan | None) -> bool:
+        """Return whether a plan has other pods than the one before."""
+        return before is None or {pod.uid for pod in plan.pods} != {pod.uid for pod in before.pods}
+
+    def classes(self) -> dict[str, device_classes.DeviceClass]:
+        """Return the device classes by name."""
+        return {name: device_class for (_, name), device_class in self.known.store["classes"].items()}
+
+    def claims_of(self, pod: pods.Pod) -> dict[str, claims.Claim]:
+        """Return the claims of a pod that exist, by their own names; without those that it only borrows."""
+        lent = shared_claims.borrowed(pod, self.known)
+        named = ((ref.claim, self.known.claim(pod.namespace, ref.claim)) for ref in pod.claims if ref.claim)
+        return {name: claim for name, claim in named if claim is not None and name not in lent}
+
+    def unmade_claims(self, workload: observed_gangs.ObservedGang) -> Iterator[claims.Spec]:
+        """Yield what the claims ask for that the claim controller has still to make for the pods of a gang."""
+        templates = self.known.store["templates"]
+        for pod in (member.pod for member in workload.members):
+            for ref in pod.claims:
+                if (pod.namespace, ref.template) in templates and self.known.claim(pod.namespace, ref.claim) is None:
+                    yield templates[pod.namespace, ref.template]
+
+    def _held(self, pod: pods.Pod, asked: requests.PodRequest, compiled: fleet.Compiled) -> snapshots.Grant | None:
+        """Return what a pod holds, None unless all its claims are allocated on one node of the fleet."""
+        if shared_claims.holder(pod, self.known) is not None:
+            return None  # what it uses is counted with the other pod
+        own = self.claims_of(pod)
+        plans = self.known.live.options.plans
+        held_rows = (row for claim in own.values() for row in claim.rows or () if plans(row))
+        pools = foreign_usage.by_pool(held_rows)
+        planned = (self.known.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, self.known))
+        allocated = all(claim is not None and claim.rows is not None for claim in planned)
+        node = pod.node or next(iter(pools), "")
+        row, machine = compiled.topology.row.get(node), self.known.live.machine(node)
+        if not allocated or row is None or machine is None or not pools:
+            return None
+        held = foreign_usage.devices(machine, pools.get(node, ()))
+        if held is None:
+            return None
+        return replace(
+            held, node=row, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=asked.resources, pods=1
+        )
+
+    def object(self, kind: str, namespace: str, name: str) -> Mapping[str, Any] | None:
+        """Return an object that describes gangs as the API has it, None if there is none."""
+        if kind == well_known.NAMESPACE:
+            labels = self.known.store["namespaces"].get(("", name))
+            return None if labels is None else {"metadata": {"name": name, "labels": labels}}
+        if kind == well_known.SHARED_GROUP:
+            return {"gangs": self.known.gangs.sharing(namespace, name)}
+        if kind == well_known.NAMED_GROUP:
+            return {"pods": self.known.gangs.naming(namespace, name)}
+        if kind in (well_known.WATCHED, well_known.TIERS, well_known.KAI_TOPOLOGY):
+            return self.known.gangs.objects(kind, namespace, name)
+        if kind == well_known.TENANT:
+            return {"metadata": {"name": name}} if name in self.known.with_quota else None
+        if kind == well_known.REVISIONS:
+            return {
+                "items": [self.known.store["revisions"][key] for key in self.known.gangs.revisions(namespace, name)]
+            }
+        if kind == well_known.GRANTED:
+            return {"pods": self.known.gangs.granted(namespace, name)}
+        if kind == well_known.SINGLE_POD:
+            single = self.known.gangs.single(namespace, name)
+            return {"metadata": {"namespace": namespace, "name": single}} if single else None
+        item: Mapping[str, Any] | None = self.known.store[PLURALS[kind]].get((namespace, name))
+        return item
+
+
+def _by_name(pod: pods.Pod) -> list[str | int]:
+    return ranks.by_numbers(pod.name)
+
+
+def _refused(identity: observed_gangs.Identity, members: list[pods.Pod], problem: str) -> observed_gangs.ObservedGang:
+    """Return pods that Muster does not place as a gang with a problem, which is said of the first of them."""
+    first = next(pod for pod in members if not pod.gone)
+    owner = first.owner if first.owner.uid else pods.Owner("v1", "Pod", first.name, first.uid)
+    return observed_gangs.ObservedGang(
+        identity, owner, None, (observed_gangs.Member(0, "", 0, first),), problem=problem
+    )
+
+
+def _devices(role: gangs.Role) -> bool:
+    asked = role.request
+    return bool(asked.gpus or asked.nics or asked.accelerators)
+
+
+def _is_hopeless(gang: gangs.Gang, compiled: fleet.Compiled) -> bool:
+    return engine.never(spelled(gang, compiled.spellings), compiled.scoring) is not None
+
+
+def spelled(gang: gangs.Gang, levels: Mapping[str, str]) -> gangs.Gang:
+    """Call levels as the fleet calls them; unknown ones stay as they were written, to be refused by name."""
+
+    def constraint(wanted: gangs.TopologyConstraint) -> gangs.TopologyConstraint:
+        required, preferred = (
+            levels.get(wanted.required, wanted.required),
+            levels.get(wanted.preferred, wanted.preferred),
+        )
+        return replace(wanted, required=required, preferred=preferred)
+
+    def role(part: gangs.Role) -> gangs.Role:
+        segment = gangs.nested((levels.get(each.level, each.level), each.size) for each in part.segments)
+        spread = part.spread and replace(part.spread, level=levels.get(part.spread.level, part.spread.level))
+        after = part.followers and replace(part.followers, level=levels.get(part.followers.level, part.followers.level))
+        return replace(part, constraint=constraint(part.constraint), segment=segment, spread=spread, followers=after)
+
+    return replace(gang, roles=tuple(map(role, gang.roles)), constraint=constraint(gang.constraint))

@@ -1,0 +1,94 @@
+"""The part of a gang that runs, as a smaller gang, while pods of it are missing or have no devices yet.
+
+A leader takes it over so that its devices are the gang's and not foreign, and gives the devices of a missing pod back by it.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+from scheduler.model import annotations, gangs, requests
+from scheduler.workloads import observed_gangs
+
+Holds = Callable[[observed_gangs.Member, requests.PodRequest | None], bool]
+"""Whether a pod has all its devices; by what it asks for itself if the gang does not say."""
+
+
+def of(
+    workload: observed_gangs.ObservedGang,
+    holds: Holds,
+    request_of: Callable[[observed_gangs.Member], requests.PodRequest],
+    tenant: str,
+) -> observed_gangs.ObservedGang | None:
+    """Return the part of a gang that runs, its ranks closed up; None if no pod runs or was released for a node.
+
+    `tenant` is used if the gang names none.
+    """
+    if workload.problem:
+        return None
+    asked = {rank: role.request for rank, role, _ in workload.gang.ranks()} if workload.gang else {}
+    left = [member for member in workload.members if holds(member, asked.get(member.rank))]
+    if not any(member.pod.place for member in left):
+        return None
+    if workload.gang is None:
+        gang = replace(_of_pods(workload.identity.key, left, request_of), tenant=tenant)
+        return _closed_up(workload, gang, left)
+    return _closed_up(workload, gangs.left(workload.gang, {member.rank for member in left}), left)
+
+
+def some(
+    workload: observed_gangs.ObservedGang, members: Sequence[observed_gangs.Member]
+) -> observed_gangs.ObservedGang:
+    """Return a gang that is known with some of its pods, by rank, and with all rules that can hold for those."""
+    assert workload.gang is not None
+    return _closed_up(workload, _smaller(workload.gang, members), members)
+
+
+def _closed_up(
+    workload: observed_gangs.ObservedGang, gang: gangs.Gang, left: Sequence[observed_gangs.Member]
+) -> observed_gangs.ObservedGang:
+    """Return a gang of the pods that are left, with ranks from 0 on."""
+    names = [role.name for _, role, _ in gang.ranks()]
+    members = tuple(
+        replace(member, rank=rank, role=name, number=member.written_rank)
+        for rank, (member, name) in enumerate(zip(left, names, strict=True))
+    )
+    return replace(workload, gang=gang, members=members, missing=0, waiting_for="", problem="")
+
+
+def _smaller(gang: gangs.Gang, left: Sequence[observed_gangs.Member]) -> gangs.Gang:
+    """Return a gang with the pods that are left."""
+    indices: dict[str, list[int]] = {}
+    ranks = {member.rank for member in left}
+    for rank, role, index in gang.ranks():
+        if rank in ranks:
+            indices.setdefault(role.name, []).append(index)
+    roles = tuple(_fewer(role, indices[role.name]) for role in gang.roles if role.name in indices)
+    return replace(gang, roles=roles, min_member=min(gang.min_member, len(left)))
+
+
+def _fewer(role: gangs.Role, indices: Sequence[int]) -> gangs.Role:
+    """Return a role with some of its pods; segments that do not divide these end."""
+    segment = None if role.segment and len(indices) % role.segment.size else role.segment
+    return replace(role, count=len(indices), segment=segment, places=role.places_of(indices))
+
+
+def _of_pods(
+    name: str, left: list[observed_gangs.Member], request_of: Callable[[observed_gangs.Member], requests.PodRequest]
+) -> gangs.Gang:
+    """Return a gang by its pods alone: which roles it has is not known before its last pod is there."""
+    roles: list[gangs.Role] = []
+    for member in left:
+        request = request_of(member)
+        if roles and roles[-1].request == request:
+            roles[-1] = replace(roles[-1], count=roles[-1].count + 1)
+        else:
+            roles.append(gangs.Role(f"pods-{len(roles)}", 1, request))
+    wishes = [annotations.read(member.pod.annotations, f"pod {member.pod.key}", whole=False) for member in left]
+    return gangs.Gang(
+        name,
+        tuple(roles),
+        priority=min(member.pod.priority for member in left),
+        preemptible=all(wish.preemptible is not False for wish in wishes),
+        movable=all(member.pod.owner.uid for member in left),
+        decision_id=next((wish.decision_id for wish in wishes if wish.decision_id), ""),
+    )

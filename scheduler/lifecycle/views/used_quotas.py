@@ -1,0 +1,239 @@
+"""ResourceQuotas that keep missing pods or claims of a gang from being made, and those that its claims pass by.
+
+Pods that wait, and their claims, use quotas up too.
+"""
+
+import itertools
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from fractions import Fraction
+
+from scheduler.cluster import fleet, world
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.lifecycle.views import gang_views, running_parts
+from scheduler.model import names, quantities, reasons
+from scheduler.model.claims import MAX_RESULTS
+from scheduler.objects import claims, device_classes, pods
+from scheduler.workloads import observed_gangs, recognition, well_known
+
+COUNTS = ("pods", "count/pods")
+MEMORY = ("memory", "requests.memory")
+
+
+@dataclass(frozen=True, slots=True)
+class Shortage:
+    """The resource of which a quota has too little left, and the words for that; both are "" where all have room."""
+
+    resource: str = ""
+    text: str = ""
+
+
+def shortage(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> Shortage:
+    """Return what keeps the missing pods or claims of a gang from being made."""
+    quotas = _of_namespace(view.known, workload)
+    if workload.missing and workload.members:
+        return for_pod(quotas, workload.members[0].pod)
+    return for_claims(quotas, view.unmade_claims(workload), view.classes())
+
+
+def allowed_part(
+    view: gang_views.GangView, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled, queued: bool
+) -> observed_gangs.ObservedGang | None:
+    """Return the part of an elastic gang that may start while a quota keeps its other pods or claims from being made.
+
+    A part that is `queued` goes on when the quota has room again: controllers may take minutes to try anew.
+    """
+    if workload.complete or workload.problem or any(member.pod.place for member in workload.members):
+        return None
+    if not (queued or shortage(view, workload).text):
+        return None
+    seen = view.able(workload.identity, compiled) if any(view.unmade_claims(workload)) else workload
+    if seen is None or seen.gang is None or any(recognition.foreign_gate(each.pod) for each in workload.members):
+        return None
+    gang, seen = seen.gang, replace(seen, is_part=True)
+    if seen.complete:
+        return seen
+    if not seen.missing or seen.within or seen.share or seen.unbindable or seen.role_is_short:
+        return None
+    there = {member.rank for member in seen.members if not member.pod.deleting}
+    first = itertools.takewhile(lambda place: place[0] in there, gang.ranks())  # only the last may be left out
+    ends = (rank + 1 for rank, role, index in first if not (role.segment and (index + 1) % role.segment.size))
+    count = max(ends, default=0)
+    return running_parts.some(seen, seen.members[:count]) if count >= gang.minimum else None
+
+
+def counts_in(view: gang_views.GangView, workload: observed_gangs.ObservedGang, resource: str) -> bool:
+    """Return whether the pods of a gang, or the claims that were made for them, take some of a quota's resource."""
+    living = [member.pod for member in workload.members if not member.pod.gone]
+    made = (view.known.claim(pod.namespace, ref.claim) for pod in living for ref in pod.claims if ref.template)
+    claimed = (_claimed(claim.spec, view.classes()) for claim in made if claim is not None)
+    return any(taken.get(resource) for taken in (*map(_asked, living), *claimed))
+
+
+def too_small(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> str:
+    """Say which quota could not hold a gang even without others, and what helps; "" where that is not certain."""
+    living = [member.pod for member in workload.members if not member.pod.gone]
+    if not living:
+        return ""
+    taken = [_taken_at_least(view, pod) for pod in living]
+    for name, resource, most, _ in _limits(_of_namespace(view.known, workload)):
+        each = [amounts.get(resource, Fraction(0)) for amounts in taken]
+        # Missing pods may be of another template, which asks for less.
+        alike = resource in COUNTS or workload.identity.kind == well_known.JOB
+        if sum(each) + (workload.missing * min(each) if alike else 0) > quantities.parse(most):
+            size = reasons.counted(len(living) + workload.missing, "pod")
+            return (
+                f"ResourceQuota {name} is too small for the gang's {size}, even without others ({resource}: {most}); "
+                "raise it, or ask for less"
+            )
+    own = _used_up_alone(_of_namespace(view.known, workload), living) if workload.missing else ""
+    return own and f"{own}, and only the gang's own pods use it; raise it, or ask for less"
+
+
+def advice(view: gang_views.GangView, workload: observed_gangs.ObservedGang, full: Shortage, others: str = "") -> str:
+    """Say which quota is used up and what helps; `others` names gangs that wait with a part of it."""
+    if small := too_small(view, workload):
+        return small
+    every = view.known.indexed.in_namespace(workload.identity.namespace) if full.resource == "count/pods" else ()
+    finished = ", and pods that have finished count too" if any(pod.finished for pod in every) else ""
+    if others:
+        remedy = "raise it, or delete one of these gangs for a while"
+        return f"{full.text}, also by pods of {others}, which can't start either{finished}: {remedy}"
+    remedy = "delete these, raise it, or limit pods in its place" if finished else "raise it, or wait until others end"
+    return f"{full.text}{finished}; {remedy}"
+
+
+def passed_by(known: world.World, workload: observed_gangs.ObservedGang) -> Iterator[tuple[JsonObject, str]]:
+    """Yield each quota that does not count the devices of a gang although it is meant to, with what to do.
+
+    A quota of an extended resource sees nothing of pods to which the webhook gives claims in its place.
+    """
+    templates = {ref.template for member in workload.members for ref in member.pod.claims}
+    used = {match["device_class"] for match in map(names.CLAIM_TEMPLATE.fullmatch, templates) if match}
+    if not used:
+        return
+    quotas = _of_namespace(known, workload)
+    limited = {resource for quota in quotas if _is_for_all(quota) for resource in _hard(quota)}
+    implicit = {f"{device_classes.IMPLICIT}{name}": name for name in sorted(used)}
+    for resource, name in {**known.options.claimed, **implicit}.items():
+        own: device_classes.DeviceClass | None = known.store["classes"].get(("", name))
+        if own is None or name not in used or limited.intersection(device_classes.quota_resources(name, own.extended)):
+            continue
+        for quota in (quota for quota in quotas if f"requests.{resource}" in _hard(quota)):
+            where = "this ResourceQuota too" if _is_for_all(quota) else "a ResourceQuota without scopes"
+            yield (
+                quota,
+                f"requests.{resource} does not limit pods that Muster gives claims in the place of {resource}; limit "
+                f"{name}{device_classes.DEVICES} in {where}",
+            )
+
+
+def _hard(quota: JsonObject) -> JsonObject:
+    return (quota.get("spec") or {}).get("hard") or {}
+
+
+def _is_for_all(quota: JsonObject) -> bool:
+    """Return whether a quota has no scopes; claims count only in such a one."""
+    spec = quota.get("spec") or {}
+    return not (spec.get("scopes") or spec.get("scopeSelector"))
+
+
+def _used_up_alone(quotas: Iterable[JsonObject], living: Sequence[pods.Pod]) -> str:
+    """Say which quota has no room for another pod of a gang although no other pod counts in it; "" for none."""
+    staying = [_asked(pod) for pod in living if not pod.deleting]
+    for name, resource, most, now in _limits(quotas):
+        each, used = [amounts.get(resource, Fraction(0)) for amounts in staying], quantities.parse(now)
+        least = min(each, default=Fraction(0))
+        if least and sum(each) >= used > quantities.parse(most) - least:
+            return _no_room(name, "pod", resource, now, most)
+    return ""
+
+
+def for_pod(quotas: Iterable[JsonObject], pod: pods.Pod) -> Shortage:
+    """Return what the quotas of a namespace lack for another pod like one that exists."""
+    return _first_shortage(quotas, [_asked(pod)], "pod")
+
+
+def for_claims(
+    quotas: Iterable[JsonObject], specs: Iterable[claims.Spec], classes: Mapping[str, device_classes.DeviceClass]
+) -> Shortage:
+    """Return what they lack for one of some claims that are still to be made."""
+    return _first_shortage(quotas, (_claimed(spec, classes) for spec in specs), "claim")
+
+
+def _first_shortage(quotas: Iterable[JsonObject], wanted: Iterable[Mapping[str, Fraction]], what: str) -> Shortage:
+    limits = list(_limits(quotas))
+    for asked in wanted:
+        for name, resource, most, now in limits:
+            more = asked.get(resource)
+            if more and quantities.parse(now) + more > quantities.parse(most):
+                return Shortage(resource, _no_room(name, what, resource, now, most))
+    return Shortage()
+
+
+def _no_room(name: str, what: str, resource: str, now: str, most: str) -> str:
+    return f"ResourceQuota {name} has no room for another {what} ({resource}: {now} of {most} used)"
+
+
+def _of_namespace(known: world.World, workload: observed_gangs.ObservedGang) -> list[JsonObject]:
+    space = workload.identity.namespace
+    return [item for (own, _), item in known.store["resourcequotas"].items() if own == space]
+
+
+def _limits(quotas: Iterable[JsonObject]) -> Iterator[tuple[str, str, str, str]]:
+    """Yield quota, resource, limit and use; quotas for some pods only, by scope, are left out."""
+    for quota in sorted(quotas, key=lambda item: str(item["metadata"]["name"])):
+        if not _is_for_all(quota):
+            continue
+        status = quota.get("status") or {}
+        used = status.get("used") or {}
+        for resource, most in sorted((status.get("hard") or {}).items()):
+            yield quota["metadata"]["name"], resource, most, used.get(resource, "0")
+
+
+def _taken_at_least(view: gang_views.GangView, pod: pods.Pod) -> Mapping[str, Fraction]:
+    """Return what a pod and the claims from its templates take of a quota."""
+    taken = dict(_asked(pod))
+    for resource in MEMORY:  # a pod's memory is rounded up to MiB
+        taken[resource] = max(Fraction(0), taken[resource] - (1 << 20))
+    templates = view.known.store["templates"]
+    for ref in _unshared(view, pod):
+        made = view.known.claim(pod.namespace, ref.claim) if ref.template else None
+        spec = made.spec if made else templates.get((pod.namespace, ref.template))
+        for resource, amount in (_claimed(spec, view.classes()) if spec else {}).items():
+            taken[resource] = taken.get(resource, Fraction(0)) + amount
+    return taken
+
+
+def _unshared(view: gang_views.GangView, pod: pods.Pod) -> list[pods.ClaimRef]:
+    """Return the claims of a pod but those that its PodGroup lists too: all pods of the group have one claim for each."""
+    group = view.object(well_known.POD_GROUP, pod.namespace, pod.group) if pod.group else {}
+    if group is None:
+        return []
+    listed = (group.get("spec") or {}).get("resourceClaims") or ()
+    shared = {(entry.get("name"), entry.get("resourceClaimTemplateName")) for entry in listed}
+    return [ref for ref in pod.claims if (ref.name, ref.template) not in shared]
+
+
+def _asked(pod: pods.Pod) -> Mapping[str, Fraction]:
+    """Return what a pod takes of a quota, by the names that quotas have for it."""
+    cpu, memory = Fraction(pod.cpu_milli, 1000), Fraction(pod.memory_mib << 20)
+    extended = {f"requests.{name}": Fraction(count) for name, count in pod.extended}
+    named = {"requests.cpu": cpu, "cpu": cpu, "requests.memory": memory, "memory": memory}
+    return named | extended | {"pods": Fraction(1), "count/pods": Fraction(1)}
+
+
+def _claimed(spec: claims.Spec, classes: Mapping[str, device_classes.DeviceClass]) -> Mapping[str, Fraction]:
+    """Return what a claim takes of a quota: of a prioritised list the most that each class may give."""
+    devices: Counter[str] = Counter()
+    for request in spec.requests:
+        most: Counter[str] = Counter()
+        for exact in request.alternatives or (request,):
+            most |= Counter({exact.device_class: MAX_RESULTS if exact.mode == "All" else exact.count})
+        devices += most
+    named = {"count/resourceclaims.resource.k8s.io": Fraction(1)}
+    for name, count in devices.items():
+        extended = classes[name].extended if name in classes else ""
+        named |= dict.fromkeys(device_classes.quota_resources(name, extended), Fraction(count))
+    return named

@@ -1,0 +1,104 @@
+"""Which gangs leave a volume that is for one pod at a time, as pods do where kube-scheduler preempts.
+
+kube-scheduler evicts the pod that has a ReadWriteOncePod volume for a more important one. A gated pod never gets there, since
+no plan is made for it before it can have its volume. So Muster evicts, with ``--preempt execute``, gangs that the machine may
+evict too, and only where the other gang fits afterwards. Pods that Muster did not place stay.
+"""
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+
+from scheduler.cluster import fleet
+from scheduler.gang import capacity_search, decision_machine
+from scheduler.lifecycle import gang_registry, tracked_gangs
+from scheduler.lifecycle.views import gang_views, workload_priorities
+from scheduler.objects import volumes
+from scheduler.workloads import identities, observed_gangs
+
+KEPT_S = 60.0
+"""A volume is kept so long for the gang that another one has left it for, once it is free."""
+
+ClaimKey = tuple[str, str]
+
+
+@dataclass(slots=True, eq=False)
+class VolumeHolders:
+    """Gangs that have volumes for themselves.
+
+    Attributes
+    ----------
+    members : Mapping of str to str
+        Gangs by the UIDs of their pods.
+    """
+
+    view: gang_views.GangView
+    compiled: fleet.Compiled
+    registry: gang_registry.GangRegistry
+    machine: decision_machine.Machine
+    members: Mapping[str, str]
+    priorities: workload_priorities.WorkloadPriorities
+
+    def leaving(self, gang: tracked_gangs.TrackedGang, now: float) -> list[str]:
+        """Return the gangs that have to leave for one that waits for their volumes; none where that would not be enough."""
+        if not self.machine.config.preempt:
+            return []
+        known, claims = self.view.known, self._for_one_pod(gang)
+        pods = [member.pod for member in gang.workload.members if not member.pod.node]
+        holders = {other.uid: other for pod in pods for _, name in claims for other in known.sharing(pod, name)}
+        if any(pod.deleting for pod in holders.values()):
+            self._keep([claim for claim in claims if known.kept_volumes.get(claim, ("",))[0] == gang.key], gang, now)
+            return []
+        leaving = {self.members.get(uid, "") for uid in holders}
+        able = bool(leaving) and leaving <= self.registry.gangs.keys()
+        if not able or not self._fits_without(gang, leaving, holders.keys(), now):
+            return []
+        self._keep(claims, gang, now)
+        return sorted(leaving)
+
+    def forget(self, now: float) -> None:
+        """Keep volumes no more for gangs that have their places, are gone, or did not start in time."""
+        known, gangs = self.view.known, self.registry.gangs
+        kept = {
+            claim: (key, until)
+            for claim, (key, until) in known.kept_volumes.items()
+            if now < until and key in gangs and gangs[key].plan is None
+        }
+        if len(kept) < len(known.kept_volumes):
+            known.kept_volumes = kept
+            known.gangs.mark_sensitive()
+
+    def _keep(self, claims: list[ClaimKey], gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Keep volumes for a gang from now on."""
+        if claims:
+            self.view.known.kept_volumes |= dict.fromkeys(claims, (gang.key, now + KEPT_S))
+            self.registry.look_at(gang, now + KEPT_S / 2)
+
+    def _for_one_pod(self, gang: tracked_gangs.TrackedGang) -> list[ClaimKey]:
+        """Return the claims of a gang's pods whose volumes are for one pod."""
+        claims: Mapping[ClaimKey, volumes.VolumeClaim] = self.view.known.store["volumeclaims"]
+        named = {(entry.pod.namespace, volume.claim) for entry in gang.workload.members for volume in entry.pod.volumes}
+        return sorted(key for key in named if key in claims and volumes.FOR_ONE_POD in claims[key].modes)
+
+    def _fits_without(
+        self, gang: tracked_gangs.TrackedGang, leaving: set[str], holders: Collection[str], now: float
+    ) -> bool:
+        """Return whether a gang fits when others are gone that may be evicted for it."""
+        machine, seen = self.machine, self._as_if_gone(gang, holders)
+        if seen is None or not seen.complete or seen.gang is None or not seen.gang.preempts:
+            return False
+        sets = capacity_search.victim_sets(seen.gang, machine.holders(now))
+        if not leaving <= {victim.gang.name for _, weaker in sets for victim in weaker}:
+            return False
+        return machine.fits_without(seen.gang, (), sorted({*leaving, gang.key}))
+
+    def _as_if_gone(
+        self, gang: tracked_gangs.TrackedGang, holders: Collection[str]
+    ) -> observed_gangs.ObservedGang | None:
+        """Return what a gang would be without some pods."""
+        known, identity = self.view.known, gang.workload.identity
+        known.thought_away = frozenset(holders)
+        try:
+            stages = list(self.view.see(identities.base(identity), self.compiled))
+        finally:
+            known.thought_away = frozenset()
+        return next((self.priorities.apply(stage) for stage in stages if stage.identity == identity), None)

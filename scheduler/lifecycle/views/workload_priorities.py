@@ -1,0 +1,59 @@
+"""The priority that Kueue gives a gang: a WorkloadPriorityClass is written into the Workload and not into the pods."""
+
+from dataclasses import dataclass, field, replace
+
+from scheduler.cluster import mirror, world
+from scheduler.model import gangs
+from scheduler.objects import kueue
+from scheduler.workloads import observed_gangs, well_known
+
+
+def given(gang: gangs.Gang, workload: kueue.Workload) -> gangs.Gang:
+    """Return a gang with the priority of a Workload; kube-scheduler still sees that of its pods."""
+    same = workload.priority == gang.priority
+    return gang if same else replace(gang, priority=workload.priority, pod_priority=gang.in_pods)
+
+
+@dataclass(slots=True, eq=False)
+class WorkloadPriorities:
+    """Workloads by the object that they stand for."""
+
+    known: world.World
+    _by_owner: dict[str, set[mirror.Key]] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        for change in self.known.present(kueue.WORKLOADS):
+            self.take(change)
+
+    def take(self, change: mirror.Change) -> None:
+        """Keep which Workload is whose."""
+        if change.kind != kueue.WORKLOADS:
+            return
+        if change.before is not None and (keys := self._by_owner.get(change.before.owner.uid)):
+            keys.discard(change.key)
+            if not keys:
+                del self._by_owner[change.before.owner.uid]
+        if change.after is not None and change.after.owner.uid:
+            self._by_owner.setdefault(change.after.owner.uid, set()).add(change.key)
+
+    def apply(self, workload: observed_gangs.ObservedGang) -> observed_gangs.ObservedGang:
+        """Return a gang with the priority of its Workload, if it has one."""
+        if workload.gang is None:
+            return workload
+        admitted = self._present(workload)
+        if admitted is None:
+            return workload
+        return replace(workload, gang=given(workload.gang, admitted))
+
+    def _present(self, workload: observed_gangs.ObservedGang) -> kueue.Workload | None:
+        """Return the Workload that the pods name, as those of a group do, else one of their owner.
+
+        One that has not finished goes first: an elastic job gets a new one when it grows, and its pods name the old one.
+        """
+        namespace, store = workload.identity.namespace, self.known.store[kueue.WORKLOADS]
+        named = [
+            (namespace, member.pod.annotations.get(well_known.KUEUE_WORKLOAD, "")) for member in workload.members[:1]
+        ]
+        keys = (*named, *sorted(self._by_owner.get(workload.owner.uid, ())))
+        theirs: list[kueue.Workload] = [store[key] for key in keys if key in store]
+        return min(theirs, key=lambda each: "Finished" in each.true, default=None)

@@ -1,0 +1,1 @@
+"""The sentences that users read in Events, statuses and explanations."""

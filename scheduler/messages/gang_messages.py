@@ -1,0 +1,565 @@
+"""What users read about a gang, in plain sentences."""
+
+import re
+from collections import Counter
+from collections.abc import Container, Mapping, Sequence
+
+from scheduler.cluster import fleet
+from scheduler.gang import capacity_search, effects
+from scheduler.lifecycle import tracked_gangs
+from scheduler.model import fabrics, gangs, names, node_admission, reasons, requests
+from scheduler.objects import pods
+from scheduler.placement import placements
+from scheduler.placement.packing import separate_shares
+from scheduler.snapshot import admissions
+from scheduler.workloads import model_gangs, outlines, well_known
+
+EVICTIONS = {
+    effects.Eviction.PREEMPTED: "it is in the way of a gang of higher priority",
+    effects.Eviction.RECLAIMED: "a tenant took back what this one had borrowed",
+    effects.Eviction.NODE_FAILED: "a node of it failed",
+    effects.Eviction.DEVICE_FAILED: "a device of it failed",
+    effects.Eviction.NODE_REMOVED: "a node of it, or a device, is no longer in the cluster",
+    effects.Eviction.MOVED: "it is put elsewhere so that another gang fits, and has its devices there already",
+    effects.Eviction.MEMBER_LOST: "a pod was lost and its domain has no room for another",
+}
+
+SPARED = {
+    "": "it loses least",
+    "budget": "a PodDisruptionBudget or an annotation protects what would lose less than this gang",
+    "priority": "what would lose less than this gang is more important",
+    "resident": "what would lose less than this gang is a DaemonSet's pod, which leaves last, or is of no help",
+    "place": "what would lose less than this gang would not make room",
+}
+"""Why a gang leaves and not another one, by `effects.Evict.spared`."""
+
+NO_NODES = "no node has room for this pod and the rest of its gang; it keeps its scheduling gate until there is some"
+"""Begins the condition PodScheduled of gated pods that wait for nodes; what is missing follows."""
+
+NO_NODE = "no node has room for this pod; it keeps its scheduling gate until there is some"
+"""The same for a pod by itself."""
+
+NOT_REMADE = "no controller makes them anew: apply them again, or run them by a Job"
+"""Of evicted pods without an owner."""
+
+ONE_NOT_REMADE = "no controller makes it anew: apply it again, or run it by a Job"
+
+JOB_ENDED = (
+    "the job has ended, as its Workload in Kueue says; the pods that still run keep their devices until they end"
+)
+
+RUNS_WITHOUT = "the gang runs without"
+"""Begins what is said of its pods without devices that have no node."""
+
+LOST_NODE = "the gang has lost node"
+"""Begins what is said of a gang that has pods on a deleted node."""
+
+NO_DRIVER = "no driver publishes the devices of node"
+"""Begins what is said of a gang whose pods are bound there and have not started."""
+
+OFFERED = "it would start in"
+"""Begins what others could do for a gang."""
+
+WORK = (("hour", 3600), ("minute", 60), ("second", 1))
+"""Units of lost work; a larger one is used from two on."""
+
+WHOLE_FLEET = "cluster"
+"""The name of the domain that has all nodes."""
+
+NAMED = 6
+"""Gangs that a sentence names."""
+
+EXAMPLES = 3
+"""Closed nodes that are named for each reason."""
+
+
+def no_nodes(why: str, alone: bool = False) -> str:
+    """Say in the condition PodScheduled of a gated pod that it waits for nodes; `alone` if it is all of its gang."""
+    waits = NO_NODE if alone else NO_NODES
+    return f"{waits}. {why}" if why else waits
+
+
+def refusal_text(rejection: reasons.Rejection) -> str:
+    """Say a refusal. The engine counts the devices of other drivers as if each node had as many as the richest."""
+    text = _on_open_nodes(rejection).replace(requests.ALIKE, ", of which a node has at most ")
+    if not rejection.resource.startswith(requests.OWN_NODE):
+        return text
+    nodes = reasons.counted(rejection.missing, "node")
+    return text.replace(reasons.amount(rejection.missing, rejection.resource), f"{nodes} without another pod of it")
+
+
+def _on_open_nodes(rejection: reasons.Rejection) -> str:
+    """Say a refusal. What the engine calls the cluster is only those nodes that are open to the gang."""
+    if rejection.nearest != WHOLE_FLEET or rejection.reason is reasons.Reason.QUOTA:
+        return str(rejection)
+    room = "room for " if rejection.resource == "pods" else ""
+    lacks = f"gang {rejection.gang} lacks {room}{reasons.amount(rejection.missing, rejection.resource)}"
+    where = f"{'among' if rejection.resource.startswith(requests.ONE_PER_NODE) else 'on'} the nodes that it may use"
+    return rejection.around(f"{lacks} {where}{', even when empty' * rejection.permanent}")
+
+
+def older_pods(gang: tracked_gangs.TrackedGang) -> str:
+    """Say that the pods of an older template count, where a Deployment is updated before its gang has started.
+
+    It keeps them until new ones run, and makes too few of those for a gang. So a corrected template changes nothing.
+    """
+    members = [member.pod for member in gang.workload.members if not (member.pod.gone or member.pod.deleting)]
+    name = "" if gang.plan is not None or outlines.latest(members) else outlines.updated_deployment(members)
+    if not name or outlines.END_UPDATE in gang.workload.problem:
+        return ""
+    return f"; Deployment {name} keeps the pods of its older template, and they count: {outlines.END_UPDATE}"
+
+
+def incomplete(gang: tracked_gangs.TrackedGang, why: str = "") -> str:
+    """Say what a gang still waits for before it can be planned."""
+    if gang.left:
+        ends = f"the pod ends, and {ONE_NOT_REMADE}" if _is_one_pod(gang) else f"its pods end, and {NOT_REMADE}"
+        return f"evicted: {ends}{f'; {why}' if why else ''}"
+    workload = gang.workload
+    if _is_one_pod(gang) and all(member.pod.deleting and member.pod.node for member in workload.members):
+        return f"the pod is being deleted, and has its devices until it has ended{f'; {why}' if why else ''}"
+    what = workload.waiting_for or reasons.counted(workload.missing, "more pod")
+    return f"not planned yet: waiting for {what}{f'; {why}' if why else ''}"
+
+
+def without_group(gang: tracked_gangs.TrackedGang) -> str:
+    """Say what helps pods that wait for nothing but their PodGroup; "" for others."""
+    if not re.fullmatch(r"\w*PodGroup \S+", gang.workload.waiting_for):
+        return ""
+    return "it does not exist: if it was deleted or will not come, create it, or make the pods anew without its name"
+
+
+def running(gang: tracked_gangs.TrackedGang) -> str:
+    """Begin a refusal of the rest of a gang that runs; "" for one that does not."""
+    if gang.plan is None:
+        return ""
+    planned = {pod.uid for pod in gang.plan.pods}  # a lost pod stays in the plan until its successor has its devices
+    present = [member.pod.uid in planned for member in gang.workload.members if not member.pod.gone]
+    running, waiting = sum(present), max(len(present) - sum(present), 1)
+    if not running:
+        return f"{reasons.counted(waiting, 'pod waits', 'pods wait')}: "
+    needed = gang.workload.gang.minimum - running if gang.workload.gang else 0
+    waits = reasons.counted(waiting, "more waits", "more wait")
+    waits += f" ({needed} for its minimum)" if 0 < needed < waiting else ""
+    waits += f" (its minimum is {needed + running})" if needed >= waiting and gang.workload.min_member else ""
+    return f"{reasons.counted(running, 'pod runs', 'pods run')}, {waits}: "
+
+
+def grows(gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None) -> str:
+    """Say whether there is room for more pods of a gang that runs."""
+    count = len(gang.plan.pods) if gang.plan else 0
+    runs = reasons.counted(count, "pod runs", "pods run")
+    if refusal is None:
+        return f"{runs}, and {more} more may come"
+    lacking = "quota" if refusal.reason in (reasons.Reason.QUOTA, reasons.Reason.QUEUED) else "room"
+    return f"{runs}, and there is no {lacking} for {more} more: {refusal_text(refusal)}"
+
+
+def unreleased(waiting: list[pods.Pod], after_s: float, why: str) -> str:
+    """Say which pods keep their gate although they have their devices."""
+    which = _some([pod.name for pod in waiting])
+    return f"{reasons.counted(len(waiting), 'pod')} could not be released for {after_s:.0f} s, {which}: {why}"
+
+
+def remedy(rejection: reasons.Rejection, gang: tracked_gangs.TrackedGang | None = None) -> str:
+    """Say what else helps a gang that can never start; "" for nothing.
+
+    Without Muster, the pods of a Job start one by one. So its author may never have meant a gang.
+    """
+    if rejection.reason is reasons.Reason.NO_SUCH_LEVEL:
+        return "; --level-labels makes another label of the nodes a level"
+    asked = gang.workload.gang if gang and gang.workload.identity.kind == well_known.JOB else None
+    if rejection.reason is reasons.Reason.TOO_LARGE and asked and asked.minimum == asked.size > 1:
+        return f"; if the pods of the Job need not start together, write {names.MIN_MEMBER} on it"
+    return ""
+
+
+def planned(gang: tracked_gangs.TrackedGang) -> str:
+    """Say where a gang is, or what was said of it since."""
+    return gang.said or where(gang)
+
+
+def where(gang: tracked_gangs.TrackedGang, sharing: int = 0) -> str:
+    """Say where a gang goes; `sharing` counts its pods that no plan names, since they use the devices of another."""
+    more = f"; {reasons.counted(sharing, 'more pod shares', 'more pods share')} the devices" if sharing else ""
+    return "placed" if gang.placement is None else placed(gang.placement) + more + _sharing(gang.placement)
+
+
+def _sharing(placement: placements.Placement) -> str:
+    """Say that pods of a gang have shares of one GPU; nothing for the replicas of a service."""
+    if placement.gang.serves or not separate_shares.overlap(placement):
+        return ""
+    why = ", against its wish" if placement.gang.separate_gpus else f' ({names.SEPARATE_GPUS}: "true" parts them)'
+    return f"; some of them have shares of one GPU{why}"
+
+
+def after_others(everyone: Sequence[pods.Pod]) -> str:
+    """Say after a semicolon that pods start whose fellows have all succeeded: a worker would wait for these in vain."""
+    living = [pod for pod in everyone if not pod.gone]
+    made = max((pod.created for pod in living), default="")
+    done = sum(outlines.has_succeeded(pod) and not (pod.ended and pod.ended <= made) for pod in everyone)
+    if not done or any(pod.started for pod in living):
+        return ""
+    ended = reasons.counted(done, "pod of its gang has", "pods of its gang have")
+    return f"; {ended} succeeded, and no other runs: delete what starts now if it needs these"
+
+
+def promised(gang: tracked_gangs.TrackedGang) -> str:
+    """Say where a gang goes, for Kueue's check: its Workload counts the pods that follow their leaders too."""
+    roles = gang.placement.gang.roles if gang.placement else ()
+    later = sum(role.followers.count * (role.count if role.followers.level else 1) for role in roles if role.followers)
+    return f"{where(gang)}; {reasons.counted(later, 'more pod follows', 'more pods follow')}" if later else where(gang)
+
+
+def placed(placement: placements.Placement) -> str:
+    """Say where a placement is."""
+    pods, nodes = len(placement.grants), len(placement.nodes)
+    place = placement.where
+    if placement.level != fabrics.NODE_LEVEL:
+        place = f"{reasons.counted(nodes, 'node')} in {place}"
+    gpus = sum(len(grant.gpus) if grant.milli else len(grant.partitions) for grant in placement.grants)
+    speed = (
+        f", predicted {placement.bandwidth_mb_s / 1000:.0f} GB/s for a collective" if placement.bandwidth_mb_s else ""
+    )
+    return f"{reasons.counted(pods, 'pod')} on {place}, {reasons.counted(gpus, 'device')}{speed}{_served(placement)}"
+
+
+def _served(placement: placements.Placement) -> str:
+    """Say of which pool a gang is a replica, and which wishes that fulfils; "" for no replica."""
+    replica = placement.gang.replica
+    if replica is None:
+        return ""
+    kind = f"{replica.stage} replica" if replica.stage else "replica"
+    return f"; {kind} of {replica.pool}{f': {placement.wish}' if placement.wish else ''}"
+
+
+def offered(offer: capacity_search.Offer) -> str:
+    """Say what would let a gang start."""
+    place = f"{OFFERED} {offer.placement.where} if"
+    if offer.way == "defragment":
+        moves = [f"{entry.running.gang.name} to {entry.placement.where}" for entry in offer.moves]
+        return f"{place} other gangs moved: {_some(moves)}; --defragment execute does that"
+    victims = []
+    for entry, lost, keeps in zip(offer.gone, offer.lost_gpu_s, offer.keeps or (0,) * len(offer.gone), strict=True):
+        name, pods = f"{entry.gang.name} (priority {entry.gang.priority})", len(entry.placement.grants)
+        victims.append(f"{pods - keeps} of the {pods} pods of {name}" if keeps else f"{name} at a loss of {work(lost)}")
+    return f"{place} others were evicted: {_some(victims)}; --preempt execute does that"
+
+
+def work(gpu_s: int) -> str:
+    """Say how much work a gang loses that has to leave.
+
+    >>> work(90), work(5400), work(864_000)
+    ('90 GPU-seconds', '90 GPU-minutes', '240 GPU-hours')
+    """
+    unit, size = next((unit, size) for unit, size in WORK if gpu_s >= 2 * size or size == 1)
+    return f"{gpu_s / size:.0f} GPU-{unit}{'' if gpu_s == 1 else 's'}"
+
+
+def _some(words: list[str]) -> str:
+    """Join the first of some words and count the others."""
+    return reasons.some(words, NAMED)
+
+
+def closed(compiled: fleet.Compiled, gang: gangs.Gang | None = None) -> str:
+    """Say how many nodes with GPUs take nothing new, how many GPUs of the other nodes, and why; "" for none.
+
+    With a gang, only those nodes count that it would use if they were open.
+    """
+    topology = compiled.topology
+    wanted = _wanted(compiled, gang) if compiled.closed or compiled.closed_gpus_at else {}
+    nodes = [
+        (node, reason)
+        for node, reason in compiled.closed.items()
+        if node in topology.row and topology.gpus[topology.row[node]]
+        if any(suits[topology.row[node]] and compiled.closes(node, asked) for asked, suits in wanted.items())
+    ]
+    gpus = [at for at in compiled.closed_gpus_at if any(suits[topology.row[at[0]]] for suits in wanted.values())]
+    said = (("nodes with GPUs", nodes), ("GPUs", gpus))
+    listed = (f"; {what} that take nothing new: {_counted(why)}" for what, why in said if why)
+    return "".join(listed) + left_out(compiled)
+
+
+def _wanted(compiled: fleet.Compiled, gang: gangs.Gang | None) -> dict[node_admission.Admission, admissions.Mask]:
+    """Return the nodes that the pods of a gang select, by what these say of their nodes; all nodes without a gang."""
+    asked = admissions.asked_by(gang) if gang else {node_admission.Admission()}
+    return {nodes: admissions.admitted(compiled.topology, nodes).selected for nodes in asked}
+
+
+def left_out(compiled: fleet.Compiled) -> str:
+    """Say which nodes are no part of the fleet, and why; "" for none."""
+    listed = _some([f"{node} ({reason})" for node, reason in sorted(compiled.rejected.items())])
+    return f"; nodes that are left out: {listed}" if listed else ""
+
+
+def unread(compiled: fleet.Compiled) -> str:
+    """Say which nodes may have other devices than Muster counts, and why; "" for none."""
+    flawed = [(node, reason) for node, reason in compiled.closed.items() if reason.startswith(fleet.FLAWED)]
+    return (f"; nodes with GPUs that take nothing new: {_counted(flawed)}" if flawed else "") + left_out(compiled)
+
+
+def _counted(why: list[tuple[str, str]]) -> str:
+    """Count nodes, or GPUs by their nodes, for each reason, and name the first nodes."""
+    said = []
+    for reason, count in sorted(Counter(reason for _, reason in why).items(), key=lambda each: (-each[1], each[0])):
+        nodes = sorted({node for node, its in why if its == reason})
+        said.append(f"{count} ({reason}) [{reasons.first(nodes, EXAMPLES)}]")
+    return _some(said)
+
+
+def unbound(waiting: list[pods.Pod], after_s: float, closed: str = "", cause: str = "") -> str:
+    """Say which pods kube-scheduler has not bound, and the cause.
+
+    Where that is not known, it is what kube-scheduler says itself; else `closed`, which says what else holds them up.
+    """
+    reason = cause or next((pod.unbound.removesuffix(".") for pod in waiting if is_refused(pod)), closed)
+    which = _some([pod.name for pod in waiting])
+    count = reasons.counted(len(waiting), "pod was released and is", "pods were released and are")
+    said = f"{count} not bound after {after_s:.0f} s, {which}"
+    return f"{said}: {reason}" if reason else said
+
+
+def is_refused(pod: pods.Pod) -> bool:
+    """Return whether kube-scheduler refuses to bind a released pod; what Muster wrote before is no refusal."""
+    return bool(pod.unbound) and not pod.unbound.startswith((NO_NODES, NO_NODE))
+
+
+def not_bound(refused: list[pods.Pod]) -> str:
+    """Say which released pods kube-scheduler refuses to bind, and why."""
+    return f"{unbound_count(refused)}: {refused[0].unbound}"
+
+
+def runs_without(refused: list[pods.Pod]) -> str:
+    """Say which pods without devices kube-scheduler refuses to bind, and why."""
+    which = _some([pod.name for pod in refused])
+    return f"{RUNS_WITHOUT} {which}: kube-scheduler places pods without devices, and says: {refused[0].unbound}"
+
+
+def unattached(waiting: list[pods.Pod], devices: list[str], conditions: list[str]) -> str:
+    """Say which devices a driver has still to attach before kube-scheduler binds their pods."""
+    what = f"{_some(devices)} ({_some(conditions)})"
+    return f"{unbound_count(waiting)}: kube-scheduler waits for the driver to attach {what}"
+
+
+def unprovisioned(claims: list[str]) -> str:
+    """Say which PersistentVolumeClaims have to get their volumes before kube-scheduler binds their pods."""
+    what = f"the volume of PersistentVolumeClaim {_some(claims)}"
+    return f"kube-scheduler waits for {what} to be made; see the Events of the claim"
+
+
+def unjudged(scheduler: str) -> str:
+    """Say that released pods wait for their scheduler; it names none, so that it stays the same while they are bound."""
+    return f"released pods are not bound yet, and {scheduler} has not said why"
+
+
+def unheard(waiting: list[pods.Pod], for_s: float) -> str:
+    """Say that no scheduler looks at released pods."""
+    quiet = f"{waiting[0].scheduler} has neither bound nor refused any pod for more than {for_s:.0f} s"
+    return f"{unbound_count(waiting)}: {quiet}"
+
+
+def unbound_count(waiting: list[pods.Pod]) -> str:
+    """Say which released pods are not bound yet."""
+    count = f"{reasons.counted(len(waiting), 'released pod is', 'released pods are')} not bound"
+    return f"{count}, {_some([pod.name for pod in waiting])}"
+
+
+def short(
+    gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float, nodeless: Container[str] = (), cause: str = ""
+) -> str:
+    """Say which pods a gang lacks that has its devices, and for how long those of lost pods are kept.
+
+    The devices of the pods in `nodeless` have left the cluster with their nodes. A known `cause` replaces the hint.
+    """
+    workload = gang.workload
+    planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
+    run = [member.pod.uid in planned and not (member.pod.gone or member.pod.deleting) for member in workload.members]
+    what = workload.waiting_for or reasons.counted(workload.missing, "more pod")
+    unbound = [member.pod.place and not member.pod.node for member in workload.members]
+    bound = any(runs and not waits for runs, waits in zip(run, unbound, strict=True))
+    text = f"the gang {'runs, and ' if bound else ''}waits for {what}"
+    beside = [
+        runs or (bool(member.pod.node) and not (member.pod.claims or member.pod.deleting))
+        for runs, member in zip(run, workload.members, strict=True)
+    ]
+    if gang.growth:
+        text = gang.growth
+    elif workload.members and all(member.pod.deleting for member in workload.members):
+        text = "all pods that are left of the gang are being deleted"
+    elif workload.missing and bound and all(beside) and not lost:  # maybe for good: it was made smaller
+        text = f"the gang runs with {len(run)} of {len(run) + workload.missing} pods; more join it when they are made"
+    hint = cause or (unmade(gang) if lost and workload.missing and not gang.growth else "")
+    return text + kept(gang, [name for name in lost if name not in nodeless], kept_s) + (hint and f"; {hint}")
+
+
+def unmade(gang: tracked_gangs.TrackedGang) -> str:
+    """Say where a controller tells why it can't make the missing pods; "" where it waits itself, or there is none."""
+    members = [member.pod for member in gang.workload.members if not member.pod.gone]
+    held_up = any(pod.deleting or set(pod.gates) - {names.GATE} for pod in members)
+    if gang.left or held_up or not members or gang.workload.identity.kind not in model_gangs.REMADE:
+        return ""
+    of_jobs = " or JobCreationFailed" if gang.workload.identity.kind == well_known.JOBSET else ""
+    pause = "a Job pauses after a lost pod; " if gang.workload.identity.kind in ("Job", well_known.JOBSET) else ""
+    return f"{pause}if no more pods come, look for Events FailedCreate{of_jobs} in the namespace"
+
+
+def vain_successors(closed: Mapping[str, str], failed: Sequence[pods.Pod], by_kueue: bool) -> str:
+    """Say which nodes of lost pods are `closed` and why, and which pods have `failed` without a node; "" for neither."""
+    said = []
+    if closed:
+        named = _some([f"{node} ({reason})" for node, reason in closed.items()])
+        remedy = ", where Kueue sends the next ones: open the node, or have the Workload admitted anew"
+        said.append(f"no new pod can start on {named}{remedy if by_kueue else ''}")
+    if failed:
+        newest = max(failed, key=lambda pod: pod.created)
+        said.append(f"{reasons.counted(len(failed), 'pod')} failed without a node: see the conditions of {newest.name}")
+    return "; ".join(said)
+
+
+def former_pods(former: list[pods.Pod]) -> str:
+    """Say which pods from before a restart keep a JobSet from making the next ones; "" for none."""
+    if not former:
+        return ""
+    living = [pod for pod in former if not pod.finished]
+    left = reasons.counted(
+        len(living or former), "pod from before the restart has", "pods from before the restart have"
+    )
+    rule = "the JobSet makes a Job anew only when its old pods are gone"
+    if not living:
+        return f"{left} ended and not gone, and {rule}: {_why_they_stay(former)}"
+    return f"{left} not ended, {_some(sorted(pod.name for pod in living))}: {rule}"
+
+
+def blocked_names(members: list[pods.Pod]) -> str:
+    """Name after a semicolon the deleted pods of StatefulSets that have ended and stay; "" for none."""
+    stay = [pod for pod in members if pod.finished and pod.deleting and pod.owner.kind == "StatefulSet"]
+    if not stay:
+        return ""
+    ended = reasons.counted(len(stay), "deleted pod has ended and stays", "deleted pods have ended and stay")
+    return f"; {ended}, and a StatefulSet makes no successor meanwhile: {_why_they_stay(stay)}"
+
+
+def _why_they_stay(stay: list[pods.Pod]) -> str:
+    """Say what keeps deleted pods that have ended."""
+    free = [pod for pod in stay if not pod.awaits_dependents]  # the others would stay without any finalizer too
+    if retained := sorted(pod.name for pod in free if pod.retained):
+        return f"look at the finalizers of {_some(retained)}"
+    if free:
+        return f"the kubelet has still to remove {_some(sorted(pod.name for pod in free))}"
+    return f"Kubernetes first deletes what belongs to {_some(sorted(pod.name for pod in stay))}"
+
+
+def kept(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float) -> str:
+    """Say after a semicolon for how long the devices of lost pods are kept; "" for no pods.
+
+    Another limit holds once no pod is left, so none is named while the last ones end.
+    """
+    planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
+    left = [member.pod for member in gang.workload.members if member.pod.uid in planned and not member.pod.gone]
+    limit = f"for up to {kept_s:.0f} s" if kept_s else "until the gang ends"
+    if left and all(pod.deleting for pod in left):
+        limit = "while the last old pods end"
+    return f"; the devices of {_some(lost)} are kept for the next pod {limit}" if lost else ""
+
+
+def absent(nodes: list[str], kept_s: float) -> str:
+    """Say that the Node objects under some pods of a gang were deleted, whose machines may still run."""
+    waits = f"its pods there keep their devices for up to {kept_s:.0f} s, in case the node registers again"
+    return f"{LOST_NODE} {_some(nodes)}, which was deleted while it was ready; {waits}"
+
+
+def departed(nodes: list[str]) -> str:
+    """Say that the nodes under some pods of a gang are gone for good."""
+    return f"{LOST_NODE} {_some(nodes)}, which left the cluster; its pods there count as lost"
+
+
+def driverless(waiting: list[pods.Pod], patience_s: float) -> str:
+    """Say which bound pods have not started on nodes whose driver is away: the kubelet needs it for their devices."""
+    nodes, which = _some(sorted({pod.node for pod in waiting})), _some([pod.name for pod in waiting])
+    stuck = f"{reasons.counted(len(waiting), 'pod is bound and has', 'pods are bound and have')} not started, {which}"
+    remedy = "or delete such pods so that new ones go elsewhere"
+    if all(pod.replaceable for pod in waiting):
+        remedy = f"or such pods are replaced after {patience_s:.0f} s"
+    return f"{NO_DRIVER} {nodes}, where {stuck}: start the driver there, {remedy}"
+
+
+def without_sandbox(waiting: list[pods.Pod], after_s: float) -> str:
+    """Say which bound pods their kubelets have not begun to start, for a cause that only their Events tell."""
+    nodes, which = _some(sorted({pod.node for pod in waiting})), _some([pod.name for pod in waiting])
+    count = reasons.counted(len(waiting), "pod is bound and has", "pods are bound and have")
+    such = "FailedPrepareDynamicResources where a driver is down, FailedAttachVolume, FailedMount, or Pulling for a large image"
+    causes = f"the kubelet's Events say why, such as {such}"
+    return f"{count} not started after {after_s:.0f} s, {which} on {nodes}: {causes}; the gang keeps its devices"
+
+
+def vanished(kept_s: float) -> str:
+    """Say for how long a gang keeps its devices of which no pod is left."""
+    return f"no pod of the gang is left; its devices are kept for the next ones for up to {kept_s:.0f} s"
+
+
+def evicted(gang: tracked_gangs.TrackedGang, reason: effects.Eviction, lost_gpu_s: int = 0, spared: str = "") -> str:
+    """Say why a gang has to leave."""
+    why = why_evicted(reason, lost_gpu_s, spared)
+    if _is_one_pod(gang):
+        return f"the pod is deleted: {why}; {ONE_NOT_REMADE if gang.bare else 'its controller has to make another'}"
+    return f"the pods are deleted: {why}; {NOT_REMADE if gang.bare else 'the gang waits for its pods to be made anew'}"
+
+
+def deleted(gang: tracked_gangs.TrackedGang, some: Sequence[pods.Pod]) -> str:
+    """Say how many pods of a gang are deleted."""
+    members = reasons.counted(len(gang.workload.members), "pod")
+    return f"{len(some)} of {members} {'is' if len(some) == 1 else 'are'} deleted"
+
+
+def given_up(gang: tracked_gangs.TrackedGang, some: Sequence[pods.Pod]) -> str:
+    """Say that pods are deleted which were not bound, or wait for such, and who makes the next ones."""
+    is_single = len(some) == 1
+    what = "the pod is deleted" if is_single else f"all {len(some)} pods are deleted"
+    if len(some) < len(gang.workload.members):
+        what = deleted(gang, some)
+    if all(pod.owner.uid for pod in some):
+        return f"{what}, to be made anew"
+    return f"{what}; {ONE_NOT_REMADE if is_single else NOT_REMADE}"
+
+
+def staying(waiting: Sequence[pods.Pod], deleted_after_s: float | None) -> str:
+    """Say what becomes of released pods whose gang is not started anew; with a time if their node is closed."""
+    if all(pod.loose for pod in waiting):
+        return "it keeps its devices until kube-scheduler finds that another node would take it"
+    stay = "a released pod can't go to another node"
+    if deleted_after_s is not None:
+        return f"{stay}: one whose node stays closed for {deleted_after_s:.0f} s is deleted"
+    return f"{stay}, and no controller would recreate the pods, so they keep their devices: delete them to end that"
+
+
+def _is_one_pod(gang: tracked_gangs.TrackedGang) -> bool:
+    """Return whether a gang is a pod by itself; other gangs with one member may have pods without devices."""
+    return gang.workload.identity.kind == "Pod"
+
+
+def shrunk(reason: effects.Eviction, pods: int) -> str:
+    """Say why a gang gives up pods, and with how many it runs on."""
+    return f"{EVICTIONS[reason]}; the gang runs on with {reasons.counted(pods, 'pod')}, and grows again when it can"
+
+
+def why_evicted(reason: effects.Eviction, lost_gpu_s: int, spared: str = "") -> str:
+    """Say why a gang has to leave, and why this one."""
+    if not lost_gpu_s:
+        return EVICTIONS[reason]
+    return f"{EVICTIONS[reason]}, and {SPARED[spared]}: {work(lost_gpu_s)} since its last checkpoint or start"
+
+
+def asks(request: requests.PodRequest) -> str:
+    """Say what a pod asks for."""
+    models = f" ({' or '.join(dict.fromkeys(request.gpu_models))})" if request.gpu_models else ""
+    times = f"{request.gpus} x " if request.gpus > 1 else ""
+    gpus = {
+        requests.RequestKind.CPU: "",
+        requests.RequestKind.MIG: f"{request.gpus} x {request.mig}{models}",
+        requests.RequestKind.SHARE: f"{times}{request.gpu_milli / 1000:g} GPU{models}",
+        requests.RequestKind.WHOLE: f"{request.gpus} GPU{'' if request.gpus == 1 else 's'}{models}",
+    }[request.kind]
+    nics = f"{request.nics} NIC{'' if request.nics == 1 else 's'}" if request.nics else ""
+    rest = (f"{count} {kind}" for kind, count in request.accelerators)
+    cpu, memory = f"{request.cpu_milli / 1000:g} CPU", f"{request.memory_mib} MiB"
+    return ", ".join(part for part in (gpus, nics, *rest, cpu, memory) if part)

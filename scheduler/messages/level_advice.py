@@ -1,0 +1,30 @@
+"""Finds rules between pods that have no effect, since their label is no level of the fleet or on no node."""
+
+from collections.abc import Iterator
+
+from scheduler.cluster import fleet
+from scheduler.model import levels
+from scheduler.workloads import observed_gangs
+
+
+def needed(live: fleet.Fleet, workload: observed_gangs.ObservedGang) -> Iterator[str]:
+    """Yield a sentence for each such label of a spread or of an anti-affinity."""
+    apart = {term.topology for member in workload.members for term in member.pod.affinity if term.apart}
+    for label in sorted(apart - {levels.HOSTNAME}):
+        if any(True for _ in live.machines()) and not _is_on_a_node(live, label):
+            yield (
+                f"no node has the label {label} now, so the podAntiAffinity with this topologyKey keeps no pods apart: "
+                f"label the nodes, or write {levels.HOSTNAME} to keep pods on different nodes"
+            )
+    members = workload.members if len(workload.members) > 1 and workload.identity.kind != "Pod" else ()
+    for label in sorted({rule.level for member in members for rule in member.pod.shared_rules if rule.soft}):
+        if not live.is_level(label) and _is_on_a_node(live, label):
+            yield (
+                f"topologyKey {label} is no level, so the wish to keep the pods of this gang apart or spread over it has "
+                f"no effect: make the rule a required one, or add {label} to --level-labels of the scheduler"
+            )
+
+
+def _is_on_a_node(live: fleet.Fleet, label: str) -> bool:
+    nodes = (live.node(machine.topology.name) for machine in live.machines())
+    return any(node is not None and label in dict(node.labels) for node in nodes)

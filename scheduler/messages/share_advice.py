@@ -1,0 +1,41 @@
+"""Finds claims for a share of a GPU that take more than they seem to ask for."""
+
+from collections.abc import Iterator, Mapping
+
+from scheduler.cluster import world
+from scheduler.model import claims, reasons, requests
+from scheduler.workloads import observed_gangs
+
+
+def whole_gpus(known: world.World, workload: observed_gangs.ObservedGang) -> list[str]:
+    """Return a sentence for each request of a pod with one whole GPU that asks for memory and not for milli."""
+    texts = {
+        f"request {name} asks for {capacity['memory']} of memory without {claims.MILLI}, and so for a whole "
+        f'GPU that has as much; for a share of that size, add {claims.MILLI}: "1" to its capacity.requests'
+        for name, capacity in _by_memory(known, workload, requests.RequestKind.WHOLE)
+        if claims.MILLI not in capacity
+    }
+    return sorted(texts)
+
+
+def rounding(known: world.World, workload: observed_gangs.ObservedGang, refusal: reasons.Rejection) -> str:
+    """Say why a share that lacks room may not get memory that no claim names; "" for other gangs."""
+    asked = _by_memory(known, workload, requests.RequestKind.SHARE) if refusal.reason is reasons.Reason.GPUS else ()
+    return next(
+        (f"; a share of {capacity['memory']} is rounded up to whole thousandths of its GPU" for _, capacity in asked),
+        "",
+    )
+
+
+def _by_memory(
+    known: world.World, workload: observed_gangs.ObservedGang, kind: requests.RequestKind
+) -> Iterator[tuple[str, Mapping[str, object]]]:
+    """Yield name and capacities of the requests for memory, of pods that take one GPU in some way."""
+    asked = {role.name: role.request for role in (workload.gang.roles if workload.gang else ())}
+    single = {name for name, each in asked.items() if each.kind is kind and each.gpus == 1}
+    pods = {member.role: member.pod for member in workload.members if member.role in single}.values()
+    own = (known.claim(pod.namespace, ref.claim) for pod in pods for ref in pod.claims)
+    for request in (request for claim in own if claim is not None for request in claim.spec.requests):
+        capacity = {name.removeprefix(f"{claims.DRIVER}/"): amount for name, amount in request.capacity}
+        if "memory" in capacity:
+            yield request.name, capacity

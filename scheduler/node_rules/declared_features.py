@@ -1,0 +1,18 @@
+"""Nodes whose kubelets can do what a pod asks for, as they declare it: while a cluster is upgraded, some can't yet (KEP-5328)."""
+
+from collections.abc import Iterator
+
+from scheduler.cluster import world
+from scheduler.model import node_admission
+from scheduler.objects import pods
+
+
+def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.Requirement]:
+    """Yield which nodes declare them: one that joins is left out until it is known to.
+
+    An API server takes the fields that need a feature only where kube-scheduler asks for it, also if no node declares any.
+    """
+    for feature in pod.features:
+        able = tuple(sorted(node.name for node in known.store["nodes"].values() if feature in node.features))
+        why = f"its kubelet does not declare {feature}"
+        yield node_admission.Requirement(node_admission.NAME, "In", able, field=True, passing=why)

@@ -1,0 +1,108 @@
+"""What the pods of one gang ask of each other over node labels that are no level, as rules of the gang."""
+
+import itertools
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from scheduler.cluster import fleet, world
+from scheduler.model import gangs, levels, requests
+from scheduler.node_rules import member_affinity, pod_affinity, spread_counts
+from scheduler.objects import pod_spreading, pods
+from scheduler.workloads import assigned_domains, observed_gangs
+
+ByRole = Mapping[str, Sequence[pods.Pod]]
+
+
+def added(
+    seen: observed_gangs.ObservedGang,
+    known: world.World,
+    compiled: fleet.Compiled,
+    templates: Mapping[str, pods.Pod] | None = None,
+) -> observed_gangs.ObservedGang:
+    """Return a gang with its rules over labels; `templates` as in `member_affinity.gathered`.
+
+    The caps and balances of the gang have to name labels still, not levels.
+    """
+    gang = seen.gang
+    if gang is None or seen.identity.kind == "Pod":
+        return seen
+    by_role = member_affinity.pods_by_role(seen, templates)
+    own = (members[0] for members in by_role.values())
+    asked = {term.topology for pod in own for term in (*pod.affinity, *pod.spread)}
+    labels = {label for label in asked if not assigned_domains.is_level(label, compiled.topology, compiled.spellings)}
+    partial = _spread_by_some(gang, by_role)
+    labels |= partial
+    parts = member_affinity.grouped_parts(gang)
+    if not (labels or parts):
+        return seen
+    free = partial - {levels.HOSTNAME}  # nodes are many: with their cap the first answer is mostly even
+    gang = replace(gang, roles=tuple(replace(role, request=_uncapped(role.request, free)) for role in gang.roles))
+    rules = {*_apart(by_role, known), *_even(by_role, labels, known, compiled)}
+    rules = {*gang.label_rules, *(rule for rule in rules if rule.label in labels)}
+    for label, roles in member_affinity.companions(by_role, known, bool(templates)):
+        if label in labels or not parts.isdisjoint(roles):
+            rules.add(gangs.LabelRule(label, "together", tuple(sorted(roles))))
+    return replace(seen, gang=replace(gang, label_rules=tuple(sorted(rules))))
+
+
+def is_outdated(seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled) -> bool:
+    """Return whether a spread of a gang counts other pods by now: those of a gang that was planned a moment ago."""
+    before = [rule for rule in seen.gang.label_rules if rule.kind == "even"] if seen.gang else []
+    labels = {rule.label for rule in before}
+    counted = _even(member_affinity.pods_by_role(seen), labels, known, compiled) if before else ()
+    return not {rule.there for rule in counted} <= {rule.there for rule in before}
+
+
+def _spread_by_some(gang: gangs.Gang, by_role: ByRole) -> set[str]:
+    """Return the labels of spreads that only some roles have: a balance holds for all pods of a gang."""
+    shared = {(rule.level, rule.group) for rule in gang.balances}
+    terms = (term for members in by_role.values() for term in members[0].spread)
+    return {term.topology for term in terms if (term.topology, pod_spreading.group(term.pods)) not in shared}
+
+
+def _uncapped(request: requests.PodRequest, labels: set[str]) -> requests.PodRequest:
+    """Return a request without the equal parts that stand for spreads where the pods of others are not counted."""
+    names = {f"{pod_spreading.BALANCED}{label}" for label in labels}
+    others = tuple(_uncapped(other, labels) for other in request.alternatives)
+    return replace(request, caps=tuple(cap for cap in request.caps if cap[0] not in names), alternatives=others)
+
+
+def _apart(by_role: ByRole, known: world.World) -> Iterator[gangs.LabelRule]:
+    """Yield the anti-affinity between roles, and of the pods of one role to their like."""
+    for role, (pod, *others) in by_role.items():
+        labels = {term.topology for term in pod.affinity if term.apart and pod_affinity.selected(term, pod, known)}
+        for label in labels | member_affinity.labels_apart(pod, others, known):
+            yield gangs.LabelRule(label, "apart", (role,))
+    for first, second in member_affinity.separable(by_role):
+        for label in member_affinity.labels_apart(by_role[first][0], by_role[second][:1], known):
+            yield gangs.LabelRule(label, "apart", (first, second))
+
+
+def _even(by_role: ByRole, labels: set[str], known: world.World, compiled: fleet.Compiled) -> Iterator[gangs.LabelRule]:
+    """Yield the topology spreads, each for all roles that it counts.
+
+    In a rollout, the spread of the pods that wait may not select those of the last revision. A rule counts whole roles, so
+    these are taken off what is there.
+    """
+    members = list(itertools.chain(*by_role.values()))
+    uids, waits = {pod.uid for pod in members}, not all(pod.node or pod.released for pod in members)
+    newest = {role: _newest(own) for role, own in by_role.items()}
+    for pod in newest.values():
+        terms = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}
+        written = (rule for rule in pod.shared_rules if (rule.level, rule.group) in terms)
+        for rule in (rule for rule in written if rule.skew and not rule.soft and rule.level in labels):
+            if waits:
+                known.follow_terms(pod)
+            term = terms[rule.level, rule.group]
+            roles = tuple(role for role, own in newest.items() if pod_affinity.selected(term, own, known))
+            there = spread_counts.by_value(rule, term, pod, known, compiled, uids)
+            placed = (own for role in roles for own in by_role[role] if own.place and not (own.gone or own.deleting))
+            for older in (own for own in placed if not pod_affinity.selected(term, own, known)):
+                if (value := pod_affinity.label_value(rule.level, older.place, known)) in there:
+                    there[value] -= 1
+            yield gangs.LabelRule(rule.level, "even", roles, rule.skew, tuple(sorted(there.items())), rule.wanted)
+
+
+def _newest(members: Sequence[pods.Pod]) -> pods.Pod:
+    """Return the pod whose spread a role has: one that waits."""
+    return next((pod for pod in members if not pod.place), members[0])

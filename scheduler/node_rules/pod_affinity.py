@@ -1,0 +1,347 @@
+"""Affinity between pods, as node labels that a waiting pod may or may not find.
+
+kube-scheduler compares a pod with all others, and asks the others' anti-affinity too. LeaderWorkerSet and JobSet build their
+exclusive placement of such terms. Pods that are pinned count as if they ran on their node.
+"""
+
+import functools
+import math
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from scheduler.cluster import mirror, world
+from scheduler.model import gangs, levels, node_admission
+from scheduler.objects import pod_spreading, pods
+from scheduler.workloads import observed_gangs, well_known
+
+Requirement = node_admission.Requirement
+Term = pod_spreading.AffinityTerm
+Gang = observed_gangs.Identity | None
+Wish = tuple[int, tuple[Requirement, ...]]
+There = Mapping[str, tuple[str, ...]]
+
+SPREAD_WEIGHT = 100
+"""Of each pod that a wish to spread counts: the highest weight that a term can have."""
+
+DRAWN = "its podAffinity"
+"""Begins the reason of a requirement to run beside other pods."""
+
+EXCLUSIVE = {
+    well_known.LWS_GROUP_KEY: (well_known.LWS_EXCLUSIVE, well_known.LWS, "group"),
+    well_known.LWS_SUBGROUP: (well_known.LWS_SUBGROUP_EXCLUSIVE, well_known.LWS, "subgroup"),
+    well_known.JOBSET_JOB_KEY: (well_known.JOBSET_EXCLUSIVE, well_known.JOBSET, "Job"),
+}
+"""By the label that a controller selects for exclusive placement: the annotation that asks for it, its kind, and the unit.
+
+The label's value is a hash, and users have written only the annotation.
+"""
+
+
+def requirements(pod: pods.Pod, known: world.World) -> tuple[Requirement, ...]:
+    """Return what the affinity between a pod and the pods of other gangs leaves of the nodes, sorted."""
+    gang, terms = _gang(pod, known), known.repelling.about(pod, _namespace_labels(pod, known))
+    others = known.once(("repelled", terms, gang), lambda: tuple(_of_others(terms, gang, known))) if terms else ()
+    own = set(_own(pod, known))
+    # A rule that both sides have closes the same nodes twice, and one reason is enough.
+    why = {(each.key, each.operator, each.values): each.passing for each in sorted(own)}
+    said = (replace(each, passing=why.get((each.key, each.operator, each.values), each.passing)) for each in others)
+    return tuple(sorted({*own, *said}))
+
+
+def is_concerned(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether the place of a pod depends on where other pods are, or will be."""
+    labels = _namespace_labels(pod, known)
+    own = pod.affinity or own_wishes(pod, known) or _own_spreads(pod, known)
+    return bool(own or known.repelling.about(pod, labels) or _wishes_of_others(pod, known))
+
+
+def own_wishes(pod: pods.Pod, known: world.World) -> tuple[tuple[int, Term], ...]:
+    """Return the preferred terms of a pod that the machine does not follow: it spreads pods only over levels."""
+    return (*pod.wishes, *(wish for wish in pod.wishes_apart if not known.live.is_level(wish[1].topology)))
+
+
+def _own_spreads(pod: pods.Pod, known: world.World) -> tuple[Term, ...]:
+    """Return the wishes to spread that the machine does not follow: over other labels, or those that count only others."""
+    spreads = pod.wished_spreads
+    return tuple(term for term in spreads if not (known.live.is_level(term.topology) and selected(term, pod, known)))
+
+
+def _wishes_of_others(pod: pods.Pod, known: world.World) -> frozenset[Term]:
+    """Return the preferred terms that select a pod; one that it shares with its like is followed as its own."""
+    return known.wishing.about(pod, _namespace_labels(pod, known)) - {term for _, term in pod.wishes_apart}
+
+
+def as_wished(nodes: node_admission.Admission, pod: pods.Pod, known: world.World) -> node_admission.Admission:
+    """Return the nodes of a pod with what the preferred affinity between it and the placed pods of other gangs asks.
+
+    As in kube-scheduler, all of that weighs as much as all of the pod's preferred node affinity.
+    """
+    gang, terms = _gang(pod, known), _wishes_of_others(pod, known)
+    own, spreads = own_wishes(pod, known), _own_spreads(pod, known)
+    if not (own or spreads or terms):
+        return nodes
+    wishes, span = known.once(
+        ("wished", own, spreads, terms, gang), lambda: _wishes(_scores(own, spreads, terms, gang, known), spreads)
+    )
+    if not wishes:
+        return nodes
+    whole = sum(weight for weight, _ in nodes.preferred) or 1
+    preferred = [(weight * span, term) for weight, term in nodes.preferred]
+    preferred += [(weight * whole, term) for weight, term in wishes]
+    unit = math.gcd(*(weight for weight, _ in preferred))  # a further pod that changes no order is then no news
+    return replace(nodes, preferred=tuple(sorted((weight // unit, term) for weight, term in preferred)))
+
+
+def _scores(
+    own: Iterable[tuple[int, Term]], spreads: Iterable[Term], of_others: Iterable[Term], gang: Gang, known: world.World
+) -> Mapping[str, Counter[str]]:
+    """Sum weights by node label and value: once for each pod that an own term selects, and that has a term of others."""
+    pairs = [(weight, term, other) for weight, term in own for other in _meant((term,), gang, known)]
+    for term in spreads:  # unlike an affinity, a spread does not count pods that end
+        pairs += ((SPREAD_WEIGHT, term, other) for other in _meant((term,), gang, known) if not other.deleting)
+    for term in of_others:
+        for other in _placed(known.indexed.of(known.wishing[term]), gang, known):
+            pairs += ((weight, term, other) for weight, its in (*other.wishes, *other.wishes_apart) if its == term)
+    scores: dict[str, Counter[str]] = defaultdict(Counter)
+    for weight, term, other in pairs:
+        if (value := label_value(term.topology, known.node_of(other), known)) is not None:
+            scores[term.topology][value] += -weight if term.apart else weight
+    return scores
+
+
+def _wishes(scores: Mapping[str, Counter[str]], spreads: Iterable[Term]) -> tuple[list[Wish], int]:
+    """Return a wish for the values of a label with one score, and how far the best node can be from the worst."""
+    wishes: list[Wish] = []
+    span = 0
+    for topology in sorted({term.topology for term in spreads}):  # a node without the label is worse than the fullest
+        worst = min((0, *scores.get(topology, Counter()).values()))
+        wishes.append((SPREAD_WEIGHT - worst, (Requirement(topology, "Exists"),)))
+        span += SPREAD_WEIGHT
+    for topology, by_value in scores.items():
+        alike = defaultdict(list)
+        for value, score in sorted(by_value.items()):
+            alike[score].append(value)
+        span += max(0, *alike) - min(0, *alike)
+        wishes += (
+            (abs(score), (_requirement(topology, "In" if score > 0 else "NotIn", tuple(values), ""),))
+            for score, values in alike.items()
+            if score
+        )
+    return wishes, span
+
+
+def beside(pod: pods.Pod, other: pods.Pod, known: world.World) -> bool:
+    """Return whether a pod may run beside another one: kube-scheduler wants all of its terms to select the same pod."""
+    terms = _drawing(pod)
+    return bool(terms) and all(selected(term, other, known) for term in terms)
+
+
+def are_apart(pod: pods.Pod, other: pods.Pod, known: world.World) -> bool:
+    """Return whether the anti-affinity of either of two pods selects the other."""
+    ways = (pod, other), (other, pod)
+    return any(term.apart and selected(term, meant, known) for own, meant in ways for term in own.affinity)
+
+
+def keeping_off(
+    others: Iterable[pods.Pod], places: Sequence[tuple[pods.Pod, str]], known: world.World
+) -> Iterator[pods.Pod]:
+    """Yield those of some bound pods that keep others from their nodes, by the anti-affinity of either."""
+
+    @functools.cache
+    def meant(term: Term) -> set[str | None]:
+        return {label_value(term.topology, node, known) for pod, node in places if selected(term, pod, known)} - {None}
+
+    own: dict[Term, set[str | None]] = defaultdict(set)
+    for term, node in ((term, node) for pod, node in places for term in pod.affinity if term.apart):
+        own[term] |= {label_value(term.topology, node, known)} - {None}
+    for other in others:
+        rules = [(term, values) for term, values in own.items() if selected(term, other, known)]
+        rules += ((term, meant(term)) for term in other.affinity if term.apart)
+        if any(label_value(term.topology, other.node, known) in values for term, values in rules):
+            yield other
+
+
+def is_drawn(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether pods of other gangs run beside which a pod may run."""
+    return bool(drawn_to(pod, known))
+
+
+def drawn_to(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
+    """Return the placed pods of other gangs beside which a pod may run."""
+    return _meant(_drawing(pod), _gang(pod, known), known) if pod.drawn else []
+
+
+def follows_waiting(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether a pod has to run beside one that has no node yet, which may be itself."""
+    terms = _drawing(pod)
+    others = known.indexed.selected(terms[0].pods) if terms else ()
+    return any(not (other.node or other.gone) and beside(pod, other, known) for other in others)
+
+
+def with_near_nodes(pod: pods.Pod, known: world.World) -> pods.Pod:
+    """Return a pod with only the nodes that its affinity leaves it; evictions open no others."""
+    if not pod.drawn:
+        return pod
+    known.follow_terms(pod)
+    return replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted({*pod.nodes.selector, *_near(pod, known)}))))
+
+
+def undrawn(gang: gangs.Gang) -> gangs.Gang:
+    """Return a gang as it would be if none of the pods ran beside which its own have to run."""
+
+    def free(nodes: node_admission.Admission) -> node_admission.Admission:
+        return replace(nodes, selector=tuple(each for each in nodes.selector if not each.passing.startswith(DRAWN)))
+
+    return gangs.with_nodes(gang, free)
+
+
+def _drawing(pod: pods.Pod) -> tuple[Term, ...]:
+    return tuple(term for term in pod.affinity if not term.apart)
+
+
+def _own(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
+    """Yield what the pod's own terms ask."""
+    for term in (term for term in pod.affinity if term.apart):
+        if there := _taken(term, _gang(pod, known), known):
+            rule, unit = _exclusive(term, pod)
+            why = f"the {rule} keeps it from the pods of any other {unit}"
+            yield _apart(term.topology, there, why if rule else f"its podAntiAffinity to pods with {_labels(term)}")
+    if pod.drawn:
+        yield from _near(pod, known)
+
+
+def _taken(term: Term, gang: Gang, known: world.World) -> There:
+    """Return where the pods of other gangs are that a term selects."""
+    return known.once(("taken", term, gang), lambda: _values(term.topology, _meant((term,), gang, known), known))
+
+
+def _near(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
+    """Yield where the pods are beside which a pod has to run; nothing where it, or another one of its gang, is the first.
+
+    A pod that does not exist yet may be the first too: its controller gives it labels that its template does not have.
+    """
+    gang, terms = _gang(pod, known), _drawing(pod)
+
+    def find() -> tuple[bool, bool, list[There]]:
+        members = known.gangs.members(gang.key) if gang is not None else []
+        living = [member for member in members if not member.gone and beside(pod, member, known)]
+        running = [*_meant(terms, gang, known), *(member for member in living if member.node)]
+        return bool(living), bool(running), [_values(term.topology, running, known) for term in terms]
+
+    of_gang, meant, there = known.once(("near", terms, gang), find)
+    first = not pod.uid or of_gang or (not pod.gone and beside(pod, pod, known))
+    if first and not any(there):
+        return
+    wanted = " and ".join(dict.fromkeys(map(_labels, terms)))
+    absent = "" if meant else f", of which none runs in {' and in '.join(dict.fromkeys(map(_namespaces, terms)))}"
+    for term, values in zip(terms, there, strict=True):
+        rule, unit = _exclusive(term, pod)
+        whom = f"the pods of its {unit} by the {rule}" if rule and len(terms) == 1 else f"pods with {wanted}"
+        yield _requirement(term.topology, "In", tuple(values), f"{DRAWN} to {whom}{absent}")
+
+
+def _exclusive(term: pod_spreading.AffinityTerm, pod: pods.Pod | None) -> tuple[str, str]:
+    """Name the exclusive placement that a term of a pod stands for, and what gets a domain; "" for other terms."""
+    keys = {each.key for each in term.pods.labels}
+    for key, (annotation, kind, unit) in EXCLUSIVE.items():
+        if keys == {key} and pod is not None and annotation in pod.annotations:
+            return f"{annotation.rpartition('/')[2]} of a {kind}", unit
+    return "", ""
+
+
+def _labels(term: pod_spreading.AffinityTerm) -> str:
+    return ", ".join(map(str, term.pods.labels)) or "any label"
+
+
+def _namespaces(term: pod_spreading.AffinityTerm) -> str:
+    """Say where a term looks for pods: those with its labels may well run elsewhere."""
+    among, named = term.pods.among, [f"namespace {name}" for name in term.pods.namespaces]
+    if among is None:
+        return " or ".join(named)
+    return " or ".join([*named, f"a namespace with {', '.join(map(str, among))}"]) if among else "any namespace"
+
+
+def _of_others(terms: Iterable[Term], gang: Gang, known: world.World) -> Iterator[Requirement]:
+    """Yield what some terms of anti-affinity of pods that are there already ask."""
+    apart: dict[tuple[str, str], set[mirror.Key]] = {}
+    for term in terms:
+        keys = known.repelling[term]
+        rule, _ = _exclusive(term, known.pod(min(keys)))
+        apart.setdefault((term.topology, rule), set()).update(keys)
+    for (topology, rule), keys in apart.items():
+        there = _values(topology, _placed(known.indexed.of(keys), gang, known), known)
+        if there:
+            where = "there" if topology == levels.HOSTNAME else f"on any node with the same {topology}"
+            whose = f"the {rule} that runs" if rule else "the podAntiAffinity of pods that run"
+            yield _apart(topology, there, f"{whose} {where}")
+
+
+def _gang(pod: pods.Pod, known: world.World) -> Gang:
+    return known.gangs.gang_of((pod.namespace, pod.name))
+
+
+def _meant(terms: tuple[Term, ...], gang: Gang, known: world.World) -> list[pods.Pod]:
+    """Return the placed pods of other gangs that all of some terms select."""
+
+    def find() -> list[pods.Pod]:
+        placed = _placed(known.indexed.selected(terms[0].pods), gang, known)
+        return [other for other in placed if all(selected(term, other, known) for term in terms[1:])]
+
+    return known.once(("meant", terms, gang), find)
+
+
+def _placed(others: Iterable[pods.Pod], gang: Gang, known: world.World) -> Iterator[pods.Pod]:
+    """Yield those of some pods that have a node and are of another gang than `gang`, or were of that one and still end.
+
+    Pods that leave for `gang` are left out: its plan is written when they are gone. So are the pods of a deleted
+    Node, which kube-scheduler forgets with it.
+    """
+    for other in others:
+        if other.finished or not known.node_of(other) or known.live.is_absent(known.node_of(other)):
+            continue
+        if gang is not None and known.leaving.get(other.uid) == gang:
+            continue
+        if other.deleting or _gang(other, known) != gang:
+            yield other
+
+
+def selected(term: pod_spreading.AffinityTerm, pod: pods.Pod, known: world.World) -> bool:
+    """Return whether a term is about a pod."""
+    return term.pods.selects(pod.namespace, pod.labels, _namespace_labels(pod, known))
+
+
+def _namespace_labels(pod: pods.Pod, known: world.World) -> Mapping[str, str]:
+    return known.store["namespaces"].get(("", pod.namespace)) or {}
+
+
+def label_value(topology: str, name: str, known: world.World) -> str | None:
+    """Return the value of a label of a node; for the label of a single node that is its name."""
+    if topology == levels.HOSTNAME:
+        return name
+    node = known.live.node(name)
+    return dict(node.labels).get(topology) if node is not None else None
+
+
+def _values(topology: str, beside: Iterable[pods.Pod], known: world.World) -> There:
+    """Return the values of a node label where some pods are, sorted, with the gangs that would have to leave.
+
+    A value has no gangs where a pod is that is of none.
+    """
+    there: dict[str, set[str]] = {}
+    for pod in beside:
+        if (value := label_value(topology, known.node_of(pod), known)) is not None:
+            there.setdefault(value, set()).add(known.holders.get(pod.uid, ""))
+    return {value: () if "" in gangs else tuple(sorted(gangs)) for value, gangs in sorted(there.items())}
+
+
+def _apart(topology: str, there: There, why: str) -> Requirement:
+    """Return the requirement to keep off what others have, and who they are as far as they can leave."""
+    requirement = _requirement(topology, "NotIn", tuple(there), why)
+    return replace(requirement, kept_by=tuple(there.values())) if any(there.values()) else requirement
+
+
+def _requirement(topology: str, operator: str, values: tuple[str, ...], why: str) -> Requirement:
+    if topology == levels.HOSTNAME:
+        return Requirement(node_admission.NAME, operator, values, field=True, passing=why)
+    return Requirement(topology, operator, values, passing=why)

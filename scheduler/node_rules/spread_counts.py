@@ -1,0 +1,274 @@
+"""What the pods that are there mean to the topology spread of a gang.
+
+The machine knows the gangs with the same rule; the other pods that it counts are told. A gang may need several pods in one
+domain to be even, because others have filled the rest or these take nothing.
+"""
+
+import heapq
+from collections import Counter
+from collections.abc import Container, Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from scheduler.cluster import fleet, ownership, world
+from scheduler.gang.constraints import excluded_domains
+from scheduler.model import gangs, levels, node_admission, requests
+from scheduler.objects import pod_spreading, pods
+from scheduler.workloads import assigned_domains, observed_gangs
+
+
+def evened(
+    seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
+) -> observed_gangs.ObservedGang:
+    """Return a gang whose caps leave each domain the pods that it needs to be even with the others."""
+    gang = seen.gang
+    if gang is None or gang.size < 2 or not any(member.pod.spread for member in seen.members):
+        return seen
+    roles = []
+    for role in gang.roles:
+        own = [member.pod for member in seen.members if member.role == role.name and not member.pod.gone]
+        parts = _parts(gang.balances, own, known, compiled)
+        choices = [_raised(choice, parts) for choice in (role.request, *role.request.alternatives)]
+        roles.append(replace(role, request=replace(choices[0], alternatives=tuple(choices[1:]))))
+    return replace(seen, gang=replace(gang, roles=tuple(roles)))
+
+
+def _raised(request: requests.PodRequest, parts: dict[str, int]) -> requests.PodRequest:
+    return replace(request, caps=tuple((label, max(pods, parts.get(label, 0))) for label, pods in request.caps))
+
+
+def _parts(
+    rules: Sequence[gangs.Balance], own: Sequence[pods.Pod], known: world.World, compiled: fleet.Compiled
+) -> dict[str, int]:
+    """Return by the label of each cap how many of some alike pods one domain has when all of them are even."""
+    parts, tree, rows = {}, compiled.topology.tree, compiled.topology.row
+    for term in own[0].spread if own else ():
+        name = assigned_domains.level_of(term.topology, compiled.spellings)
+        named = term.topology, pod_spreading.group(term.pods)
+        rule = next((rule for rule in rules if (rule.level, rule.group) == named and rule.skew and not rule.soft), None)
+        if name not in tree.levels or rule is None:
+            continue
+        placed = [rows[pod.node or pod.pinned] for pod in own if (pod.node or pod.pinned) in rows]
+        above = tree.ancestor[tree.levels.index(name)]
+        mine = Counter(int(above[row]) for row in placed)
+        waiting = len(own) - len(placed)
+        there = _by_domain(replace(rule, level=name), term, own[0], known, compiled, every=True) if waiting else {}
+        emptiest = sorted((count, vertex) for vertex, count in there.items())
+        for _ in range(waiting if emptiest else 0):
+            count, vertex = emptiest[0]
+            heapq.heapreplace(emptiest, (count + 1, vertex))
+            mine[vertex] += 1
+        parts[f"{pod_spreading.BALANCED}{term.topology}"] = max(mine.values(), default=0)
+    return parts
+
+
+def counted(
+    seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
+) -> observed_gangs.ObservedGang:
+    """Return a gang of which pods wait, with the pods of others that its rules count."""
+    gang = seen.gang
+    waiting = next((member.pod for member in seen.members if not (member.pod.node or member.pod.released)), None)
+    if gang is None or waiting is None or not (waiting.spread or waiting.affinity):
+        return seen
+    known.follow_terms(waiting)
+    terms = {pod_spreading.group(term.pods): term for term in waiting.spread}
+    rules = (_filled(rule, terms.get(rule.group), waiting, known, compiled) for rule in gang.balances)
+    rules = (_without_deleted_nodes(rule, gang.name, known, compiled) for rule in rules)
+    return replace(seen, gang=replace(gang, balances=tuple(sorted(rules))))
+
+
+def wished(
+    seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
+) -> observed_gangs.ObservedGang:
+    """Return a gang with the wishes of each role to spread or keep apart, and with the pods of others that they count.
+
+    Its balances have to name labels still, not levels.
+    """
+    gang, wishing = seen.gang, dict[gangs.Balance, list[observed_gangs.Member]]()
+    for member in seen.members:
+        for rule in (rule for rule in member.pod.shared_rules if rule.soft):
+            wishing.setdefault(rule, []).append(member)
+    if gang is None or not wishing:
+        return seen
+    rules, sizes = set(gang.balances), Counter(member.role for member in seen.members)
+    for rule, members in wishing.items():
+        # A rule is for whole roles. One that each Job of a role has for itself would part all of them.
+        having = Counter(member.role for member in members)
+        roles = sorted(role for role, count in having.items() if 2 * count > sizes[role])
+        waiting = next((member.pod for member in members if not (member.pod.node or member.pod.released)), None)
+        if roles:
+            there = _strangers(rule, waiting, known, compiled) if waiting else ()
+            rules.discard(rule)
+            rules.add(replace(rule, there=there, for_roles=tuple(roles) if len(roles) < len(sizes) else ()))
+    return replace(seen, gang=replace(gang, balances=tuple(sorted(rules))))
+
+
+def _strangers(
+    wish: gangs.Balance, pod: pods.Pod, known: world.World, compiled: fleet.Compiled
+) -> tuple[tuple[str, int], ...]:
+    """Return by domain how many more pods a wish counts than the machine knows of.
+
+    Only a gang that finds any is read again as pods come and go: replicas would else be read for each one of their like.
+    """
+    tree, rows = compiled.topology.tree, compiled.topology.row
+    level = tree.level_index(assigned_domains.level_of(wish.level, compiled.spellings))
+    terms = pod.wished_spreads if wish.skew else (term for _, term in pod.wishes_apart)
+    term = next(term for term in terms if (term.topology, pod_spreading.group(term.pods)) == (wish.level, wish.group))
+    term = replace(term, apart=not wish.skew)
+    if level is None:
+        return ()
+    if (term, False) not in known.matching:
+        known.matching[term, False] = _by_node(term, known, False)
+    counts = [(rows[node], count) for node, count in known.matching[term, False].items() if count and node in rows]
+    if not counts:
+        return ()
+    known.follow_terms(pod)
+    able, there = excluded_domains.counted_nodes(compiled.topology, wish, pod.nodes), Counter[str]()
+    for row, count in counts:
+        if (vertex := int(tree.ancestor[level][row])) >= 0 and (able[row] or term.apart):
+            there[tree.names[vertex]] += count
+    return tuple(sorted(there.items()))
+
+
+def _without_deleted_nodes(
+    rule: gangs.Balance, own: str, known: world.World, compiled: fleet.Compiled
+) -> gangs.Balance:
+    """Return an anti-affinity that does not count the pods of deleted Nodes, whose devices other gangs still hold."""
+    tree, rows = compiled.topology.tree, compiled.topology.row
+    level = tree.level_index(rule.level)
+    if level is None or rule.soft or rule.skew:
+        return rule
+    there = Counter(dict(rule.there))
+    for node in filter(known.live.is_absent, compiled.closed):
+        vertex = int(tree.ancestor[level][rows[node]]) if node in rows else -1
+        for pod in known.indexed.on_node(node) if vertex >= 0 else ():
+            if known.holders.get(pod.uid, own) != own and any(each.group == rule.group for each in pod.shared_rules):
+                there[tree.names[vertex]] -= 1
+    return replace(rule, there=tuple(sorted(there.items())))
+
+
+def narrowed(pod: pods.Pod, known: world.World, compiled: fleet.Compiled, plain: pods.Pod | None = None) -> pods.Pod:
+    """Return a pod that waits without the nodes that those of its spreads close which the machine does not follow.
+
+    These are the spreads of a lone pod over a label that is no level, and all that count only other pods. kube-scheduler
+    compares only the node to which a pod is pinned. `plain` is the pod before volumes and other pods narrowed its nodes.
+    """
+    gang = known.gangs.gang_of((pod.namespace, pod.name)) if pod.spread or pod.spreads_of_others else None
+    if not (gang or (pod.spreads_of_others and not pod.uid)) or pod.node or pod.released:  # a template is of no gang
+        return pod
+    terms = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}
+    rules, closed = [(rule, term, 0) for rule, term in pod.spreads_of_others], []
+    for rule in pod.shared_rules if gang and gang.kind == "Pod" else ():
+        if rule.skew and not (
+            rule.soft or assigned_domains.is_level(rule.level, compiled.topology, compiled.spellings)
+        ):
+            rules.append((rule, terms[rule.level, rule.group], 1))
+    plain = plain or known.pod_of(pod.uid) or pod  # where its volumes are does not change which domains are compared
+    for rule, term, itself in rules:
+        known.follow_terms(pod)
+        counts = by_value(rule, term, plain, known, compiled, {pod.uid})
+        least = min(counts.values(), default=0) if len(counts) >= rule.wanted else 0
+        if full := tuple(sorted(value for value, count in counts.items() if count + itself - least > rule.skew)):
+            why, by_name = node_admission.SPREAD_OVER + rule.level, rule.level == levels.HOSTNAME
+            key = node_admission.NAME if by_name else rule.level
+            closed.append(node_admission.Requirement(key, "NotIn", full, field=by_name, passing=why))
+    return replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted({*pod.nodes.selector, *closed}))))
+
+
+def by_value(
+    rule: gangs.Balance,
+    term: pod_spreading.AffinityTerm,
+    pod: pods.Pod,
+    known: world.World,
+    compiled: fleet.Compiled,
+    own: Container[str],
+) -> dict[str, int]:
+    """Count pods by the value of a rule's label on their nodes: those that are only planned too, but not the `own` UIDs."""
+    able = excluded_domains.counted_nodes(compiled.topology, rule, _nodes(pod, rule, known))
+    machines = (compiled.topology.nodes[row] for row in np.flatnonzero(able))
+    if rule.level == levels.HOSTNAME:
+        values = {node.name: node.name for node in machines}
+    else:
+        values = {node.name: value for node in machines for key, value in node.labels if key == rule.level}
+    counts = dict.fromkeys(values.values(), 0)
+    for other in known.indexed.selected(term.pods):
+        if other.uid not in own and not (other.finished or other.deleting) and known.node_of(other) in values:
+            counts[values[known.node_of(other)]] += 1
+    return counts
+
+
+def _filled(
+    rule: gangs.Balance,
+    term: pod_spreading.AffinityTerm | None,
+    pod: pods.Pod,
+    known: world.World,
+    compiled: fleet.Compiled,
+) -> gangs.Balance:
+    tree = compiled.topology.tree
+    level = tree.level_index(rule.level)
+    if term is None or level is None or rule.soft or not rule.skew:
+        return rule
+    pods_in = _by_domain(rule, term, pod, known, compiled)
+    there = tuple(sorted((tree.names[vertex], count) for vertex, count in pods_in.items() if count))
+    return replace(rule, there=there, counted=(_nodes(pod, rule, known),))
+
+
+def _by_domain(
+    rule: gangs.Balance,
+    term: pod_spreading.AffinityTerm,
+    pod: pods.Pod,
+    known: world.World,
+    compiled: fleet.Compiled,
+    every: bool = False,
+) -> dict[int, int]:
+    """Count the pods in each domain that a rule compares: those that the machine does not know, or all."""
+    tree, rows = compiled.topology.tree, compiled.topology.row
+    above = tree.ancestor[tree.levels.index(rule.level)]
+    able = excluded_domains.counted_nodes(compiled.topology, rule, _nodes(pod, rule, known))
+    pods_in = {int(vertex): 0 for vertex in np.unique(above[able]) if vertex >= 0}
+    if (term, every) not in known.matching:
+        known.matching[term, every] = _by_node(term, known, every)
+    for node, count in known.matching[term, every].items():
+        if node in rows and able[rows[node]] and int(above[rows[node]]) in pods_in:
+            pods_in[int(above[rows[node]])] += count
+    return pods_in
+
+
+def _nodes(pod: pods.Pod, rule: gangs.Balance, known: world.World) -> node_admission.Admission:
+    """Return the nodes whose domains a rule compares: those that the pod itself selects, wherever its volumes are."""
+    nodes = replace(pod.nodes, preferred=())
+    if rule.counted:  # a node still needs the labels of all spreads
+        keys = {term.topology for term in (*pod.spread, *(term for _, term in pod.spreads_of_others))} - {
+            levels.HOSTNAME
+        }
+        nodes = replace(
+            nodes, selector=tuple(node_admission.Requirement(key, "Exists") for key in sorted(keys)), terms=()
+        )
+    if absent := known.live.absent():  # Kubernetes knows them no more
+        present = node_admission.Requirement(node_admission.NAME, "NotIn", absent, field=True)
+        nodes = replace(nodes, selector=tuple(sorted({*nodes.selector, present})))
+    return nodes if rule.tainted else replace(nodes, closed=known.live.unfit(pod.nodes))
+
+
+def _by_node(term: pod_spreading.AffinityTerm, known: world.World, every: bool) -> Counter[str]:
+    """Count the pods that a rule counts by their nodes: those that the machine does not know, or all.
+
+    A spread does not count ending pods, as in kube-scheduler. The machine does as long as their gangs hold devices. Lone
+    pods, which are replaced while they end, are therefore taken off again.
+    """
+    counts: Counter[str] = Counter()
+    named = term.topology, pod_spreading.group(term.pods)
+    for other in known.indexed.selected(term.pods):
+        node = other.node or other.pinned
+        if not node or other.finished:
+            continue
+        shares = any((rule.level, rule.group) == named for rule in other.shared_rules)
+        counted = shares and not ownership.foreign(other, known)
+        if other.deleting and not term.apart:
+            gang = known.gangs.gang_of((other.namespace, other.name))
+            held = gang is not None and gang.kind == "Pod" and other.uid in known.holders
+            counts[node] -= counted and not every and held
+        else:
+            counts[node] += every or not counted
+    return counts

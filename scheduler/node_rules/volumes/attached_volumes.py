@@ -1,0 +1,145 @@
+"""Volumes of pods that a node can attach only so many of, as a resource.
+
+kube-scheduler counts each volume once on each node, however many pods there use it. Here the first of its users
+there counts a ReadWriteOnce volume. A pod that others come before goes where they are, or where one more can be attached. A
+volume for several nodes counts for a pod that is its only user. What no pod counts is reported as held by the node.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from scheduler.cluster import mirror, node_volumes, world
+from scheduler.model import fabrics, gangs, node_admission, requests
+from scheduler.objects import pods, volumes
+from scheduler.workloads import observed_gangs
+
+
+def counted(pod: pods.Pod, known: world.World) -> pods.Pod:
+    """Return a pod whose resources have the volumes that its node attaches for it."""
+    if not pod.mounts:
+        return pod
+    own = (driver for claim, driver in _limited(pod, known) if _counts(pod, claim, known))
+    counts = Counter(map(requests.volumes, own))
+    return replace(pod, resources=tuple(sorted((*pod.resources, *counts.items())))) if counts else pod
+
+
+def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.Requirement]:
+    """Yield which nodes can't attach the volumes of a pod that does not count all of them."""
+    for driver, (own, shared) in _by_driver([pod], known).items():
+        if shared and (closed := tuple(node for node, left in _left(pod, driver, shared, known) if left < own)):
+            why = f"no more volumes of {driver} can be attached"
+            yield node_admission.Requirement(node_admission.NAME, "NotIn", closed, field=True, passing=why)
+
+
+def limited(seen: observed_gangs.ObservedGang, known: world.World) -> observed_gangs.ObservedGang:
+    """Return a waiting gang whose pods leave room on each node for the volumes that they share, beside those of their own."""
+    members = [member.pod for member in seen.members]
+    if seen.gang is None or len(members) < 2 or any(pod.node or pod.released or not pod.mounts for pod in members):
+        return seen
+    rules = set(seen.gang.balances)
+    for driver, (own, shared) in _by_driver(members, known).items():
+        room = {node: max(0, left) // own for node, left in _left(members[0], driver, shared, known) if own}
+        if shared and (
+            there := tuple((node, len(members) - most) for node, most in room.items() if most < len(members))
+        ):
+            group = f"volumes of {driver} for {seen.gang.name}"
+            rules.add(gangs.Balance(fabrics.NODE_LEVEL, group, most=len(members), there=there))
+    return replace(seen, gang=replace(seen.gang, balances=tuple(sorted(rules))))
+
+
+def attached(node: str, known: world.World) -> node_volumes.Attached:
+    """Return the volumes of a node that count for a limit; one that is only still attached has no pods."""
+    if node not in known.mounted.attached:
+        there: node_volumes.Attached = {}
+        for key in known.mounted.pods.get(node, ()):
+            for name, driver in _limited(known.store["pods"][key], known):
+                there.setdefault(driver, {}).setdefault((key[0], name), []).append(key)
+        for attachment in known.mounted.attachments.get(node, {}).values():
+            volume: volumes.Volume | None = known.store["volumes"].get(("", attachment.volume))
+            if volume is not None and known.live.limited(attachment.driver):
+                namespace, _, name = volume.meant_for.rpartition("/")
+                claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((namespace, name))
+                successor = claim is None or claim.volume not in ("", attachment.volume)  # another claim has its name
+                key = ("", attachment.volume) if successor else (namespace, name)
+                there.setdefault(attachment.driver, {}).setdefault(key, [])
+        if not there:
+            return there
+        known.mounted.attached[node] = there
+    return known.mounted.attached[node]
+
+
+def _by_driver(several: Sequence[pods.Pod], known: world.World) -> dict[str, tuple[int, set[mirror.Key]]]:
+    """Return by storage driver how many volumes each of some pods counts at least, and those that not all their users count."""
+    own, shared = [Counter[str]() for _ in several], dict[str, set[mirror.Key]]()
+    for counts, pod in zip(own, several, strict=True):
+        for name, driver in _limited(pod, known):
+            others = shared.setdefault(driver, set())
+            if _counts(pod, name, known):
+                counts[driver] += 1
+            else:
+                others.add((pod.namespace, name))
+    return {driver: (min(counts[driver] for counts in own), others) for driver, others in shared.items()}
+
+
+def _left(pod: pods.Pod, driver: str, shared: set[mirror.Key], known: world.World) -> Iterator[tuple[str, int]]:
+    """Yield by name the nodes that lack some of the shared volumes, with how many more they can attach beside these.
+
+    Volumes of gangs that may leave for the pod are left out: the machine counts them, and knows whether they do.
+    """
+    gang = known.gangs.gang_of((pod.namespace, pod.name))
+
+    def stays(key: mirror.Key) -> bool:
+        other: pods.Pod = known.store["pods"][key]
+        return not may_leave(other, pod, known) and bool(other.node or known.gangs.gang_of(key) != gang)
+
+    for (_, node), limits in sorted(known.store["csinodes"].items()):
+        most, there = dict(limits.most).get(driver), attached(node, known).get(driver, {})
+        staying = {volume for volume, users in there.items() if not users or any(map(stays, users))}
+        if most is not None and not all(there.get(volume) and volume in staying for volume in shared):
+            yield node, most - len(staying | shared)
+
+
+def may_leave(other: pods.Pod, pod: pods.Pod, known: world.World) -> bool:
+    """Return whether another pod is less important than one that waits, and was placed by a plan."""
+    return other.priority < pod.priority and other.uid in known.holders
+
+
+def drivers(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, str]]:
+    """Yield the PersistentVolumeClaims of a pod, each once, and its inline disks, with their storage drivers."""
+    yield from pod.disks
+    for volume in dict.fromkeys(pod.volumes):
+        claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, volume.claim))
+        bound: volumes.Volume | None = known.store["volumes"].get(("", claim.volume)) if claim else None
+        name = claim.storage_class if claim is not None else volume.storage_class or None
+        _, storage_class = volumes.storage_class(name, known.store["storageclasses"])
+        driver = bound.driver if bound is not None else storage_class.driver if storage_class is not None else ""
+        if driver:
+            yield volume.claim, driver
+
+
+def _limited(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, str]]:
+    return ((claim, driver) for claim, driver in drivers(pod, known) if known.live.limited(driver))
+
+
+def _counts(pod: pods.Pod, claim: str, known: world.World) -> bool:
+    """Return whether a pod counts a volume, and no other pod does."""
+    named = (known.pod(key) for key in known.mounting.get((pod.namespace, claim), ()))
+    others = (other for other in named if other is not None and other.uid != pod.uid and not other.gone)
+    if _is_for_one_node(pod, claim, known):
+        return not any(pod.node in ("", other.node) and _is_before(other, pod, known) for other in others)
+    return bool(pod.uid) and not any(others)  # one without a UID stands for all pods of its template
+
+
+def _is_for_one_node(pod: pods.Pod, name: str, known: world.World) -> bool:
+    claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, name))
+    return claim is None or claim.modes <= volumes.ONE_NODE
+
+
+def _is_before(other: pods.Pod, pod: pods.Pod, known: world.World) -> bool:
+    """Return whether another pod counts a volume that both use: the first that ran, or in one gang the first by name."""
+    owners = [known.gangs.gang_of((each.namespace, each.name)) for each in (other, pod)]
+    if owners[0] is not None and owners[0] == owners[1]:
+        return (len(other.name), other.name) < (len(pod.name), pod.name)
+    turns = [(not each.node, not each.started, each.started, each.created, each.uid) for each in (other, pod)]
+    return turns[0] < turns[1]

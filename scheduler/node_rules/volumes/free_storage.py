@@ -1,0 +1,104 @@
+"""Nodes with room for volumes that are still to be made, where their storage driver says how much it has.
+
+kube-scheduler compares each volume by itself. Here the volumes of one pod are summed too: the first that is made ties the pod
+to its node. Where storage is that of single nodes, so are the volumes of pods that start together.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+
+from scheduler.cluster import world
+from scheduler.model import node_admission
+from scheduler.objects import pod_resources, pods, volumes
+
+MOST_PODS = 256
+"""More pods than a node takes: storage for so many sets no limit."""
+
+
+def claim_of(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.World) -> volumes.VolumeClaim | None:
+    """Return the claim of a volume; for a pod that does not exist yet, also one that will be made with it."""
+    if volume.coming is not None and pod.uid not in known.by_uid:
+        return volume.coming
+    claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, volume.claim))
+    return claim
+
+
+def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.Requirement]:
+    """Yield on which nodes the volumes of a pod can be made."""
+    sizes: dict[str, list[int]] = {}
+    for name, claim in _to_make(pod, known):
+        if not claim.selected:
+            sizes.setdefault(name, []).append(claim.mib)
+    for name, each in sizes.items():
+        key = name, max(each), sum(each)
+        if key not in known.roomy:
+            known.roomy[key] = tuple(sorted(_roomy(*key, known)))
+        together = f" for its {len(each)} volumes together" if len(each) > 1 else ""
+        why = f"too little free storage of class {name}{together}"
+        yield node_admission.Requirement(node_admission.NAME, "In", known.roomy[key], field=True, passing=why)
+
+
+def needed(pod: pods.Pod, known: world.World) -> Counter[str]:
+    """Return the MiB of each class that are still to be made for a pod alone."""
+    total: Counter[str] = Counter()
+    for name, claim in _to_make(pod, known, alone=True):
+        total[name] += claim.mib
+    return +total
+
+
+def room(storage_class: str, mib: int, known: world.World) -> Mapping[str, int]:
+    """Return for how many pods of so many MiB each node has storage; nothing unless all of it is that of single nodes."""
+    free: Counter[tuple[str, str]] = Counter()
+    for capacity in known.store["csistoragecapacities"].values():
+        if capacity.storage_class == storage_class and capacity.nodes is not None and capacity.mib:
+            if not (_is_one_label(capacity.nodes) and len(capacity.nodes[0].values) == 1 and capacity.free_mib):
+                return {}
+            free[capacity.nodes[0].key, capacity.nodes[0].values[0]] += capacity.free_mib // mib
+    owners = [(name, label) for (_, name), node in known.store["nodes"].items() for label in free.keys() & node.labels]
+    if len(dict(owners)) < len(owners) or len({label for _, label in owners}) < len(owners):
+        return {}
+    return {name: min(free[label], MOST_PODS) for name, label in owners}
+
+
+def _to_make(pod: pods.Pod, known: world.World, alone: bool = False) -> Iterator[tuple[str, volumes.VolumeClaim]]:
+    """Yield the claims of a pod whose volumes take counted storage, by their class; `alone` leaves out shared ones."""
+    for mounted, claim in {volume.claim: claim_of(pod, volume, known) for volume in pod.volumes}.items():
+        if claim is None or claim.volume:
+            continue
+        name, storage = volumes.storage_class(claim.storage_class, known.store["storageclasses"])
+        if storage is None or not (storage.makes and _is_counted(storage.driver, known)):
+            continue
+        if not alone or len(known.mounting.get((pod.namespace, mounted), ())) <= 1:
+            yield name, claim
+
+
+def _is_counted(driver: str, known: world.World) -> bool:
+    """Return whether a driver says how much storage is free, and wants pods where there is enough."""
+    storage: volumes.StorageDriver | None = known.store["csidrivers"].get(("", driver))
+    return storage is not None and storage.counted
+
+
+def _roomy(storage_class: str, largest: int, total: int, known: world.World) -> Iterator[str]:
+    """Yield the nodes that have a pool for the largest of some volumes, and enough MiB in all pools together."""
+    # Storage of single nodes has one capacity for each, told apart by one label: 5,000 of them are looked up, not tried.
+    by_label: dict[tuple[str, str], list[volumes.StorageCapacity]] = {}
+    others = []
+    for capacity in known.store["csistoragecapacities"].values():
+        if capacity.nodes is None or capacity.storage_class != storage_class or (largest and not capacity.mib):
+            continue
+        if _is_one_label(capacity.nodes):
+            for value in capacity.nodes[0].values:
+                by_label.setdefault((capacity.nodes[0].key, value), []).append(capacity)
+        else:
+            others.append(capacity)
+    for (_, name), node in known.store["nodes"].items():
+        own = dict(node.labels) if others else {}
+        pools = [pool for label in node.labels for pool in by_label.get(label, ())]
+        pools += (pool for pool in others if all(each.holds(own.get(each.key)) for each in pool.nodes))
+        free = sum(max(pool.free_mib, pool.mib) if pool.free_mib else total for pool in pools)  # 0 is unknown
+        if free >= total and any(pool.mib >= largest for pool in pools):
+            yield name
+
+
+def _is_one_label(nodes: tuple[node_admission.Requirement, ...]) -> bool:
+    return len(nodes) == 1 and nodes[0].operator == "In"

@@ -1,0 +1,119 @@
+"""The nodes on which the first of some pods can be followed by those that have volumes.
+
+A volume can't follow a pod. If the first pod started in another zone, the one with the volume would wait for good, and no
+autoscaler could help it.
+"""
+
+import itertools
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+
+from scheduler.cluster import world
+from scheduler.model import levels, node_admission
+from scheduler.node_rules.volumes import volume_nodes
+from scheduler.objects import node_selection, nodes, pods, volumes
+
+
+@dataclass(slots=True, eq=False)
+class _Nodes:
+    """The labels of the nodes that are there. Each local volume names another node, so nodes are looked up by value."""
+
+    labels: Mapping[str, Mapping[str, str]]
+    _by_key: dict[str, dict[str | None, set[str]]] = field(default_factory=dict)
+
+    def having(self, key: str, value: str | None) -> set[str]:
+        """Return the nodes on which a label has a value."""
+        if key not in self._by_key:
+            self._by_key[key] = defaultdict(set)
+            for name, own in self.labels.items():
+                self._by_key[key][own.get(key)].add(name)
+        return self._by_key[key].get(value, set())
+
+    def selected(self, terms: volumes.Terms) -> set[str]:
+        """Return the nodes that fulfil one of some terms."""
+        fit = set() if terms else set(self.labels)
+        for term in terms:
+            near = min((self._listed(each) for each in term if each.operator == "In"), key=len, default=self.labels)
+            fit.update(name for name in near if node_selection.selects((term,), name, self.labels[name]))
+        return fit
+
+    def beside(self, names: Iterable[str], keys: list[str]) -> set[str]:
+        """Return the nodes that share the values of all of some labels with one of some nodes."""
+        domains = {tuple(self.labels[name].get(key) for key in keys) for name in names}
+        whole = (map(self.having, keys, domain) for domain in domains if None not in domain)
+        return set().union(*(set.intersection(*each) for each in whole))
+
+    def _listed(self, listing: node_admission.Requirement) -> set[str]:
+        if listing.field:
+            return {name for name in listing.values if name in self.labels}
+        return set().union(*(self.having(listing.key, value) for value in listing.values))
+
+
+def reached(pod: pods.Pod, fellows: Iterable[pods.Pod], known: world.World) -> tuple[tuple[str, ...], str] | None:
+    """Return the nodes of a pod to which the most fellows can follow, and one of these; None where any node will do.
+
+    There are no such nodes if the most have their volumes where no node is now. A fellow does not count if it would wait in
+    vain: for a selector, a claim, or the one node of its volume. For a pod with a bound volume, a fellow counts only if it
+    has some of the pod's nodes and no others: so no two pods wait for each other.
+    """
+    tied: dict[tuple[volumes.Terms, volumes.Terms, tuple[str, ...]], list[str]] = defaultdict(list)
+    for other in fellows:
+        if (places := volume_nodes.bound(other, known)) and _can_mount(other, places, known):
+            keys = tuple(term.topology for term in other.affinity if not term.apart)
+            tied[places, _usable(other, places), keys].append(other.name)
+    if not tied:
+        return None
+    present = _present(known)
+    fixed = volume_nodes.bound(pod, known)
+    own = _usable(pod, fixed)
+    able, served, ways = present.selected(own), Counter[str](), []
+    awaited: list[str] = []
+    for (places, usable, keys), names in tied.items():
+        theirs = present.selected(usable)
+        if fixed and not (theirs and theirs < able):
+            continue
+        if around := present.beside(theirs, list(keys)) & able:
+            served.update(dict.fromkeys(around, len(names)))
+            ways.append((around, min(names)))
+        elif len(names) > len(awaited) and not present.selected(places) and _may_come(usable, own):
+            awaited = names
+    most = max(served.values(), default=0)
+    if len(awaited) > most:
+        return (), min(awaited)
+    best = {name for name, count in served.items() if count == most}
+    narrowing = [name for around, name in ways if around != able and not around.isdisjoint(best)]
+    return (tuple(sorted(best)), min(narrowing)) if narrowing and best != able else None
+
+
+def _present(known: world.World) -> _Nodes:
+    there = ((name, node) for (_, name), node in known.store["nodes"].items() if not known.live.is_absent(name))
+    return known.once(_Nodes, lambda: _Nodes({name: dict(node.labels) for name, node in there}))
+
+
+def _can_mount(pod: pods.Pod, places: volumes.Terms, known: world.World) -> bool:
+    """Return whether the claims of a pod are in order, and it tolerates a node if its volumes name theirs."""
+    claims = (known.store["volumeclaims"].get((pod.namespace, volume.claim)) for volume in pod.volumes)
+    if any(claim is not None and (claim.deleting or (claim.volume and not claim.bound)) for claim in claims):
+        return False
+    if not all(map(_names_node, places)):
+        return True
+    named = _present(known).selected(places)
+    return any(pod.nodes.tolerates(nodes.barring(known.store["nodes"]["", name])) for name in named)
+
+
+def _names_node(term: Iterable[node_admission.Requirement]) -> bool:
+    return any(each.field or each.key == levels.HOSTNAME for each in term)
+
+
+def _usable(pod: pods.Pod, places: volumes.Terms) -> volumes.Terms:
+    """Return what a pod and its volumes ask of nodes; () for nothing."""
+    return node_selection.asked_by(volumes.joined(pod.nodes, [places]))
+
+
+def _may_come(usable: volumes.Terms, own: volumes.Terms) -> bool:
+    """Return whether a new node could suit both a fellow and the first pod."""
+    return any(
+        not _names_node(term) and not volume_nodes.exclude(term, (*term, *other))
+        for term, other in itertools.product(usable, own or ((),))
+    )

@@ -1,0 +1,115 @@
+"""Claims of several pods whose volume is still to be made, or chosen: the first pod that runs decides where it is.
+
+Pods of one gang that name such a claim go into one domain that can share the volume. A pod that comes later goes where the
+others are.
+"""
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from scheduler.cluster import fleet, world
+from scheduler.model import gangs, node_admission
+from scheduler.objects import pods, volumes
+from scheduler.snapshot import admissions, trees
+from scheduler.workloads import assigned_domains, observed_gangs
+
+
+def confined(
+    seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
+) -> observed_gangs.ObservedGang:
+    """Return a gang whose pods share a domain where they share a volume that is not there yet.
+
+    It is refused where several of them wait for a volume that is for one pod: kube-scheduler would bind only the first.
+    """
+    gang, tree = seen.gang, compiled.topology.tree
+    users: dict[str, list[observed_gangs.Member]] = {}
+    for member in seen.members if gang else ():
+        for volume in member.pod.volumes if not member.pod.node else ():
+            users.setdefault(volume.claim, []).append(member)
+    for claim, members in sorted(users.items()):
+        if gang is None or len(members) < 2:
+            continue
+        if problem := _for_one_pod(claim, [member.pod for member in members], known):
+            return replace(seen, gang=None, problem=problem)
+        roles, keys = {member.role for member in members}, _keys(seen.identity.namespace, claim, known)
+        if level := _level(keys, compiled):
+            gang = in_one_domain(gang, roles, level, tree)
+        for key in keys:
+            parts_nodes = len(admissions.labelled(compiled.topology, key).values) > 1
+            if parts_nodes and not assigned_domains.is_level(key, compiled.topology, compiled.spellings):
+                gang = on_one_value(gang, roles, key)
+    return replace(seen, gang=gang)
+
+
+def _for_one_pod(name: str, waiting: list[pods.Pod], known: world.World) -> str:
+    """Say that several pods can't have a claim together; "" where they can."""
+    namespace, users = waiting[0].namespace, sorted({pod.name for pod in waiting if not pod.deleting})
+    claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((namespace, name))
+    if claim is None or volumes.FOR_ONE_POD not in claim.modes or len(users) < 2:
+        return ""
+    return (
+        f"PersistentVolumeClaim {namespace}/{name}, field spec.accessModes: is {volumes.FOR_ONE_POD}, but pods "
+        f"{users[0]} and {users[1]} of one gang both name it; give each pod a claim of its own, or use ReadWriteMany"
+    )
+
+
+def on_one_value(gang: gangs.Gang, roles: set[str], label: str) -> gangs.Gang:
+    """Return a gang of which some roles share one value of a node label that is no level."""
+    rule = gangs.LabelRule(label, "together", tuple(sorted(roles)))
+    return replace(gang, label_rules=tuple(sorted({*gang.label_rules, rule})))
+
+
+def in_one_domain(gang: gangs.Gang, roles: set[str], level: str, tree: trees.CompiledTree) -> gangs.Gang:
+    """Return a gang of which some roles share one domain of a level, or of a finer one that they ask for themselves."""
+
+    def finer(constraint: gangs.TopologyConstraint) -> gangs.TopologyConstraint:
+        has = tree.level_index(constraint.required) if constraint.required else -1
+        asked = tree.level_index(level)
+        return constraint if has is None or asked is None or has >= asked else replace(constraint, required=level)
+
+    own = {role.name: finer(role.constraint) for role in gang.roles if role.name in roles}
+    if len(roles) > 1:
+        group = " and ".join(sorted(roles))
+        # A role is in one group at most, and a group has the coarsest level of its roles. Else all roles share the domain.
+        joined = {constraint.together for constraint in own.values()}
+        able = joined == {group} or (joined == {""} and any(each.required == level for each in own.values()))
+        own = {name: replace(constraint, together=group) for name, constraint in own.items()} if able else {}
+    if len(own) in (0, len(gang.roles)):
+        return replace(gang, constraint=finer(gang.constraint))
+    parts = (replace(role, constraint=own.get(role.name, role.constraint)) for role in gang.roles)
+    return replace(gang, roles=tuple(parts))
+
+
+def beside(pod: pods.Pod, claim: str, known: world.World) -> volumes.Terms:
+    """Return where a volume will be that is not there yet, if another pod has decided that; () if none has."""
+    nodes = (known.live.node(known.node_of(other)) for other in known.sharing(pod, claim))
+    node = next((node for node in nodes if node is not None), None)
+    labels = {} if node is None else dict(node.labels)
+    keys = [key for key in _keys(pod.namespace, claim, known) if key in labels] if labels else []
+    known.look_for(node_admission.Admission(tuple(node_admission.Requirement(key, "Exists") for key in keys)))
+    return (tuple(node_admission.Requirement(key, "In", (labels[key],)) for key in keys),) if keys else ()
+
+
+def _level(keys: list[str], compiled: fleet.Compiled) -> str:
+    """Return the finest level of the fleet whose domains can share a volume with some labels; "" for none."""
+    tree, spellings = compiled.topology.tree, compiled.spellings
+    named = (spellings.get(key) or spellings.get(key.rpartition("/")[2], "") for key in keys)
+    levels = {tree.level_index(level): level for level in named if level}
+    return levels.get(max((index for index in levels if index is not None), default=None), "")
+
+
+def _keys(namespace: str, name: str, known: world.World) -> list[str]:
+    """Return the node labels by which a volume will be tied to nodes: none for one that is bound, or can be used anywhere."""
+    claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((namespace, name))
+    if claim is None or claim.volume:
+        return []
+    called, storage_class = volumes.storage_class(claim.storage_class, known.store["storageclasses"])
+    if storage_class is None or not storage_class.waits:
+        return []
+    like = (volume.nodes for volume in known.store["volumes"].values() if volume.storage_class == called)
+    keys = sorted(set(_labels(storage_class.nodes)).union(*(_labels(terms) for terms in like)))
+    return keys or ([volumes.ZONES[0]] if claim.modes and claim.modes <= volumes.ONE_NODE else [])
+
+
+def _labels(terms: volumes.Terms) -> Iterator[str]:
+    yield from (requirement.key for term in terms for requirement in term if not requirement.field)

@@ -1,0 +1,74 @@
+"""What decides whether pods can have their volumes on a node: a refusal for them says nothing once that has changed."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from scheduler.cluster import world
+from scheduler.objects import pods, volumes
+
+Key = tuple[str, str]
+
+PLUGIN = 'plugin "VolumeBinding"'
+"""In the refusal of a pod whose volume a provisioner has failed to make: that takes the selected node off the claim."""
+
+
+@dataclass(frozen=True, slots=True)
+class Grounds:
+    """The objects of some pods' volumes, as they were when a node refused the pods.
+
+    Attributes
+    ----------
+    claims : mapping of (namespace, name)
+        What each claim was bound to.
+    classes : mapping of name to (str, StorageClass or None)
+        By the names in the claims.
+    unmade : tuple of str
+        The claims whose volumes kube-scheduler has asked for in vain.
+    """
+
+    node: str
+    labels: object
+    claims: Mapping[Key, object]
+    classes: Mapping[str | None, object]
+    unmade: tuple[str, ...]
+
+    def have_changed(self, known: world.World) -> bool:
+        """Return whether a claim, its volume, a class or the labels of the node are others now.
+
+        A claim that is gone tells nothing: many owners make one for each pod.
+        """
+        there = ((known.store["volumeclaims"].get(key), before) for key, before in self.claims.items())
+        return (
+            _labels(self.node, known) != self.labels
+            or any(claim is not None and _binding(claim, known) != before for claim, before in there)
+            or any(_class(name, known) != before for name, before in self.classes.items())
+        )
+
+
+def of(refused: Sequence[pods.Pod], node: str, known: world.World) -> Grounds | None:
+    """Return the grounds of this moment; None for pods without volumes."""
+    used = {(pod.namespace, volume.claim): pod for pod in refused for volume in pod.volumes}
+    there = {key: claim for key in sorted(used) if (claim := known.store["volumeclaims"].get(key)) is not None}
+    if not there:
+        return None
+    asked = (key for key, claim in there.items() if claim.selected == node or PLUGIN in used[key].unbound)
+    return Grounds(
+        node,
+        _labels(node, known),
+        {key: _binding(claim, known) for key, claim in there.items()},
+        {claim.storage_class: _class(claim.storage_class, known) for claim in there.values()},
+        tuple("/".join(key) for key in asked if not there[key].volume),
+    )
+
+
+def _labels(node: str, known: world.World) -> object:
+    there = known.live.node(node)
+    return there and there.labels
+
+
+def _binding(claim: volumes.VolumeClaim, known: world.World) -> object:
+    return claim.volume, claim.storage_class, known.store["volumes"].get(("", claim.volume))
+
+
+def _class(name: str | None, known: world.World) -> object:
+    return volumes.storage_class(name, known.store["storageclasses"])

@@ -1,0 +1,200 @@
+"""The few fields of a ResourceClaim that a plan reads and writes."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.model import claims, names, quantities
+from scheduler.objects import attachments, node_selection, pods
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """One request of a claim, or one alternative of a prioritised list.
+
+    Attributes
+    ----------
+    name : str
+        ``request`` or ``request/alternative``, as allocation results name it.
+    mode : str
+        ``ExactCount`` or ``All``.
+    capacity : tuple of (str, str)
+        Consumable capacity asked of each device, quantities as written.
+    tolerations : tuple of dict
+        Copied to results as they are.
+    alternatives : tuple of Request
+        Of ``firstAvailable``, best first; the request itself then has no class.
+    derived : tuple of str
+        Names of its ``derivedAttributes``.
+    """
+
+    name: str
+    device_class: str = ""
+    mode: str = "ExactCount"
+    count: int = 1
+    selectors: tuple[str, ...] = ()
+    capacity: tuple[tuple[str, str], ...] = ()
+    admin: bool = False
+    tolerations: tuple[JsonObject, ...] = ()
+    alternatives: tuple["Request", ...] = ()
+    derived: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Spec:
+    """What a claim or a claim template asks for; `constraints` and `config` are the API's own objects."""
+
+    requests: tuple[Request, ...] = ()
+    constraints: tuple[JsonObject, ...] = ()
+    config: tuple[JsonObject, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Claim:
+    """A claim.
+
+    Attributes
+    ----------
+    owner : Owner
+        The pod that a template-made claim belongs to.
+    rows : tuple of Allocation, or None
+        Allocated devices in order; None while nothing is allocated.
+    node : str
+        The node that the allocation ties it to, "" for none.
+    reach : Terms
+        The nodes that can use an allocation which is not tied to one; none for all nodes.
+    reserved : tuple of str
+        UIDs of the pods in ``status.reservedFor``; whatever else is there as ``resource/UID``.
+    unattached : tuple of Attachment
+        Allocated devices that their drivers have still to attach to the node.
+    uuids : str
+        The value of `names.PLANNED_GPUS` in the allocation, "" for none.
+    """
+
+    namespace: str
+    name: str
+    uid: str
+    version: str
+    spec: Spec
+    owner: pods.Owner = pods.Owner()
+    finalizers: tuple[str, ...] = ()
+    deleting: bool = False
+    rows: tuple[claims.Allocation, ...] | None = None
+    node: str = ""
+    reserved: tuple[str, ...] = ()
+    allocated_at: str = ""
+    annotations: Mapping[str, str] | None = None
+    unattached: tuple[attachments.Attachment, ...] = ()
+    reach: node_selection.Terms = ()
+    uuids: str = ""
+
+    @property
+    def key(self) -> str:
+        """Return ``namespace/name``."""
+        return f"{self.namespace}/{self.name}"
+
+    def planned_gpus(self) -> list[tuple[claims.Allocation, str]]:
+        """Return the allocated devices of which it is written down which GPU they were, each with its UUID."""
+        uuids = dict(entry.partition("=")[::2] for entry in self.uuids.split(","))
+        return [(row, uuid) for row in self.rows or () if (uuid := uuids.get(f"{row.pool}/{row.device}"))]
+
+
+def read(item: JsonObject) -> Claim:
+    """Project a ResourceClaim of the API."""
+    metadata, status = item["metadata"], item.get("status") or {}
+    allocation = status.get("allocation")
+    node = "" if allocation is None else _node(allocation)
+    return Claim(
+        namespace=metadata.get("namespace", ""),
+        name=metadata["name"],
+        uid=metadata.get("uid", ""),
+        version=metadata.get("resourceVersion", ""),
+        spec=read_spec(item.get("spec") or {}),
+        owner=pods.controller(metadata),
+        finalizers=tuple(metadata.get("finalizers") or ()),
+        deleting="deletionTimestamp" in metadata,
+        rows=None if allocation is None else _rows(allocation),
+        node=node,
+        reach=() if allocation is None or node else node_selection.terms(allocation.get("nodeSelector")),
+        reserved=tuple(map(_consumer, status.get("reservedFor") or ())),
+        allocated_at="" if allocation is None else allocation.get("allocationTimestamp") or "",
+        annotations=metadata.get("annotations"),
+        unattached=attachments.pending(status),
+        uuids="" if allocation is None else _uuids(allocation),
+    )
+
+
+def _uuids(allocation: JsonObject) -> str:
+    """Return which GPUs an allocation says that it has; a config from the claim itself is its user's word."""
+    for entry in (allocation.get("devices") or {}).get("config") or ():
+        opaque = entry.get("opaque") or {}
+        if entry.get("source") == "FromClass" and opaque.get("driver") == names.NO_DRIVER:
+            return str((opaque.get("parameters") or {}).get(names.PLANNED_GPUS, ""))
+    return ""
+
+
+def _consumer(item: JsonObject) -> str:
+    uid, resource = str(item["uid"]), item.get("resource") or "pods"
+    return uid if resource == "pods" else f"{resource}/{uid}"
+
+
+def read_spec(spec: JsonObject) -> Spec:
+    """Project the spec of a claim, or of a template's ``spec.spec``."""
+    devices = spec.get("devices") or {}
+    return Spec(
+        tuple(_request(request) for request in devices.get("requests") or ()),
+        tuple(devices.get("constraints") or ()),
+        tuple(devices.get("config") or ()),
+    )
+
+
+def _request(item: JsonObject) -> Request:
+    listed = item.get("firstAvailable")
+    if listed:
+        name = item["name"]
+        return Request(
+            name, alternatives=tuple(_exact(f"{name}/{alternative['name']}", alternative) for alternative in listed)
+        )
+    return _exact(item["name"], item.get("exactly") or {})
+
+
+def _exact(name: str, item: JsonObject) -> Request:
+    wanted = (item.get("capacity") or {}).get("requests") or {}
+    return Request(
+        name=name,
+        device_class=item.get("deviceClassName") or "",
+        mode=item.get("allocationMode") or "ExactCount",
+        count=item.get("count") or 1,
+        selectors=tuple((selector.get("cel") or {}).get("expression", "") for selector in item.get("selectors") or ()),
+        capacity=tuple(sorted((key, str(value)) for key, value in wanted.items())),
+        admin=bool(item.get("adminAccess")),
+        tolerations=tuple(item.get("tolerations") or ()),
+        derived=tuple(each.get("name", "") for each in item.get("derivedAttributes") or ()),
+    )
+
+
+def _rows(allocation: JsonObject) -> tuple[claims.Allocation, ...]:
+    results = (allocation.get("devices") or {}).get("results") or ()
+    return tuple(_row(result) for result in results if not result.get("adminAccess"))
+
+
+def _row(result: JsonObject) -> claims.Allocation:
+    amounts = sorted((key, quantities.parse(text)) for key, text in (result.get("consumedCapacity") or {}).items())
+    return claims.Allocation(
+        driver=result["driver"],
+        pool=result["pool"],
+        device=result["device"],
+        request=result["request"],
+        share_id=result.get("shareID") or "",
+        consumed=tuple((key, int(amount)) for key, amount in amounts),
+        fractions=tuple((key, amount % 1) for key, amount in amounts if amount.denominator > 1),
+    )
+
+
+def _node(allocation: JsonObject) -> str:
+    """Return the node of a node-local allocation."""
+    for term in (allocation.get("nodeSelector") or {}).get("nodeSelectorTerms") or ():
+        for match_field in term.get("matchFields") or ():
+            if match_field.get("key") == "metadata.name" and len(match_field.get("values") or ()) == 1:
+                return str(match_field["values"][0])
+    return ""

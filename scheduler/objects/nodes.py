@@ -1,0 +1,182 @@
+"""The few fields of a Node that say what pods find there and whether they may go there."""
+
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field, replace
+
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.model import node_admission, quantities
+from scheduler.objects import node_selection, pod_resources
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Taint:
+    """A taint of a node that keeps pods off, or asks them to go elsewhere."""
+
+    key: str
+    value: str
+    effect: str
+
+    @property
+    def plain(self) -> node_admission.Taint:
+        """Return it as the model has it."""
+        return self.key, self.value, self.effect
+
+    def __str__(self) -> str:
+        return node_admission.spelled(self.plain)
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """A node as far as placement cares.
+
+    Attributes
+    ----------
+    version : str
+        resourceVersion; no part of equality, since kubelets touch their node every few minutes.
+    cpu_milli, memory_mib, max_pods : int
+        Allocatable.
+    extended : tuple of (str, int)
+        Allocatable extended resources (names with a "/"), sorted.
+    resources : tuple of (str, int)
+        Allocatable ephemeral storage and huge pages, in MiB, sorted.
+    ready : bool
+        Whether the condition Ready is True.
+    taints : tuple of Taint
+        Those that keep pods off, sorted.
+    avoided : tuple of Taint
+        Those that ask pods to go elsewhere if they can, effect PreferNoSchedule.
+    features : tuple of str
+        What its kubelet declares that some pods need.
+    absent : bool
+        Its object is gone, and may come back.
+    """
+
+    name: str
+    uid: str = ""
+    version: str = field(default="", compare=False)
+    labels: tuple[tuple[str, str], ...] = ()
+    cpu_milli: int = 0
+    memory_mib: int = 0
+    max_pods: int = 110
+    extended: tuple[tuple[str, int], ...] = ()
+    resources: tuple[tuple[str, int], ...] = ()
+    unschedulable: bool = False
+    ready: bool = True
+    taints: tuple[Taint, ...] = ()
+    deleting: bool = False
+    avoided: tuple[Taint, ...] = ()
+    features: tuple[str, ...] = ()
+    absent: bool = False
+
+    @property
+    def away(self) -> bool:
+        """Return whether it leaves or does not answer: that is then the cause of whatever its drivers do not publish."""
+        return self.deleting or not self.ready
+
+
+def read(item: JsonObject) -> Node:
+    """Project a Node of the API.
+
+    Raises
+    ------
+    ValueError
+        Names the node and the field that no API server would accept.
+    """
+    metadata, spec, status = item["metadata"], item.get("spec") or {}, item.get("status") or {}
+    name, allocatable = metadata["name"], status.get("allocatable") or {}
+    try:
+        return Node(
+            name=name,
+            uid=metadata.get("uid", ""),
+            version=metadata.get("resourceVersion", ""),
+            labels=tuple(sorted((metadata.get("labels") or {}).items())),
+            cpu_milli=quantities.milli(allocatable.get("cpu", 0)),
+            memory_mib=quantities.mib(allocatable.get("memory", 0)),
+            max_pods=int(quantities.parse(allocatable.get("pods", 110))),
+            extended=_extended(allocatable),
+            resources=tuple(
+                sorted(
+                    (key, quantities.mib(value)) for key, value in allocatable.items() if pod_resources.is_bytes(key)
+                )
+            ),
+            unschedulable=bool(spec.get("unschedulable")),
+            ready=_ready(status),
+            taints=_taints(spec, node_selection.BARRING),
+            deleting="deletionTimestamp" in metadata,
+            avoided=_taints(spec, (node_selection.ASKING,)),
+            features=tuple(status.get("declaredFeatures") or ()),
+        )
+    except (TypeError, ValueError) as error:
+        raise ValueError(f"node {name}: status.allocatable: {error}") from error
+
+
+def missing(node: Node) -> Node | None:
+    """Return a node whose object was deleted; None if its machine had stopped before, or the node was cordoned.
+
+    Pods go on where only the object is gone, and the kubelet registers the node again when it restarts.
+    """
+    return replace(node, deleting=True, absent=True) if node.ready and not node.unschedulable else None
+
+
+def closed(node: Node, opened: Iterable[Taint] = ()) -> str:
+    """Return why no new pod can start on a node, in a few words; "" where some can.
+
+    Parameters
+    ----------
+    opened : iterable of Taint
+        Taints that some pods tolerate: they close the node to the others only.
+    """
+    if node.deleting:
+        return "was deleted" if node.absent else "is being deleted"
+    if not node.ready:
+        return "is not ready"
+    if node.unschedulable:
+        return "is cordoned"
+    barring = next((taint for taint in node.taints if taint not in opened), None)
+    return f"has taint {barring}" if barring else ""
+
+
+def opened(node: Node, tolerated: Iterable[node_admission.Toleration]) -> tuple[Taint, ...]:
+    """Return the taints of a node that one of some tolerations covers, without those that say that it is not well."""
+    able = [taint for taint in node.taints if not taint.key.startswith(node_selection.LIFECYCLE)]
+    return tuple(taint for taint in able if any(each.tolerates(taint.plain) for each in tolerated))
+
+
+def entrance(node: Node) -> tuple[node_admission.Taint, ...]:
+    """Return the taints that close a node to pods that do not tolerate them; none where it is closed to all.
+
+    Every pod tolerates for some minutes that a node is not ready, so that taint closes it with NoSchedule alone.
+    """
+    if node.deleting:
+        return ()
+    return tuple(
+        sorted(
+            {
+                taint
+                for taint in barring(node)
+                if not (taint[0].startswith(node_selection.LIFECYCLE) and taint[2] == "NoExecute")
+            }
+        )
+    )
+
+
+def barring(node: Node) -> tuple[node_admission.Taint, ...]:
+    """Return the taints that keep pods off a node, also the one that Kubernetes is about to add."""
+    unwell = (("unschedulable", node.unschedulable), ("not-ready", not node.ready))
+    added = ((f"{node_selection.LIFECYCLE}{key}", "", "NoSchedule") for key, holds in unwell if holds)
+    return (*(taint.plain for taint in node.taints), *added)
+
+
+def _taints(spec: JsonObject, effects: Collection[str]) -> tuple[Taint, ...]:
+    """Return the taints with some effects, sorted."""
+    items = (item for item in spec.get("taints") or () if item.get("effect") in effects)
+    return tuple(sorted(Taint(item["key"], item.get("value") or "", item["effect"]) for item in items))
+
+
+def _extended(allocatable: JsonObject) -> tuple[tuple[str, int], ...]:
+    return tuple(sorted((name, int(quantities.parse(value))) for name, value in allocatable.items() if "/" in name))
+
+
+def _ready(status: JsonObject) -> bool:
+    conditions = {condition["type"]: condition.get("status") for condition in status.get("conditions") or ()}
+    return conditions.get("Ready") == "True"

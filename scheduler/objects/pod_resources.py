@@ -1,0 +1,278 @@
+"""What a pod needs of its node beside devices, counted as kube-scheduler counts it.
+
+References
+----------
+k8s.io/component-helpers/resource, `PodRequests`: sidecars (KEP-753), requests of the whole pod (KEP-2837), and pods that are
+resized while they run (KEP-1287), and what devices take of the node (KEP-5517).
+"""
+
+import functools
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+import msgspec
+
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.model import quantities, requests
+from scheduler.objects.volumes import VolumeClaim, read_claim
+
+EPHEMERAL_STORAGE = "ephemeral-storage"
+HUGE_PAGES = "hugepages-"
+MIB = 1 << 20
+STEPS = 3
+"""Of a resize: it is asked for, granted, and carried out."""
+
+CONTESTED = {
+    "awsElasticBlockStore": ("volumeID",),
+    "gcePersistentDisk": ("pdName",),
+    "iscsi": ("iqn",),
+    "rbd": ("pool", "image"),
+}
+"""Fields of a pod's volume by which it keeps other users of the disk off its node, each with its fields that name the disk."""
+
+KNOWN = 1024
+"""So many readings are remembered: every change of every pod is read, and the pods of a template need the same."""
+
+OF_SPEC = ("resources", "overhead", "hostNetwork")
+OF_STATUS = ("resources", "allocatedResources", "nodeAllocatableResourceClaimStatuses")
+OF_CONTAINER = ("name", "resources", "allocatedResources", "ports", "restartPolicy")
+"""Fields that count; those of a container stand in its spec or in its status."""
+
+
+@dataclass(frozen=True, slots=True)
+class PodResources:
+    """Resources of one pod.
+
+    Attributes
+    ----------
+    extended : tuple of (str, int)
+        Names with a "/", whole numbers.
+    others : tuple of (str, int)
+        Ephemeral storage and huge pages in MiB, and what each host port takes.
+    """
+
+    cpu_milli: int
+    memory_mib: int
+    extended: tuple[tuple[str, int], ...]
+    others: tuple[tuple[str, int], ...]
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class ClaimedVolume:
+    """A volume that comes from a PersistentVolumeClaim.
+
+    Attributes
+    ----------
+    claim : str
+        Name of the claim.
+    storage_class : str or None
+        Of a claim that is made from the pod; None where the claim itself says it.
+    used : bool
+        A container names it. The kubelet waits for no other volume; kube-scheduler counts all.
+    coming : VolumeClaim or None
+        What the claim of an ephemeral volume will be; None for other volumes.
+    """
+
+    claim: str
+    storage_class: str | None = None
+    used: bool = True
+    coming: VolumeClaim | None = None
+
+
+def read(spec: JsonObject, status: JsonObject, largest_sum: bool = False) -> PodResources:
+    """Read what a pod needs.
+
+    Parameters
+    ----------
+    largest_sum : bool
+        While it is resized, the largest counts of what all containers ask for, were granted and have, as from Kubernetes
+        1.37 on; the totals in the pod's status go before those of its containers. Before, the largest amounts of each
+        container are added up.
+
+    Raises
+    ------
+    ValueError
+        A quantity that no API server would accept.
+    """
+    wanted = _trimmed(spec, OF_SPEC, "containers", "initContainers")
+    wanted["volumes"] = [volume for volume in spec.get("volumes") or () if not CONTESTED.keys().isdisjoint(volume)]
+    had = _trimmed(status, OF_STATUS, "containerStatuses", "initContainerStatuses")
+    return _read(msgspec.json.encode((wanted, had)), _is_refused(status), largest_sum)
+
+
+def _trimmed(part: JsonObject, fields: Sequence[str], *lists: str) -> dict[str, object]:
+    """Return some fields of a pod's spec or status, and what counts of its lists of containers."""
+    trimmed: dict[str, object] = {field: part[field] for field in fields if field in part}
+    for name in lists:
+        if containers := part.get(name):
+            trimmed[name] = [{field: each[field] for field in OF_CONTAINER if field in each} for each in containers]
+    return trimmed
+
+
+@functools.lru_cache(maxsize=KNOWN)
+def _read(trimmed: bytes, refused: bool, largest_sum: bool) -> PodResources:
+    """Read a spec and a status as JSON: what is not in the key of the cache can't count."""
+    spec, status = msgspec.json.decode(trimmed)
+    running = _running(status)
+    totals = _totals(status) if largest_sum else ()
+    stepwise = largest_sum and (len(running) > 1 or bool(totals))  # with one container both ways give the same
+
+    def wants(container: JsonObject) -> tuple[Mapping[str, int], ...]:
+        resources, own = container.get("resources") or {}, running.get(container.get("name", ""), {})
+        return _steps(resources, own, refused) if stepwise else (_counted(resources, own, refused),)
+
+    containers = [wants(container) for container in spec.get("containers") or ()]
+    inits = spec.get("initContainers") or ()
+    starting = [(wants(container), container.get("restartPolicy") == "Always") for container in inits]
+    whole, overhead = spec.get("resources") or {}, spec.get("overhead") or {}
+    asked_whole = _counted({"requests": whole.get("requests")}, status, refused) if whole.get("requests") else {}
+
+    by_claims = _by_claims(status)
+
+    def total(resource: str) -> int:
+        """Return the amount of a resource in thousandths."""
+        amount = max(
+            _together((each[step] for each in containers), ((each[step], stays) for each, stays in starting), resource)
+            for step in range(STEPS if stepwise and not totals else 1)
+        )
+        amount += by_claims.get(resource, 0)
+        amount = max((amount, *(quantities.milli(each.get(resource, 0)) for each in totals)))
+        return _of_whole_pod(whole, asked_whole, resource, amount) + quantities.milli(overhead.get(resource, 0))
+
+    asked = {name for each in (*containers, *(each for each, _ in starting)) for step in each for name in step}
+    asked |= {name for field in ("requests", "limits") for name in whole.get(field) or {}} | {*overhead, *by_claims}
+    counted = {name: in_mib(total(name)) for name in asked if is_bytes(name)} | dict(_ports(spec))
+    counted |= sorted(_disks(spec))
+    return PodResources(
+        cpu_milli=total("cpu"),
+        memory_mib=in_mib(total("memory")),
+        extended=tuple((name, total(name) // 1000) for name in sorted(asked) if "/" in name),
+        others=tuple(sorted((name, amount) for name, amount in counted.items() if amount > 0)),
+    )
+
+
+def volumes(pod: str, spec: JsonObject) -> tuple[ClaimedVolume, ...]:
+    """Return the volumes of a pod that may be tied to some nodes, sorted."""
+    return tuple(sorted(_volumes(pod, spec), key=lambda volume: volume.claim))
+
+
+def is_bytes(resource: str) -> bool:
+    """Return whether a resource beside memory is counted in MiB."""
+    return resource == EPHEMERAL_STORAGE or resource.startswith(HUGE_PAGES)
+
+
+def in_mib(milli_bytes: int) -> int:
+    """Return thousandths of bytes in MiB, rounded up."""
+    return -(-milli_bytes // (1000 * MIB))
+
+
+def _counted(resources: JsonObject, status: JsonObject, refused: bool) -> Mapping[str, int]:
+    """Return the requests of a container, or of a whole pod, in thousandths; a limit stands in for a missing request.
+
+    While it is resized, the largest counts of what it asks for, what the kubelet has granted and what it has. What it asks for
+    does not count where the kubelet has said that its node can never have that.
+    """
+    held = [status.get("allocatedResources") or {}, (status.get("resources") or {}).get("requests") or {}]
+    asked = {**(resources.get("limits") or {}), **(resources.get("requests") or {})}
+    counted = held if refused and status.get("resources") is not None else [asked, *held]
+    amounts = [(name, quantities.milli(amount)) for each in counted for name, amount in each.items()]
+    return dict(sorted(amounts, key=lambda named: named[1]))
+
+
+def _steps(resources: JsonObject, status: JsonObject, refused: bool) -> tuple[Mapping[str, int], ...]:
+    """Return what a container asks for, was granted and has, in thousandths; the step before stands in for one not told of."""
+    asked = {} if refused else {**(resources.get("limits") or {}), **(resources.get("requests") or {})}
+    granted = status.get("allocatedResources") or asked
+    has = (status.get("resources") or {}).get("requests") or granted
+    return tuple({name: quantities.milli(amount) for name, amount in each.items()} for each in (asked, granted, has))
+
+
+def _totals(status: JsonObject) -> tuple[JsonObject, ...]:
+    """Return what a whole pod was granted and has, if its kubelet says both: that goes before what it says of containers."""
+    totals = status.get("allocatedResources"), (status.get("resources") or {}).get("requests")
+    return (totals[0], totals[1]) if totals[0] and totals[1] else ()
+
+
+def _is_refused(status: JsonObject) -> bool:
+    """Return whether the kubelet has refused a resize for good; a deferred one may still come."""
+    pending = (each for each in status.get("conditions") or () if each["type"] == "PodResizePending")
+    return next((each.get("reason") == "Infeasible" for each in pending), False)
+
+
+def _running(status: JsonObject) -> dict[str, JsonObject]:
+    every = (*(status.get("containerStatuses") or ()), *(status.get("initContainerStatuses") or ()))
+    return {container["name"]: container for container in every}
+
+
+def _together(
+    containers: Iterable[Mapping[str, int]], inits: Iterable[tuple[Mapping[str, int], bool]], resource: str
+) -> int:
+    """Return what the containers need at their busiest moment; sidecars run on beside those that start after them."""
+    sidecars, most = 0, 0
+    for wants, stays in inits:
+        amount = wants.get(resource, 0)
+        most = max(most, sidecars + amount)
+        if stays:
+            sidecars += amount
+    return max(most, sidecars + sum(wants.get(resource, 0) for wants in containers))
+
+
+def _of_whole_pod(whole: JsonObject, asked: Mapping[str, int], resource: str, containers: int) -> int:
+    """Return what ``spec.resources`` makes of the containers' sum: its request counts, or else its limit where none asks."""
+    if resource not in ("cpu", "memory") and not resource.startswith(HUGE_PAGES):
+        return containers
+    if resource in (whole.get("requests") or {}):
+        return asked.get(resource, 0)
+    return containers or quantities.milli((whole.get("limits") or {}).get(resource, 0))
+
+
+def _ports(spec: JsonObject) -> Iterator[tuple[str, int]]:
+    """Yield the host ports of a pod as resources; under ``hostNetwork`` every port is one."""
+    staying = [
+        container for container in spec.get("initContainers") or () if container.get("restartPolicy") == "Always"
+    ]
+    containers: Sequence[JsonObject] = (*(spec.get("containers") or ()), *staying)
+    for port in (port for container in containers for port in container.get("ports") or ()):
+        number = port.get("hostPort") or (port.get("containerPort") if spec.get("hostNetwork") else 0)
+        if number:
+            yield from requests.listening(int(number), port.get("protocol") or "TCP", port.get("hostIP") or "")
+
+
+def _disks(spec: JsonObject) -> Iterator[tuple[str, int]]:
+    """Yield the disks as resources that two pods of one node may not name inline, unless both only read."""
+    for volume in spec.get("volumes") or ():
+        for kind in CONTESTED.keys() & volume.keys():
+            source = volume[kind]
+            disk = "/".join((kind, *(str(source.get(field)) for field in CONTESTED[kind])))
+            yield requests.disk_use(disk, bool(source.get("readOnly")) and kind != "awsElasticBlockStore")
+
+
+def _volumes(pod: str, spec: JsonObject) -> Iterator[ClaimedVolume]:
+    for volume in spec.get("volumes") or ():
+        if "persistentVolumeClaim" in volume:
+            yield ClaimedVolume(volume["persistentVolumeClaim"]["claimName"], used=_is_used(volume, spec))
+        elif "ephemeral" in volume:
+            template = volume["ephemeral"].get("volumeClaimTemplate") or {}
+            claim = read_claim({**template, "metadata": template.get("metadata") or {}})
+            yield ClaimedVolume(f"{pod}-{volume['name']}", claim.storage_class or "", _is_used(volume, spec), claim)
+
+
+def _is_used(volume: JsonObject, spec: JsonObject) -> bool:
+    containers = (*(spec.get("containers") or ()), *(spec.get("initContainers") or ()))
+    uses = (use for each in containers for field in ("volumeMounts", "volumeDevices") for use in each.get(field) or ())
+    return any(use.get("name") == volume.get("name") for use in uses)
+
+
+def _by_claims(status: JsonObject) -> Mapping[str, int]:
+    """Return in thousandths what the devices of a pod take of its node, as kube-scheduler has written it down."""
+    taken = Counter[str]()
+    for claim in status.get("nodeAllocatableResourceClaimStatuses") or ():
+        for name, amount in (claim.get("resources") or {}).items():  # Kubernetes 1.36 has only this field
+            taken[name] += quantities.milli(amount)
+        for mapped in claim.get("mapping") or ():
+            taken[mapped["name"]] += quantities.milli(mapped.get("quantity") or 0)
+        for overhead in claim.get("overhead") or ():
+            each = quantities.milli(overhead.get("perContainer") or 0) * len(claim.get("containers") or ())
+            taken[overhead["name"]] += quantities.milli(overhead.get("perPod") or 0) + each
+    return taken

@@ -1,0 +1,1 @@
+"""The program ``muster-scheduler``: settings, leader election, control loop, metrics and tracing."""

@@ -1,0 +1,76 @@
+"""The command ``muster-scheduler``."""
+
+import asyncio
+import sys
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import click
+
+from scheduler.common import bad_input, options
+from scheduler.common.apiserver import access, errors
+from scheduler.common.telemetry import logs
+from scheduler.installation import commands
+from scheduler.service import app, config
+
+MAX_FILE = options.MAX_FILE
+STOPPING = (bad_input.BadInput, access.KubeconfigError, errors.ApiError, TimeoutError, OSError)
+"""What keeps the scheduler from working, reported in a sentence; anything else is a defect and keeps its traceback."""
+
+
+def settings(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Give a command an option for each setting."""
+    return options.options(config.Config, command)
+
+
+@click.group(context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110})
+@click.version_option(package_name="muster-scheduler", prog_name="muster-scheduler")
+def group() -> None:
+    """Place gangs of GPU pods on the right devices of a cluster, beside a stock kube-scheduler."""
+
+
+@group.command()
+@settings
+def run(**values: Any) -> None:
+    """Run the scheduler until SIGTERM."""
+    validated = options.validated(config.Config, values)
+    logs.to_stderr(validated.log_level)
+    asyncio.run(app.main(validated))
+
+
+group.add_command(commands.doctor)
+group.add_command(commands.leave)
+group.add_command(commands.write_manifests)
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Run the command and return its exit code."""
+    try:
+        group.main(args=arguments, prog_name="muster-scheduler", standalone_mode=False)
+    except click.ClickException as error:
+        error.show()
+        return 2
+    except (click.Abort, KeyboardInterrupt):
+        return 130
+    except ExceptionGroup as raised:
+        known, defects = raised.split(STOPPING)
+        if defects is not None:
+            raise defects from None
+        return _report(known.exceptions if known else ())
+    except STOPPING as error:
+        return _report((error,))
+    return 0
+
+
+def _report(problems: Sequence[BaseException]) -> int:
+    """Say in a sentence what keeps the scheduler from working."""
+    for problem in problems:
+        if isinstance(problem, ExceptionGroup):
+            _report(problem.exceptions)
+        else:
+            click.echo(f"muster-scheduler: {str(problem) or type(problem).__name__}", err=True)
+    return 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

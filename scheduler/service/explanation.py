@@ -1,0 +1,321 @@
+"""The questions that the running scheduler answers over HTTP: what is asked, and who answers it."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from http import HTTPStatus
+from importlib import metadata
+
+import msgspec
+from starlette.routing import Route
+
+from scheduler.common import bad_input
+from scheduler.common.apiserver import priorities, readable_namespaces
+from scheduler.common.http import extender_messages
+from scheduler.explain import (
+    answer_types,
+    explain_capacities,
+    explain_fleet,
+    explain_gangs,
+    explain_whatif,
+    manifest,
+    recorded_gangs,
+)
+from scheduler.objects import pods
+from scheduler.record import gang_records, journals
+from scheduler.service import history
+from scheduler.service.loop import control_loop
+from scheduler.service.replica import console_questions, memory_uses
+from scheduler.web import explain_routes, openapi
+from scheduler.web.console import pages
+from scheduler.web.extender_api import extenders
+
+MANIFEST = "Objects as for kubectl apply, YAML or JSON: pods, owners of pods, claims and claim templates."
+
+REPLICAS = 1000
+"""Copies of a gang that are counted."""
+
+MANY = 5000
+"""Gangs or nodes in one answer."""
+
+OF_MANIFEST = (
+    explain_routes.Parameter("namespace", "Of objects that name none.", str, "default"),
+    explain_routes.Parameter(
+        "priority", "Of all gangs of the manifest, where not 0.", int, 0, priorities.MOST, priorities.LEAST
+    ),
+)
+
+TURNS, TURN_S = 20, 0.1
+"""How often, and after what time, it is looked whether the control loop has taken its next turn."""
+
+NAMESPACE = explain_routes.Parameter("namespace", "Namespace.")
+NAME = explain_routes.Parameter("name", "Name.")
+
+
+Ask = Callable[[explain_routes.ExplainRequest], Awaitable[msgspec.Struct]]
+
+
+@dataclass(slots=True, eq=False)
+class Explainer:
+    """Answers for one replica.
+
+    Parameters
+    ----------
+    loop : callable
+        The control loop of the present term, None before the first sync and between two terms.
+    decisions : callable
+        The extender's.
+    past : Story
+        What was decided.
+    memory : MemoryUses
+        Of the GPUs.
+    """
+
+    identity: str
+    loop: Callable[[], control_loop.ControlLoop | None]
+    decisions: Callable[[], extenders.Decisions | None]
+    past: history.History
+    memory: memory_uses.MemoryUses = field(default_factory=memory_uses.MemoryUses)
+    _slow: explain_routes.OneAtATime = field(default_factory=explain_routes.OneAtATime)
+
+    def routes(self) -> tuple[Route, ...]:
+        """Return the routes of all questions, and of the document that describes them."""
+        asked = self.questions()
+        version = metadata.version("muster-scheduler")
+        described = openapi.route(asked, answer_types.Problem, version)
+        return *explain_routes.routes(asked, problem), described, *pages.routes()
+
+    def questions(self) -> tuple[explain_routes.Question, ...]:
+        """Return everything that may be asked."""
+        at_most = explain_routes.Parameter("limit", "Most to list.", int, 500, MANY)
+        kind = explain_routes.Parameter(
+            "kind", "Kind of the owner (JobSet, Job, ...), Annotated, Pod, or `gang` for any."
+        )
+        asked = (
+            explain_routes.Question(
+                "/explain/gangs",
+                "listGangs",
+                "Gangs that run or wait: state, pods, nodes, why they wait, since when.",
+                answer_types.Gangs,
+                self._gangs,
+                (
+                    explain_routes.Parameter("namespace", "Namespace; all where empty.", str, ""),
+                    explain_routes.Parameter("state", "State; any where empty.", str, ""),
+                    at_most,
+                ),
+            ),
+            explain_routes.Question(
+                "/explain/gangs/{namespace}/{kind}/{name}",
+                "explainGang",
+                "One gang: devices by rank, the score, the runners-up, or why it waits and what is missing.",
+                answer_types.Gang,
+                self._gang,
+                (
+                    NAMESPACE,
+                    kind,
+                    explain_routes.Parameter("name", "Name of the gang's GangPlacement, or of its owner."),
+                ),
+            ),
+            explain_routes.Question(
+                "/explain/pods/{namespace}/{name}",
+                "explainPod",
+                "One pod: its gang and place in the plan, or what the extender says of the nodes.",
+                answer_types.Pod,
+                self._pod,
+                (NAMESPACE, NAME),
+            ),
+            explain_routes.Question(
+                "/explain/topology",
+                "showTopology",
+                "The fleet as a tree of domains with free and used GPUs.",
+                answer_types.Topology,
+                self._topology,
+                (
+                    explain_routes.Parameter("under", "Domain to show; the whole fleet where empty.", str, ""),
+                    explain_routes.Parameter("depth", "Levels to show; all where 0.", int, 0, 32),
+                ),
+            ),
+            explain_routes.Question(
+                "/explain/top",
+                "showTop",
+                "Devices by use, tenants, fragmentation, and the busiest nodes.",
+                answer_types.Top,
+                self._top,
+                (explain_routes.Parameter("limit", "Most nodes to list.", int, 50, MANY),),
+            ),
+            explain_routes.Question(
+                "/explain/whatif",
+                "whatIf",
+                "What would become of a manifest now; nothing is changed.",
+                answer_types.WhatIf,
+                self._whatif,
+                OF_MANIFEST,
+                reads=MANIFEST,
+            ),
+            explain_routes.Question(
+                "/explain/capacity",
+                "countCapacity",
+                "How many more copies of a manifest's gangs could start now, and when the next one could.",
+                answer_types.Capacity,
+                self._capacity,
+                (*OF_MANIFEST, explain_routes.Parameter("replicas", "Most copies to count.", int, 1, REPLICAS)),
+                reads=MANIFEST,
+            ),
+            *console_questions.Console(self._explainer, self._slow.run, self.memory).questions(),
+        )
+        return tuple(replace(question, ask=self._limited(question)) for question in asked)
+
+    def _limited(self, question: explain_routes.Question) -> Ask:
+        """Return what answers a question without the names that the caller may not see."""
+
+        async def ask(asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+            readable, namespace = asked.readable, asked.words.get("namespace", "")
+            if readable.limits is None:
+                return await question.ask(asked)
+            explainer = self._explainer(asked)
+            await readable.learn({*explainer.namespaces(), *filter(None, (namespace,))})
+            if namespace and not question.reads:
+                _require(readable, (namespace,))
+            places, with_pods = explainer.places(), explainer.loop.known.indexed.namespaces()
+            try:
+                answer = await question.ask(asked)
+            except (explain_routes.NotFound, extender_messages.BadRequest, bad_input.BadInput) as error:
+                kind = (
+                    explain_routes.NotFound
+                    if isinstance(error, explain_routes.NotFound)
+                    else extender_messages.BadRequest
+                )
+                await readable.learn_named(str(error), with_pods)
+                raise kind(readable.shown(str(error), places)) from error
+            await readable.learn_named(msgspec.json.encode(answer).decode(), with_pods)
+            return msgspec.convert(readable.shown(msgspec.to_builtins(answer), places), question.answer)
+
+        return ask
+
+    def _explainer(self, asked: explain_routes.ExplainRequest) -> explain_gangs.Explain:
+        """Return who answers now.
+
+        Raises
+        ------
+        NotSynced
+        """
+        loop = self.loop()
+        if loop is None:
+            raise explain_routes.NotSynced("this replica is not synced with the API server yet; ask again in a second")
+        return explain_gangs.Explain(loop, self.identity, self.past, self._verdict, readable=asked.readable)
+
+    def _verdict(self, pod: pods.Pod) -> explain_gangs.NodeVerdicts:
+        """Return what the extender says of all nodes of the fleet."""
+        loop, deciding = self.loop(), self.decisions()
+        if loop is None or deciding is None:
+            raise explain_routes.NotSynced("this replica is not synced with the API server yet; ask again in a second")
+        names = [node.name for node in loop.machine.snapshot.topology.nodes]
+        asked = extender_messages.Pod(metadata=extender_messages.Metadata(pod.name, pod.namespace, pod.uid))
+        said = deciding.filter(asked, names)
+        scores = dict(zip(names, deciding.ranks(asked, names).places.tolist(), strict=True))
+        best = sorted(said.feasible, key=lambda name: (-scores[name], name))
+        return explain_gangs.NodeVerdicts(best, {**said.failed, **said.hopeless})
+
+    async def _gangs(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+        words = asked.words
+        if words["state"].lower() not in ("", *(state.lower() for state in explain_gangs.STATES)):
+            remedy = f"there are {', '.join(explain_gangs.STATES)}"
+            raise bad_input.BadInput("is no state of a gang", field="state", value=words["state"], remedy=remedy)
+        return self._explainer(asked).gangs(words["namespace"], words["state"], asked.numbers["limit"])
+
+    async def _gang(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+        explainer, words = self._explainer(asked), asked.words
+        try:
+            job = explainer.gang(words["namespace"], words["kind"], words["name"])
+        except explain_gangs.NoSuchObject as error:
+            return await self._recorded(explainer, words, str(error))
+        except explain_gangs.Ambiguous as error:
+            raise extender_messages.BadRequest(str(error)) from error
+        return await self._slow.run(job)
+
+    async def _recorded(
+        self, explainer: explain_gangs.Explain, words: Mapping[str, str], problem: str
+    ) -> msgspec.Struct:
+        """Return a gang that only the decision log knows."""
+        journal, by = explainer.loop.journal, explainer.by()
+        if not isinstance(journal, journals.Journal):
+            raise explain_routes.NotFound(problem)
+        wanted = words["namespace"], words["kind"], words["name"]
+        try:
+            answer = await self._slow.run(lambda: recorded_gangs.explained(journal.folder, by, *wanted))
+        except (gang_records.TooLong, OSError) as error:
+            raise explain_routes.NotFound(f"{problem}; {error}") from error
+        if answer is None:
+            raise explain_routes.NotFound(problem)
+        return answer
+
+    async def _pod(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+        try:
+            return self._explainer(asked).pod(asked.words["namespace"], asked.words["name"])
+        except explain_gangs.NoSuchObject as error:
+            raise explain_routes.NotFound(str(error)) from error
+
+    async def _topology(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+        try:
+            return explain_fleet.topology(self._explainer(asked), asked.words["under"], asked.numbers["depth"])
+        except explain_gangs.NoSuchObject as error:
+            raise explain_routes.NotFound(str(error)) from error
+
+    async def _top(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+        return explain_fleet.top(self._explainer(asked), asked.numbers["limit"])
+
+    async def _whatif(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+        read = await self._manifest(asked)
+        try:
+            trial = await self._trial(read, asked)
+            await self._slow.run(trial.search)
+            return trial.answer()
+        except explain_whatif.FleetChanged as error:
+            raise explain_routes.Busy(str(error)) from error
+
+    async def _capacity(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+        read = await self._manifest(asked)
+        try:
+            trial = await self._trial(read, asked)
+        except explain_whatif.FleetChanged as error:
+            raise explain_routes.Busy(str(error)) from error
+        assert trial.machine is not None
+        return await self._slow.run(explain_capacities.Count(trial, trial.machine, asked.numbers["replicas"]).answer)
+
+    async def _manifest(self, asked: explain_routes.ExplainRequest) -> manifest.Manifest:
+        """Read what was sent, if the caller may read the gangs of all its namespaces: they show what others hold there."""
+        known = self._explainer(asked).loop.known
+        read = await asyncio.to_thread(manifest.parse, asked.body, asked.words["namespace"])
+        namespaces = read.namespaces()
+        await asked.readable.learn(namespaces)
+        _require(asked.readable, namespaces)
+        if read.looks_elsewhere:
+            await asked.readable.learn(known.indexed.namespaces())
+        return read
+
+    async def _trial(self, read: manifest.Manifest, asked: explain_routes.ExplainRequest) -> explain_whatif.Trial:
+        """Read a question; labels of nodes that no pod asked for before are there after the control loop's next turn."""
+        for _ in range(TURNS):
+            try:
+                return explain_whatif.trial(self._explainer(asked), read, asked.numbers["priority"])
+            except explain_whatif.FleetChanged:
+                await asyncio.sleep(TURN_S)
+        return explain_whatif.trial(self._explainer(asked), read, asked.numbers["priority"])
+
+
+def _require(readable: readable_namespaces.ReadableNamespaces, namespaces: Iterable[str]) -> None:
+    """Refuse a question about namespaces that the caller may not read.
+
+    Raises
+    ------
+    Forbidden
+    """
+    if closed := sorted(namespace for namespace in namespaces if namespace not in readable):
+        raise explain_routes.Forbidden(
+            f"this needs the right to list gangplacements.muster.dev in namespace {', '.join(closed[:8])}"
+        )
+
+
+def problem(status: int, detail: str) -> answer_types.Problem:
+    """Return the body of an error."""
+    return answer_types.Problem(type="about:blank", title=HTTPStatus(status).phrase, status=status, detail=detail)

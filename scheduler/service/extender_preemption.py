@@ -1,0 +1,74 @@
+"""Whom kube-scheduler may evict for other pods, and what becomes free: for the extender's preempt verb."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from scheduler.gang.constraints import pool_replicas
+from scheduler.lifecycle import cooldowns
+from scheduler.objects import pods
+from scheduler.service.loop import control_loop
+from scheduler.snapshot import snapshots
+from scheduler.web.extender_api import answers
+
+
+@dataclass(frozen=True, slots=True)
+class HoldersByPod(Mapping[str, answers.Holder]):
+    """What goes with each pod, by UID, read from the machine at every call.
+
+    A pod of a gang goes with its whole gang, and only where the gang is preemptible and all its devices are counted; a pod
+    of no gang goes alone. Devices of a claim that several pods share stay as long as one of those pods does.
+    """
+
+    loop: control_loop.ControlLoop
+
+    def __getitem__(self, uid: str) -> answers.Holder:
+        known = self.loop.known
+        pod = known.pod(known.by_uid[uid])
+        if pod is None:
+            raise KeyError(uid)
+        gang = self.loop.executor.members.get(uid)
+        if gang is not None:
+            return self._gang(gang)
+        return self._alone(pod) if self.loop.leads else self._recognised(pod)
+
+    def __iter__(self) -> Iterator[str]:
+        return (uid for uid in self.loop.known.by_uid if uid in self)
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
+
+    def _gang(self, key: str) -> answers.Holder:
+        held = self.loop.machine.held
+        if key not in held or not held[key].gang.preemptible or pool_replicas.is_warm(held[key], held):
+            raise KeyError(key)
+        workload = self.loop.tracked[key].workload
+        if cooldowns.left_s(workload):
+            raise KeyError(key)
+        alive = [member.pod.uid for member in workload.members if not member.pod.gone]
+        return answers.Holder(tuple(alive), held[key].placement.grants)
+
+    def _recognised(self, pod: pods.Pod) -> answers.Holder:
+        """Return the gang of a pod by what a replica that does not lead sees of it."""
+        identity = self.loop.known.gangs.gang_of((pod.namespace, pod.name))
+        for workload in self.loop.view.see(identity, self.loop.compiled) if identity else ():
+            alive = [entry.pod for entry in workload.members if not entry.pod.gone]
+            if pod in alive:
+                if workload.gang is None or not workload.gang.preemptible or cooldowns.left_s(workload):
+                    raise KeyError(pod.uid)
+                grants = tuple(grant for entry in alive for grant in self._grants(entry))
+                return answers.Holder(tuple(entry.uid for entry in alive), grants)
+        return self._alone(pod)
+
+    def _alone(self, pod: pods.Pod) -> answers.Holder:
+        return answers.Holder((pod.uid,), tuple(self._grants(pod)))
+
+    def _grants(self, pod: pods.Pod) -> Iterator[snapshots.Grant]:
+        """Yield what strangers' books have under the pod and under claims that no other pod uses."""
+        known, books = self.loop.known, self.loop.machine.foreign
+        holders = [f"pod/{pod.uid}"]
+        for ref in pod.claims:
+            claim = known.claim(pod.namespace, ref.claim) if ref.claim else None
+            if claim is not None and known.gangs.users(claim) == [(pod.namespace, pod.name)]:
+                holders += [f"claim/{claim.uid}/{pool}" for pool in sorted(self.loop.foreign.pools.get(claim.uid, ()))]
+        grants = (books.taken(holder) for holder in holders)
+        yield from (grant for grant in grants if grant is not None)

@@ -1,0 +1,131 @@
+"""What a leader decided about each gang lately, for people who ask why; kept in memory, bounded."""
+
+import datetime
+import itertools
+import time
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+
+from scheduler.gang import effects, events
+from scheduler.lifecycle import observers, timelines
+from scheduler.messages import gang_messages
+from scheduler.model import reasons
+from scheduler.placement import placements
+from scheduler.workloads import observed_gangs
+
+GANGS = 2000
+"""Gangs of which something is remembered; the one that nothing has happened to for longest goes first."""
+
+EACH = 16
+"""Decisions of a gang that are remembered."""
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """Something that was decided, or came of it."""
+
+    at: datetime.datetime
+    what: str
+    text: str
+    because: str = ""
+
+
+def utc() -> datetime.datetime:
+    """Return the time of day."""
+    return datetime.datetime.now(datetime.UTC)
+
+
+@dataclass(slots=True, eq=False)
+class History(observers.Listener):
+    """Listens to what is decided; the history of a gang stays for a while after its end."""
+
+    now: Callable[[], datetime.datetime] = utc
+    _entries: OrderedDict[str, deque[Entry]] = field(default_factory=OrderedDict)
+    _ended: dict[str, observed_gangs.ObservedGang] = field(default_factory=dict)
+
+    def of(self, key: str) -> tuple[Entry, ...]:
+        """Return what happened to a gang, oldest first."""
+        return tuple(self._entries.get(key, ()))
+
+    def gangs(self) -> Iterator[str]:
+        """Yield the keys of all gangs that something is remembered of."""
+        yield from self._entries
+
+    def latest(self, most: int, is_shown: Callable[[str], bool] | None = None) -> list[tuple[str, Entry]]:
+        """Return what happened last, newest first, each with the key of its gang; `is_shown` chooses gangs by key."""
+        keys = list(itertools.islice(filter(is_shown or bool, reversed(self._entries)), most))
+        entries = [(key, entry) for key in keys for entry in self._entries[key]]
+        return sorted(entries, key=lambda pair: pair[1].at, reverse=True)[:most]
+
+    def ended_gangs(self) -> Iterator[observed_gangs.ObservedGang]:
+        """Yield what the gangs were that have ended or were evicted, without their pods."""
+        yield from self._ended.values()
+
+    def decided(self, event: events.Event, follows: Sequence[effects.Effect], seconds: float) -> None:
+        """Remember the effects of an event."""
+        for effect in follows:
+            if isinstance(effect, effects.Refill) and not (effect.ranks or effect.shrunk):
+                continue  # pods have ended, and the others keep what they have
+            self._note(effect.gang.name, Entry(self.now(), type(effect).__name__, text(effect), effect.because))
+
+    def written(self, timeline: timelines.Timeline, seconds: float) -> None:
+        """Remember that all pods were released."""
+        self._note(
+            timeline.key, Entry(self.now(), "Released", f"all pods released {seconds:.3f} s after the last one came")
+        )
+
+    def failed(self, timeline: timelines.Timeline, problem: str) -> None:
+        """Remember that a plan could not be written."""
+        self._note(timeline.key, Entry(self.now(), "RolledBack", problem))
+
+    def ended(self, timeline: timelines.Timeline) -> None:
+        """Remember what a gang was of which something was decided."""
+        if timeline.workload is None or timeline.key not in self._entries:
+            return
+        last = self._entries[timeline.key][-1].what
+        if last == effects.Wait.__name__ and not timeline.workload.members:
+            return  # it never had a pod: Kueue asks again for it
+        self._ended[timeline.key] = replace(timeline.workload, members=())
+        if last != effects.Evict.__name__:
+            self._note(timeline.key, Entry(self.now(), "Ended", _after(timeline)))
+
+    def _note(self, key: str, entry: Entry) -> None:
+        past = self._entries.setdefault(key, deque(maxlen=EACH))
+        past.append(entry)
+        self._entries.move_to_end(key)
+        if len(self._entries) > GANGS:
+            oldest, _ = self._entries.popitem(last=False)
+            self._ended.pop(oldest, None)
+
+
+def _after(timeline: timelines.Timeline) -> str:
+    """Say how long a gang had its devices, as far as this leader saw it start."""
+    if timeline.written is None:
+        return "its pods are gone"
+    minutes, seconds = divmod(int(time.monotonic() - timeline.written), 60)
+    hours, minutes = divmod(minutes, 60)
+    return f"its pods are gone, {hours}:{minutes:02}:{seconds:02} h after their release"
+
+
+def text(effect: effects.Effect) -> str:
+    """Say what was decided."""
+    match effect:
+        case effects.Start(_, placement):
+            return gang_messages.placed(placement)
+        case effects.Refill(_, placement, shrunk=effects.Eviction() as reason):
+            return gang_messages.shrunk(reason, len(placement.grants))
+        case effects.Refill(_, placement, ranks):
+            return f"{len(ranks)} more {'pod' if len(ranks) == 1 else 'pods'}; now {gang_messages.placed(placement)}"
+        case effects.Wait(_, rejection) | effects.Reject(_, rejection):
+            return gang_messages.refusal_text(rejection)
+        case effects.Evict(_, placement, reason, _, lost_gpu_s, spared):
+            return f"{gang_messages.why_evicted(reason, lost_gpu_s, spared)}; it held {_held(placement)}"
+        case effects.Expire(_, placement):
+            return f"the pods did not come in time; it held {_held(placement)}"
+        case effects.Conflict(_, detail):
+            return detail
+
+
+def _held(placement: placements.Placement) -> str:
+    return f"the devices of {reasons.counted(len(placement.grants), 'pod')} in {placement.where}"

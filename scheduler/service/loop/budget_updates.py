@@ -1,0 +1,96 @@
+"""Reports to the machine which gangs PodDisruptionBudgets protect, so that of equal gangs others leave first."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from scheduler.cluster import mirror
+from scheduler.gang import events
+from scheduler.lifecycle import tracked_gangs
+from scheduler.lifecycle.views import disruption_budgets
+from scheduler.service.loop import decisions
+
+BUDGETS = "budgets"
+"""The kind of the mirror."""
+
+
+@dataclass(slots=True, eq=False)
+class BudgetUpdates:
+    """Compares the budgets of running gangs with what was last reported to the machine.
+
+    The status of a budget is behind our own evictions: it is read as it will be when its controller has counted them.
+    """
+
+    core: decisions.Decisions
+    _budgets: dict[str, dict[str, Mapping[str, Any]]] = field(default_factory=dict)
+    _moved: set[str] = field(default_factory=set)
+    _leaving: dict[str, set[str]] = field(default_factory=dict)
+    _corrected: dict[str, list[Mapping[str, Any]]] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        for change in self.core.known.present(BUDGETS):
+            self.take(change)
+
+    def take(self, change: mirror.Change) -> None:
+        """Keep the budgets of each namespace."""
+        if change.kind != BUDGETS:
+            return
+        namespace, name = change.key
+        self._moved.add(namespace)
+        there = self._budgets.setdefault(namespace, {})
+        there.pop(name, None)
+        if change.after is not None:
+            there[name] = change.after
+        elif not there:
+            del self._budgets[namespace]
+
+    def update(self, now: float) -> None:
+        """Look at the gangs of the namespaces whose budgets changed, or where gangs had to leave."""
+        evicted, self.core.evicted = self.core.evicted, []
+        for pod in evicted:
+            self._leaving.setdefault(pod.namespace, set()).add(pod.uid)
+            self._moved.add(pod.namespace)
+        moved, self._moved = self._moved, set()
+        for namespace in moved & self._leaving.keys():
+            self._correct(namespace)
+        if moved:
+            for gang in list(self.core.registry.gangs.values()):
+                if gang.workload.identity.namespace in moved:
+                    self.update_gang(gang, now)
+                    if gang.key in self.core.machine.short:  # a budget may have kept it from moving
+                        self.core.registry.look_at(gang, now + decisions.RENEW_S)
+
+    def update_gang(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Look at one gang, whose pods may have changed."""
+        machine = self.core.machine
+        namespace = gang.workload.identity.namespace
+        budgets = self._corrected.get(namespace) or list(self._budgets.get(namespace, {}).values())
+        had = machine.common_budgets.covers.get(gang.key, ())
+        if gang.key not in machine.held:
+            return
+        members = self.core.executor.leaving_with(gang.workload)
+        broken = disruption_budgets.broken(budgets, members)
+        if not (broken or budgets or had or gang.key in machine.budgets):
+            return
+        covering = {f"{namespace}/{budget['metadata']['name']}": budget for budget in budgets}
+        pods = ((key, disruption_budgets.counted(budget, members)) for key, budget in sorted(covering.items()))
+        cover = tuple((key, count) for key, count in pods if count)
+        if broken != machine.budgets.get(gang.key, 0) or cover != had:
+            self.core.decide(events.BudgetsChanged(gang.key, broken, cover), now)
+        for key, _ in cover:
+            allowed = disruption_budgets.allowed(covering[key])
+            if machine.common_budgets.allowed.get(key) != allowed:
+                self.core.decide(events.BudgetAllows(key, allowed), now)
+
+    def _correct(self, namespace: str) -> None:
+        """Count the pods of a namespace for its budgets, until these have counted all that left."""
+        known, leaving = self.core.known, self._leaving[namespace]
+        there = known.indexed.in_namespace(namespace)
+        budgets = list(self._budgets.get(namespace, {}).values())
+        corrected = [disruption_budgets.corrected(budget, there, leaving) for budget in budgets]
+        leaving &= known.by_uid.keys()
+        if leaving or corrected != budgets:
+            self._corrected[namespace] = corrected
+        else:
+            del self._leaving[namespace]
+            self._corrected.pop(namespace, None)

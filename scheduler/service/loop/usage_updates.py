@@ -1,0 +1,322 @@
+"""Reports to the machine what changes in the fleet, and who else holds devices."""
+
+import math
+from collections import Counter
+from collections.abc import Collection, Container, Iterable, Iterator
+from dataclasses import dataclass, field
+
+from scheduler.cluster import foreign_devices, foreign_usage, shared_claims, world
+from scheduler.gang import events
+from scheduler.model import claims, node_admission, nodes, requests
+from scheduler.node_rules import pending_daemons
+from scheduler.node_rules.volumes import attached_volumes
+from scheduler.objects import pods
+from scheduler.placement import scoring_policies
+from scheduler.placement.pricing import targets
+from scheduler.service.loop import decisions, verifiers
+from scheduler.snapshot import topologies
+from scheduler.writer import devices_free
+
+SETTLE_S = 5.0
+"""After an outage nodes come back one by one. They are opened together, once none has come for so long ..."""
+
+SETTLE_MOST_S = 30.0
+"""... or the first has waited so long: a gang that starts on the first few keeps their bandwidth for life."""
+
+CROWD = 1000
+"""So many pods are counted in one step at the start; that takes a tenth of a second or two."""
+
+
+@dataclass(slots=True, eq=False)
+class UsageUpdates:
+    """Compares the fleet and its usage with what was last reported to the machine."""
+
+    known: world.World
+    core: decisions.Decisions
+    foreign: foreign_usage.ForeignUsage
+    verifier: verifiers.Verifier
+    policy: scoring_policies.ScoringPolicy
+    target: targets.TargetWorkload | None = None
+    next_due: float = math.inf
+    _closed: dict[str, tuple[node_admission.Taint, ...]] = field(default_factory=dict)
+    _returned: dict[str, float] = field(default_factory=dict)
+    _nodes: pending_daemons.Nodes = field(default_factory=dict)
+    _settled: dict[str, pods.Pod] = field(default_factory=dict, init=False)  # reported, and the same in any fleet
+
+    def begin(self, now: float) -> None:
+        """Report what is closed before any gang is looked at: nodes, and tainted devices that no pod holds.
+
+        A gang that runs on a tainted device is adopted first and keeps it; `update_taints` reports that device afterwards.
+        """
+        self._note_nodes()
+        self.update_closed_nodes(now)
+        held = {
+            (row.pool, row.device)
+            for on_node in self.known.on_pool.values()
+            for claim in on_node.values()
+            for row in claim.rows or ()
+        }
+        self._taint([device for device in self._tainted() if device not in held], now)
+
+    def update_fleet(self, now: float) -> None:
+        """Compile what changed and report the difference to the machine."""
+        if not self.known.fleet_changed:
+            return
+        self.known.fleet_changed = False
+        before = self.core.compiled
+        compiled = self.core.compiled = self.known.compile(self.policy, self.target)
+        if compiled.scoring is not before.scoring:
+            for event in self.foreign.uncounted(self._returned_in_use(before.topology, compiled.topology)):
+                self.core.decide(event, now)
+            self._expect_daemons(_opened(before.topology, compiled.topology), self._nodes, now)
+            self._note_nodes()
+            self.core.decide(events.TopologyChanged(compiled.scoring), now)
+            self.core.registry.fleet_changed()
+            self._recount(_changed(before.topology, compiled.topology))
+            self.verifier.recount()
+        self.update_taints(now)
+
+    def update_closed_nodes(self, now: float) -> None:
+        """Report on which nodes nothing new can start, and which are open again."""
+        entrances = self.core.compiled.entrances
+        for node in sorted(self.core.compiled.closed):
+            if self._closed.get(node) != entrances.get(node, ()):
+                self._closed[node] = entrances.get(node, ())
+                self.core.decide(events.NodeCordoned(node, self._closed[node]), now)
+        open_again = sorted(self._closed.keys() - self.core.compiled.closed.keys())
+        self._returned = {node: self._returned.get(node, now) for node in open_again}
+        self.next_due = self._opens_at(now)
+        if now < self.next_due:
+            return
+        self.next_due = math.inf
+        self._expect_daemons(self._returned, {}, now)
+        for node in self._returned:
+            del self._closed[node]
+            self.core.decide(events.NodeUncordoned(node), now)
+
+    def _note_nodes(self) -> None:
+        """Remember all labels and taints: a topology has those that pods ask about, so it changes with a new question too."""
+        self._nodes = {name: self.known.live.node(name) for name in self.core.compiled.topology.row}
+
+    def _expect_daemons(self, opened: Collection[str], before: pending_daemons.Nodes, now: float) -> None:
+        """Leave room on some nodes for the pods of DaemonSets, before gangs that wait get there."""
+        for node, like in pending_daemons.expected(opened, self.known, before):
+            for event in self.foreign.expect(node, like, now + pending_daemons.WAIT_S):
+                self.core.decide(event, now)
+
+    def _opens_at(self, now: float) -> float:
+        """Return when the returned nodes are opened: at once unless others are out, which may be about to return too."""
+        if not self._returned:
+            return math.inf
+        nodes = (self.known.live.node(name) for name in self.core.compiled.closed)
+        if all(node is None or node.ready for node in nodes):
+            return now
+        return min(min(self._returned.values()) + SETTLE_MOST_S, max(self._returned.values()) + SETTLE_S)
+
+    def update_taints(self, now: float) -> None:
+        """Report which devices may not be given out, and warn of devices that any pod may take."""
+        self._taint(self._tainted(), now)
+        self.verifier.taints()
+
+    def update_bound_pods(self, now: float) -> None:
+        """Report what pods without claims have taken, before any other event can start a gang there.
+
+        The changes of a turn span seconds where the mirror has put them off: one pod may have the room that another has left.
+        """
+        self._report_bound(list(self.known.moved_pods), now)
+
+    def count_crowd(self, now: float) -> Iterator[None]:
+        """Do as `update_bound_pods` where there are many pods, in steps between which the cluster may change."""
+        uids = list(self.known.moved_pods)
+        if len(uids) <= CROWD:
+            return
+        for first in range(0, len(uids), CROWD):
+            yield
+            self._report_bound(uids[first : first + CROWD], now)
+        self.update_fleet(now)
+
+    def _report_bound(self, uids: Iterable[str], now: float) -> None:
+        follows: list[events.Event] = []
+        for uid in uids:
+            pod = self.known.moved_pods[uid]
+            # The pod of a DaemonSet may come in the turn in which its node opens, and then no other stands in for it.
+            if not (pod.node or pod.owner.kind == "DaemonSet") or pod.claims or pod.finished or self._is_ours(uid, pod):
+                continue
+            follows += self._changes(pod, False, now)
+            if not (pod.extended or pod.mounts):
+                self._settled[uid] = pod
+        for event in foreign_usage.together(follows):
+            self.core.decide(event, now)
+
+    def _is_ours(self, uid: str, pod: pods.Pod) -> bool:
+        """Return whether a pod is gone, or is counted with a gang."""
+        planned = self.core.executor.members
+        if uid in planned or uid not in self.known.by_uid:
+            return True
+        return bool(pod.claims) and (self.core.view.fixed(pod) or shared_claims.is_counted(pod, planned, self.known))
+
+    def _changes(self, pod: pods.Pod, ours: bool, now: float) -> Iterator[events.Event]:
+        """Yield what the machine has to learn of a pod."""
+        identity = self.known.gangs.gang_of((pod.namespace, pod.name))
+        gang = identity.key if identity is not None and identity.kind != "Pod" else ""
+        yield from self.foreign.pod(attached_volumes.counted(pod, self.known), ours, self.known.live, gang)
+        if pod.uid in self.core.victims:  # before the next event has a gang look for victims
+            yield from self.foreign.ends((pod.uid,), self._leaves, now)
+
+    def update_foreign_usage(self, now: float) -> None:
+        """Report what pods and claims hold that are of no gang with a plan."""
+        moved, self.known.moved_pods = self.known.moved_pods, {}
+        claims, self.known.moved_claims = self.known.moved_claims, {}
+        planned = self.core.executor.members
+        self.core.victims = {uid for uid in self.core.victims if uid in self.known.by_uid}
+        self._update_ending(moved, now)  # before a gang asks for what these pods leave
+        mounted, self.known.mounted.moved = self.known.mounted.moved, set()
+        self._update_volumes(mounted, now)  # before a pod gives back what is still attached
+        self._report_moved(moved, now)
+        for uid, claim in claims.items():
+            there = self.known.claim(claim.namespace, claim.name)
+            ours = uid in planned or there is None or there.uid != uid
+            for event in self.foreign.claim(claim, ours, self.known.live):
+                self.core.decide(event, now)
+            self._update_ending(self.core.victims.intersection(self.foreign.users.get(uid, ())), now)
+        self._update_volumes(mounted | {pod.node for pod in moved.values() if pod.mounts}, now)
+        if self.known.foreign_changed or any(map(self._has_foreign_devices, moved.values())):
+            self.known.foreign_changed = False
+            self._update_foreign_devices(now)
+        users = (user for uid in claims for user in self.foreign.users.get(uid, ()))
+        self._update_ending((*moved, *users), now)
+        for event in (*self.foreign.uncounted(()), *self.foreign.not_coming(now)):
+            self.core.decide(event, now)
+        self.next_due = min((self.next_due, *self.foreign.coming.values()))
+        self._update_overdue(now)
+
+    def _report_moved(self, moved: dict[str, pods.Pod], now: float) -> None:
+        """Report pods. Those without claims that have ended are one event: each would have the queue served."""
+        ended = []
+        settled, self._settled = self._settled, {}
+        for uid, pod in moved.items():
+            if not pod.claims and (pod.finished or uid not in self.known.by_uid):
+                ended.append(uid)
+            elif (ours := self._is_ours(uid, pod)) or settled.get(uid) is not pod:
+                for event in self._changes(pod, ours, now):
+                    self.core.decide(event, now)
+        for event in self.foreign.ended(ended):
+            self.core.decide(event, now)
+
+    def _update_volumes(self, changed: Iterable[str], now: float) -> None:
+        """Report the volumes that some nodes have attached beyond those that the machine counts with their pods."""
+        for node in sorted(changed):
+            used, unused = Counter[str](), []
+            for driver, there in attached_volumes.attached(node, self.known).items():
+                used[requests.volumes(driver)] = sum(map(bool, there.values()))
+                unused += [("/".join(key), requests.volumes(driver)) for key, users in there.items() if not users]
+            for key in self.known.mounted.pods.get(node, ()) if used else ():
+                used -= Counter(dict(self._counted(self.known.store["pods"][key].uid)))
+            for event in self.foreign.volumes(node, +used, sorted(unused), now):
+                self.core.decide(event, now)
+
+    def _update_foreign_devices(self, now: float) -> None:
+        """Report what no pod can get of other drivers' devices; what ends comes first, so that it is never free meanwhile."""
+        ending = foreign_devices.ending(self.known, self._counted)
+        missing = foreign_devices.missing(self.known, self._counted)
+        for event in (*self.foreign.leaving_devices(ending, now), *self.foreign.foreign_devices(missing)):
+            self.core.decide(event, now)
+
+    def _has_foreign_devices(self, pod: pods.Pod) -> bool:
+        return any((pod.namespace, ref.claim) in self.known.foreign_claims for ref in pod.claims)
+
+    def _counted(self, uid: str) -> tuple[tuple[str, int], ...]:
+        """Return the resources that the machine counts with a pod."""
+        gang = self.core.registry.gangs.get(self.known.holders.get(uid, ""))
+        if gang is not None and gang.placement is not None:
+            rank, grants = gang.ranked.index(uid) if uid in gang.ranked else math.inf, gang.placement.grants
+            return grants[int(rank)].resources if rank < len(grants) else ()
+        held = self.foreign.reported.get(f"pod/{uid}")
+        return held.use.resources if held is not None else ()
+
+    def _update_ending(self, moved: Iterable[str], now: float) -> None:
+        """Report what is about to be free by what happened to some pods."""
+        for event in self.foreign.ends(moved, self._leaves, now):
+            self.core.decide(event, now)
+
+    def _update_overdue(self, now: float) -> None:
+        """Report what should be free by now and is not: others may have to leave for a gang that waits for it."""
+        late = []
+        for holder, since in self.foreign.ending.items():
+            left_s = max((self._left_s(uid, now - since) for uid in self.foreign.users_of(holder)), default=0.0)
+            if left_s > 0:
+                self.next_due = min(self.next_due, now + left_s)
+            else:
+                late.append(holder)
+        for uid in (uid for holder in late for uid in self.foreign.users_of(holder)):
+            if (successor := self.known.leaving.pop(uid, None)) is not None:  # its rules count for that gang again
+                self.known.gangs.mark(successor.key)
+        follows = list(self.foreign.not_ending(late))
+        self.known.unreleased = self.foreign.unreleased()
+        for event in follows:
+            self.core.decide(event, now)
+
+    def _leaves(self, uid: str) -> bool:
+        """Return whether a pod is being evicted or deleted, has finished or is gone; what is no pod stays."""
+        pod = self.known.pod_of(uid)
+        if pod is None:
+            return "/" not in uid
+        return bool(pod.deleting or pod.evicted or pod.finished) or uid in self.core.victims
+
+    def _left_s(self, uid: str, known_s: float) -> float:
+        """Return how long a pod may still have its devices, of which is known for some time that it leaves."""
+        pod = self.known.pod_of(uid)
+        if pod is None or pod.finished or (uid in self.core.victims and not (pod.deleting or pod.evicted)):
+            return devices_free.WAIT_S - known_s
+        return devices_free.awaited_s(self.known, pod) if self._leaves(uid) else 0.0
+
+    def update_conflicts(self, now: float) -> None:
+        """Close devices that are given out twice."""
+        for event in self.verifier.devices(self.foreign):
+            self.core.decide(event, now)
+
+    def _tainted(self) -> list[tuple[str, str]]:
+        return [(node, name) for node, name, _ in self.core.compiled.tainted]
+
+    def _taint(self, tainted: Iterable[tuple[str, str]], now: float) -> None:
+        for event in list(self.foreign.taints(tainted, self.known.live)):
+            self.core.decide(event, now)
+
+    def _returned_in_use(self, before: topologies.Topology, after: topologies.Topology) -> list[nodes.NodeTopology]:
+        """Return the machines that publish devices only now, or again, which pods of no planned gang have.
+
+        After a reboot these are in claims; beside a new driver the pods of a device plugin have them.
+        """
+        planned, returned, live = self.core.executor.members, [], self.known.live
+        changed = _changed(before, after) & after.row.keys()
+        there = (pod for pod in self.known.store["pods"].values() if pod.extended and pod.node in changed)
+        plugged = {pod.node for pod in there if not pod.finished and foreign_usage.is_plugged(pod, live)}
+        for name in sorted(changed & (self.known.on_pool.keys() | plugged)):
+            others = [claim for claim in self.known.on_pool.get(name, {}).values() if claim.uid not in planned]
+            rows = [row for claim in others for row in claim.rows or () if row.pool == name]
+            used = {row.device for row in rows}
+            machine, index = after.nodes[after.row[name]], before.row.get(name)
+            had = before.nodes[index] if index is not None else None
+            new = claims.published(machine).keys() - (claims.published(had) if had is not None else {})
+            if used & new or (new and (name in plugged or any(foreign_usage.unpublished(live.machine(name), rows)))):
+                returned.append(machine)
+        return returned
+
+    def _recount(self, nodes: Container[str]) -> None:
+        """Look at the claims and the pods of device plugins on some nodes again: these may have other devices now."""
+        for claim in self.known.store["claims"].values():
+            if any(row.pool in nodes for row in claim.rows or ()):
+                self.known.moved_claims.setdefault(claim.uid, claim)
+        self.known.recount(key for key, pod in self.known.store["pods"].items() if pod.extended and pod.node in nodes)
+
+
+def _opened(before: topologies.Topology, after: topologies.Topology) -> set[str]:
+    """Return the nodes that came, or have other labels or taints."""
+    had = {node.name: (node.labels, node.taints) for node in before.nodes}
+    return {node.name for node in after.nodes if had.get(node.name) != (node.labels, node.taints)}
+
+
+def _changed(before: topologies.Topology, after: topologies.Topology) -> set[str]:
+    """Return the nodes that came, went or are not the same."""
+    had, has = ({node.name: node for node in topology.nodes} for topology in (before, after))
+    return {name for name in had.keys() | has.keys() if had.get(name) is not has.get(name)}

@@ -1,0 +1,169 @@
+"""Finds devices that are given out twice, and devices of ours that other allocators may take.
+
+It reads allocated claims only, as `double_allocation` does, so that it can't share a mistake of the plans. Claims and pods
+whose devices are given out twice get a warning, and nothing more of such a device is given out until that ends.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field, replace
+
+import structlog
+
+from scheduler.cluster import double_allocation, foreign_usage, ownership, world
+from scheduler.gang import events
+from scheduler.model import devices, reasons
+from scheduler.model.claims import DRIVER, Partition, partitions_of
+from scheduler.objects import claims
+from scheduler.snapshot import snapshots
+from scheduler.writer import kubernetes_events
+
+RecordEvent = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
+
+NODES_NAMED = 8
+"""Nodes with devices that are not owned get an Event, so many of them; the log has the number of all."""
+
+REMEDY = (
+    "apply deploy/scheduler/ownership.yaml, or have the driver publish the taint; "
+    "docs/ownership.md says what protects devices on servers without device taints"
+)
+
+log = structlog.get_logger()
+
+
+def silent(subject: kubernetes_events.Subject, reason: kubernetes_events.Reason, text: str) -> None:
+    """Record nothing: what a replica that stands by does."""
+
+
+@dataclass(slots=True, eq=False)
+class Verifier:
+    """Reports devices that are given out twice, and those that are not owned.
+
+    Parameters
+    ----------
+    record : callable
+        Writes an Event.
+    owned : bool
+        The administrator says that all devices of ours carry the ownership taint.
+
+    Attributes
+    ----------
+    standing : dict of pool to conflicts
+        What is given out twice now.
+    conflicts : int
+        Conflicts since the start, each counted once while it lasts.
+    unowned : dict of node to devices
+        Devices of Muster's driver without the taint.
+    """
+
+    known: world.World
+    record: RecordEvent = silent
+    owned: bool = True
+    standing: dict[str, tuple[double_allocation.Conflict, ...]] = field(default_factory=dict)
+    conflicts: int = 0
+    unowned: dict[str, tuple[str, ...]] = field(default_factory=dict)
+
+    def devices(self, foreign: foreign_usage.ForeignUsage) -> Iterator[events.Event]:
+        """Yield what closes devices that are given out twice since the last call, and opens those that no longer are."""
+        pools, self.known.moved_pools = self.known.moved_pools, set()
+        if not pools:
+            return
+        changed = [pool for pool in sorted(pools) if self._pool(pool)]
+        if not changed:
+            return
+        twice = (conflict for pool in sorted(self.standing) for conflict in self.standing[pool])
+        yield from foreign.conflicts(_closed(twice, self.known))
+
+    def taints(self) -> None:
+        """Look at the published devices again if any has changed, and report which of ours lack the ownership taint."""
+        if not self.owned or not self.known.devices_changed:
+            return
+        self.known.devices_changed = False
+        # Another driver's devices lack the taint unless an administrator has asked for it.
+        published = {part.node for part in self.known.store["slices"].values() if part.driver == DRIVER}
+        missing = ownership.Owned().missing(self.known)
+        before, self.unowned = self.unowned, {node: own for node, own in missing.items() if node in published}
+        fresh = [node for node in self.unowned if node not in before]
+        if fresh:
+            log.warning("devices without the ownership taint", nodes=len(self.unowned), first=fresh[0], remedy=REMEDY)
+        for node in fresh[:NODES_NAMED] if not before else ():
+            own = self.unowned[node]
+            text = (
+                f"{reasons.counted(len(own), 'device')} ({reasons.first(own, 1)}) {'lack' if own[1:] else 'lacks'} "
+                f"the taint {ownership.TAINT}: any pod may take them; {REMEDY}"
+            )
+            self.record(
+                kubernetes_events.Subject("v1", "Node", "", node, node), kubernetes_events.Reason.DEVICE_NOT_OWNED, text
+            )
+
+    def recount(self) -> None:
+        """Compare all claims again at the next call of `devices`: their machines may be known only now."""
+        self.known.moved_pools.update(self.known.on_pool)
+
+    def _pool(self, pool: str) -> bool:
+        """Compare the claims of one pool with each other, report new conflicts, and return whether anything changed."""
+        before = self.standing.pop(pool, ())
+        held = self.known.on_pool.get(pool, {})
+        current = tuple(
+            double_allocation.conflicts((_within(conflict, pool) for conflict in held.values()), self.known.live)
+        )
+        if current:
+            self.standing[pool] = current
+        for conflict in current:
+            if conflict not in before:
+                self._report(conflict, held.values())
+        for conflict in before:
+            if conflict not in current:
+                log.info("a device is no longer given out twice", device=conflict.device, claims=conflict.claims)
+        return current != before
+
+    def _report(self, conflict: double_allocation.Conflict, held: Iterable[claims.Claim]) -> None:
+        self.conflicts += 1
+        log.error("a device is given out twice", device=conflict.device, claims=conflict.claims, why=conflict.why)
+        text = f"device {conflict.device} is given out twice, to {', '.join(conflict.claims)}: {conflict.why}; {CURE}"
+        for claim in held:
+            if claim.key in conflict.claims:
+                self.record(kubernetes_events.Subject.claim(claim), kubernetes_events.Reason.DEVICE_CONFLICT, text)
+                for pod in self._users(claim):
+                    self.record(pod, kubernetes_events.Reason.DEVICE_CONFLICT, text)
+
+    def _users(self, claim: claims.Claim) -> Iterator[kubernetes_events.Subject]:
+        """Yield the pods of a claim: its owner, or those that it is reserved for."""
+        for key in self.known.gangs.users(claim):
+            pod = self.known.pod(key)
+            if pod is not None and not pod.gone:
+                yield kubernetes_events.Subject.pod(pod)
+
+
+CURE = "delete one of the pods; the driver serves only the claim that was prepared first"
+
+
+def _within(claim: claims.Claim, pool: str) -> claims.Claim:
+    """Return a claim with the devices of one pool only."""
+    return replace(claim, rows=tuple(row for row in claim.rows or () if row.pool == pool))
+
+
+def _closed(
+    conflicts: Iterable[double_allocation.Conflict], known: world.World
+) -> dict[tuple[str, str], snapshots.Grant]:
+    """Return what is kept from new plans by node and device name: all that is left of the device.
+
+    Accelerators are only counted, and one that is given out twice counts twice already.
+    """
+    closed = {}
+    for conflict in conflicts:
+        node, _, name = conflict.device.partition("/")[2].rpartition("/")
+        machine = known.live.machine(node)
+        own = machine.devices().get(name) if machine else None
+        match own:
+            case devices.Gpu(mig_enabled=True, index=index):
+                slices = 0
+                for part in partitions_of(own):
+                    slices |= part.slices
+                closed[node, name] = snapshots.Grant(0, 1 << index, partitions=((index, slices),), pods=0)
+            case devices.Gpu(index=index):
+                closed[node, name] = snapshots.Grant(0, 1 << index, milli=devices.WHOLE_GPU_MILLI, pods=0)
+            case Partition(gpu=gpu):
+                closed[node, name] = snapshots.Grant(0, 1 << gpu.index, partitions=((gpu.index, own.slices),), pods=0)
+            case devices.Nic(index=index):
+                closed[node, name] = snapshots.Grant(0, nic_mask=1 << index, pods=0)
+    return closed

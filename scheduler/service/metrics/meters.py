@@ -1,0 +1,43 @@
+"""All metrics of one process in one registry."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import prometheus_client
+
+from scheduler.cluster import world
+from scheduler.service.loop import control_loop
+from scheduler.service.metrics import cluster, requests, watches, work
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Meters:
+    """What is counted and by whom."""
+
+    registry: prometheus_client.CollectorRegistry
+    requests: requests.Requests
+    watches: watches.Watches
+    work: work.EventCounters
+
+
+def new(loop: Callable[[], control_loop.ControlLoop | None], leading: Callable[[], bool]) -> Meters:
+    """Return the metrics of a process.
+
+    Parameters
+    ----------
+    loop : callable
+        The control loop of this term, None before the first.
+    leading : callable
+        Whether this process leads.
+    """
+    prometheus_client.disable_created_metrics()  # type: ignore[no-untyped-call]  # they would double the series
+    own = prometheus_client.CollectorRegistry()
+    prometheus_client.ProcessCollector(registry=own)
+    meters = Meters(own, requests.Requests(own), watches.Watches(own, lambda: known(loop())), work.EventCounters(own))
+    cluster.Cluster(loop, leading).register(own)
+    return meters
+
+
+def known(loop: control_loop.ControlLoop | None) -> world.World | None:
+    """Return the world of a loop."""
+    return loop.known if loop is not None else None

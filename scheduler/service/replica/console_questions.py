@@ -1,0 +1,140 @@
+"""What the console asks, beside the questions of `kubectl muster`."""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import msgspec
+import structlog
+
+from scheduler.common.http import extender_messages
+from scheduler.explain import explain_gangs
+from scheduler.explain.console import console_types, fleet_maps, gang_capacity, node_devices, overviews
+from scheduler.record import gang_records, journals
+from scheduler.service.loop import control_loop
+from scheduler.service.replica import memory_uses
+from scheduler.web import explain_routes
+
+FRESH_S, FRESH_STANDBY_S = 1.0, 10.0
+"""For so long an overview is news; a replica that stands by has to recognise every gang for one."""
+
+MANY = 1000
+
+log = structlog.get_logger()
+
+NAMESPACE = explain_routes.Parameter("namespace", "Namespace.")
+KIND = explain_routes.Parameter("kind", "Kind of the owner, or `gang` for any.")
+NAME = explain_routes.Parameter("name", "Name of the gang, or of its owner.")
+
+
+@dataclass(slots=True, eq=False)
+class Console:
+    """Answers for one replica.
+
+    Parameters
+    ----------
+    explainer : callable
+        Returns who answers a question now, or raises `NotSynced`.
+    run : callable
+        Runs a costly job off the loop.
+    """
+
+    explainer: Callable[[explain_routes.ExplainRequest], explain_gangs.Explain]
+    run: Callable[[Callable[[], msgspec.Struct]], Awaitable[msgspec.Struct]]
+    memory: memory_uses.MemoryUses = field(default_factory=memory_uses.MemoryUses)
+    _map: fleet_maps.FleetMap = field(default_factory=fleet_maps.FleetMap)
+    _reading: "asyncio.Task[None] | None" = None
+    _recorded: list[tuple[float, str]] = field(default_factory=list)
+    _overviews: dict[tuple[object, ...], tuple[float, console_types.Overview]] = field(default_factory=dict)
+
+    def questions(self) -> tuple[explain_routes.Question, ...]:
+        """Return what the console asks."""
+        return (
+            explain_routes.Question(
+                "/explain/map",
+                "showMap",
+                "Who has each device of the fleet, or what has changed since a version.",
+                console_types.Map,
+                self._fleet,
+                (explain_routes.Parameter("since", "`version` of an earlier answer; all where empty.", str, ""),),
+            ),
+            explain_routes.Question(
+                "/explain/memory",
+                "showMemory",
+                "How much memory of each GPU of the map is in use.",
+                console_types.Memory,
+                self._memory,
+            ),
+            explain_routes.Question(
+                "/explain/overview",
+                "showOverview",
+                "Use, tenants, gangs that wait, latest decisions, and gangs that have ended.",
+                console_types.Overview,
+                self._overview,
+                (explain_routes.Parameter("limit", "Most to list of each.", int, 200, MANY),),
+            ),
+            explain_routes.Question(
+                "/explain/nodes/{name}",
+                "explainNode",
+                "One node: its devices with health and gangs, and the NVLinks between them.",
+                console_types.Node,
+                self._node,
+                (explain_routes.Parameter("name", "Name of the node."),),
+            ),
+            explain_routes.Question(
+                "/explain/room/{namespace}/{kind}/{name}",
+                "findRoom",
+                "Which gangs would have to go so that a waiting one starts now; nothing is changed.",
+                console_types.Room,
+                self._room,
+                (NAMESPACE, KIND, NAME),
+            ),
+        )
+
+    async def _fleet(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+        return self._map.answer(self.explainer(asked), asked.words["since"])
+
+    async def _memory(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+        use = await self.memory.latest()
+        return node_devices.memory(self.explainer(asked), use.used_mib, use.problem)
+
+    async def _overview(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+        """Answer many who look on at the same time from one look at the cluster."""
+        explainer, most = self.explainer(asked), asked.numbers["limit"]
+        self._read_log(explainer.loop)
+        await asked.readable.learn({key.partition("/")[0] for _, key in self._recorded})
+        now, fresh_s = time.monotonic(), FRESH_S if explainer.loop.leads else FRESH_STANDBY_S
+        self._overviews = {key: kept for key, kept in self._overviews.items() if now <= kept[0] + fresh_s}
+        key = id(explainer.loop), most, asked.readable.limits
+        if key not in self._overviews:
+            self._overviews[key] = now, overviews.overview(explainer, most, self._recorded)
+        return self._overviews[key][1]
+
+    def _read_log(self, loop: control_loop.ControlLoop) -> None:
+        """Look once, beside the loop, which gangs ended under earlier leaders."""
+        if self._reading is None and isinstance(loop.journal, journals.Journal):
+            self._reading = asyncio.create_task(self._read(loop.journal.folder), name="decision log")
+
+    async def _read(self, folder: Path) -> None:
+        try:
+            self._recorded = await asyncio.to_thread(gang_records.ended, folder, MANY)
+        except (OSError, ValueError) as error:
+            log.warning("the decision log can't be read", folder=str(folder), problem=str(error))
+
+    async def _node(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+        try:
+            return node_devices.node(self.explainer(asked), asked.words["name"], (await self.memory.latest()).used_mib)
+        except explain_gangs.NoSuchObject as error:
+            raise explain_routes.NotFound(str(error)) from error
+
+    async def _room(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+        words = asked.words
+        try:
+            job = gang_capacity.room(self.explainer(asked), words["namespace"], words["kind"], words["name"])
+        except explain_gangs.NoSuchObject as error:
+            raise explain_routes.NotFound(str(error)) from error
+        except explain_gangs.Ambiguous as error:
+            raise extender_messages.BadRequest(str(error)) from error
+        return await self.run(job)

@@ -1,0 +1,163 @@
+"""Says of every gang that waits when it is expected to start, beside the control loop."""
+
+import asyncio
+import math
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+
+import structlog
+
+from scheduler.forecast import past_forecasts, past_gangs, start_times
+from scheduler.gang import effects, events
+from scheduler.lifecycle import observers
+from scheduler.lifecycle.views import recreated_gangs
+from scheduler.messages import forecast_grounds, true_reasons
+from scheduler.objects import pods
+from scheduler.service.loop import control_loop
+from scheduler.service.replica import forecast_workers
+from scheduler.workloads import observed_gangs, well_known
+from scheduler.writer import devices_free
+
+REST_S = 15.0
+"""Between two forecasts, and before the first of a gang: most start sooner."""
+
+QUIET_S = 600.0
+"""Between two Events about the start of a gang; its status has each change at once."""
+
+SLOW_S = 120.0
+"""A forecast that takes longer is given up."""
+
+log = structlog.get_logger()
+
+
+@dataclass(slots=True, eq=False)
+class Forecasts(observers.Listener):
+    """The forecasts of one term.
+
+    Attributes
+    ----------
+    _said : dict of gang to Expected or None
+        What its status has; None where that is of an earlier leader.
+    _recorded : dict of gang to (Expected or None, float)
+        What its last Event has, and when that was; None once that is taken back.
+    """
+
+    loop: control_loop.ControlLoop
+    worker: forecast_workers.Worker = field(default_factory=forecast_workers.Worker)
+    past: past_gangs.PastGangs = field(init=False)
+    earlier: past_forecasts.PastForecasts = field(default_factory=past_forecasts.PastForecasts)
+    _said: dict[str, start_times.Expected | None] = field(default_factory=dict)
+    _recorded: dict[str, tuple[start_times.Expected | None, float]] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        now = self.loop.clock()
+        self.past = past_gangs.PastGangs(now)
+        self.past.adopt(self.loop.machine.held, now)
+
+    def decided(self, event: events.Event, follows: Sequence[effects.Effect], seconds: float) -> None:
+        """Learn which gangs come, for how long they run, and whether they start when it was said."""
+        self.past.decided(event, follows, self.loop.machine.now)
+        self.earlier.decided(event, follows, self.loop.machine.now)
+
+    async def run(self) -> None:
+        """Forecast until cancelled."""
+        self._said = dict.fromkeys(self.loop.executor.writer.records.forecast)
+        observer = self.loop.executor.observer
+        observer.listeners += (self,)  # only now: what waited when this term began did not come just then
+        try:
+            while True:
+                await asyncio.sleep(REST_S)
+                await self.renew()
+        finally:
+            observer.listeners = tuple(each for each in observer.listeners if each is not self)
+            await self.worker.close()
+
+    async def renew(self) -> None:
+        """Forecast once."""
+        machine = self.loop.machine
+        if not machine.queue.waiting:
+            self.loop.expected = {}
+            self._write_news()
+            return
+        asked_at, numbers = self.loop.clock(), {name: entry.number for name, entry in machine.queue.waiting.items()}
+        self.past.ending, self.past.leaving = self._ending(), self._leaving()
+        try:
+            async with asyncio.timeout(SLOW_S):
+                answer = await self.worker.ask(machine.copy(asked_at), self.past.copy())
+        except (TimeoutError, EOFError, OSError) as problem:
+            log.warning("no forecast of starts", problem=str(problem) or type(problem).__name__)
+            return
+        waiting = {name: start for name, start in answer.items() if self._still_waits(name, numbers.get(name))}
+        founded = forecast_grounds.founded(machine, waiting, self.past.ending)
+        self.loop.expected = self.earlier.say({name: waiting[name] for name in waiting if name in founded}, asked_at)
+        self._write_news()
+
+    def _still_waits(self, name: str, number: int | None) -> bool:
+        """Return whether a gang waits for room as it did when a forecast began: it may have run since, or lost its nodes."""
+        entry, gang = self.loop.machine.queue.waiting.get(name), self.loop.tracked.get(name)
+        if entry is None or entry.number != number:
+            return False
+        return not (gang and (gang.left or true_reasons.IN_VAIN in gang.said))
+
+    def _ending(self) -> dict[str, float]:
+        """Return in how many seconds gangs are gone whose pods are all being deleted and do not come back.
+
+        Infinite for services: the jobs of their tenant, which end, say nothing of them.
+        """
+        ending = {}
+        for name, gang in self.loop.tracked.items():
+            if name not in self.loop.machine.held:
+                continue
+            alive = [member.pod for member in gang.workload.members if not member.pod.gone]
+            if any(pod.owner.kind in well_known.SERVICES for pod in alive) and not all(pod.ends for pod in alive):
+                ending[name] = math.inf
+                continue
+            left_s, named = _gone_in_s(alive), any(pod.owner.kind in observed_gangs.NAMING for pod in alive)
+            if left_s and not (named or recreated_gangs.comes_back(self.loop.view, gang.workload.identity)):
+                ending[name] = left_s
+        return ending
+
+    def _leaving(self) -> dict[str, float]:
+        """Return in how many seconds holders are gone that are no gangs and are being deleted; not those that are overdue."""
+        foreign, leaving = self.loop.foreign, {}
+        for holder in foreign.ending:
+            users = filter(None, map(self.loop.known.pod_of, foreign.users_of(holder)))
+            if left_s := _gone_in_s(pod for pod in users if not pod.finished):
+                leaving[holder] = left_s
+        return leaving
+
+    def _withdraw(self, name: str) -> None:
+        """Take back what was said of a gang that has not started; it may have left the queue, for lack of a pod say."""
+        gang, (recorded, recorded_at) = self.loop.tracked.get(name), self._recorded.get(name, (None, -math.inf))
+        if gang is not None and name not in self.loop.machine.held:
+            self._recorded[name] = None, recorded_at
+            self.loop.executor.say_unexpected(gang, quiet=recorded is None)
+
+    def _write_news(self) -> None:
+        """Write down which gangs are expected at another time than was written, or not any more."""
+        now, expected = self.loop.clock(), self.loop.expected
+        for name in self._said.keys() - expected.keys():
+            del self._said[name]
+            self._withdraw(name)
+        self._recorded = {
+            name: recorded for name, recorded in self._recorded.items() if name in self.loop.machine.queue.waiting
+        }
+        for name, start in expected.items():
+            gang, (recorded, recorded_at) = self.loop.tracked.get(name), self._recorded.get(name, (None, -math.inf))
+            tells = now >= recorded_at + QUIET_S and _is_news(start, recorded, now)
+            if gang is not None and (tells or _is_news(start, self._said.get(name), now)):
+                self._said[name] = start
+                if tells:
+                    self._recorded[name] = start, now
+                self.loop.executor.say_expected(gang, start, now, quiet=not tells)
+
+
+def _gone_in_s(members: Iterable[pods.Pod]) -> float:
+    """Return in how many seconds some pods are all gone; 0 where one is not being deleted, or all are overdue."""
+    left_s = max(map(devices_free.left_s, members), default=0.0)
+    return left_s if 0 < left_s < math.inf else 0.0
+
+
+def _is_news(start: start_times.Expected, said: start_times.Expected | None, now: float) -> bool:
+    """Return whether a gang is now expected at a time that was said to be unlikely, or the median that was said is over."""
+    return said is None or said.median < now or not said.earliest <= start.median <= said.latest

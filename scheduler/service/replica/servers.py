@@ -1,0 +1,95 @@
+"""The HTTP servers of a replica: extender, webhook, probes, metrics and explanations."""
+
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import prometheus_client
+import structlog
+import uvicorn
+from starlette import middleware
+
+from scheduler.cluster import webhook_lookup, world
+from scheduler.common.apiserver import client
+from scheduler.common.http import tls
+from scheduler.service.config import Config
+from scheduler.service.replica import readers
+from scheduler.web import explain_routes, server, webhook
+from scheduler.web.extender_api import extenders
+
+if TYPE_CHECKING:
+    from starlette import routing
+
+    from scheduler.service.tracing import exporter
+
+LOCAL = ("127.0.0.1", "::1", "localhost")
+REMEDY = "give --tls-secret, or --tls-certificate and --tls-key, or --host 127.0.0.1"
+
+log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class Served:
+    """Who answers.
+
+    Attributes
+    ----------
+    decisions, known : callable
+        What the extender and the webhook go by; None before the first sync.
+    explanations : iterable of Route
+    catch_up : callable or None
+        Awaited before each answer of the extender.
+    """
+
+    decisions: Callable[[], extenders.Decisions | None]
+    known: Callable[[], world.World | None]
+    explanations: "Iterable[routing.Route]"
+    catch_up: Callable[[], Awaitable[None]] | None = None
+
+    def namespaces(self) -> Iterator[str]:
+        """Yield the namespaces of the cluster, those with gangs first.
+
+        Raises
+        ------
+        NotSynced
+        """
+        known = self.known()
+        if known is None:
+            raise explain_routes.NotSynced("this replica is not synced with the API server yet")
+        yield from dict.fromkeys(identity.namespace for identity in known.gangs.heeded())
+        yield from (name for _, name in known.store["namespaces"])
+
+
+def new(
+    config: Config,
+    api: client.Client,
+    served: Served,
+    registry: prometheus_client.CollectorRegistry,
+    tracing: "exporter.Tracing | None",
+) -> list[uvicorn.Server]:
+    """Return the servers.
+
+    The API server and the kubelet have no client certificate to show. So with TLS what they ask has a port of its own,
+    without the extender, and the extender's port can ask for certificates.
+    """
+    metrics = server.Metrics.new(registry)
+    traced = () if tracing is None else (tracing.spans.traceparent, tracing.spans.admitted)
+    hooks = webhook.Webhook.new(
+        webhook_lookup.WebhookLookup(served.known, config.claimed_resources), metrics.registry, *traced
+    ).routes()
+    explained = tuple(served.explanations)
+    face = server.Routes(served.decisions, config.extender_weight, metrics, also=explained, catch_up=served.catch_up)
+    guard = (middleware.Middleware(readers.Guard, readers=readers.Readers(api, config.protect, served.namespaces)),)
+    guarded = replace(face, middleware=guard) if config.protect != "nothing" else face
+    hooked = replace(guarded, also=(*hooks, *explained))
+    if not config.tls_certificate:
+        if config.host not in LOCAL:
+            log.warning("serving plain HTTP to all who reach this port", port=config.port, remedy=REMEDY)
+        return [server.listening(hooked, config.host, config.port)]
+    files = tls.Tls(Path(config.tls_certificate), Path(config.tls_key))
+    with_clients = replace(files, client_ca=Path(config.client_ca) if config.client_ca else None)
+    return [
+        server.listening(face if config.client_ca else guarded, config.host, config.port, with_clients),
+        server.listening(replace(hooked, verbs=()), config.host, config.webhook_port, files),
+    ]

@@ -1,0 +1,237 @@
+"""One term of a replica: it reads the cluster anew, finishes what its predecessor began, and runs the control loop."""
+
+import asyncio
+import contextlib
+import datetime
+from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import structlog
+
+from scheduler import policies
+from scheduler.cluster import fabric_file, fleet, node_domains, world
+from scheduler.common.apiserver import client, errors
+from scheduler.gang import decision_machine, queue_config
+from scheduler.kueue import check_controller, reservations
+from scheduler.lifecycle import observers
+from scheduler.lifecycle.views import gang_views
+from scheduler.policies import quota_documents, quota_files
+from scheduler.record import journals
+from scheduler.service.config import Config
+from scheduler.service.loop import control_loop, executors
+from scheduler.service.replica import (
+    claim_templates,
+    forecasts,
+    lost_records,
+    missed_pods,
+    run_time_records,
+    server_releases,
+)
+from scheduler.writer import event_recorder, evictors, fenced_client, plan_writer, recovery
+
+LEFT_OUT_NAMED = 8
+"""Nodes that can't be planned on are named in the log at the start, so many of them."""
+
+log = structlog.get_logger()
+
+
+@dataclass(slots=True, eq=False)
+class Term:
+    """A term.
+
+    Parameters
+    ----------
+    number : int
+        0 for a replica that stands by: it answers the extender and the webhook, and plans and writes nothing.
+    leads : callable
+        Whether this process still leads; asked before each write.
+    log_ended : callable
+        Called when the decision log can't be written any more.
+    over : Event
+        Set when the term should end, so that a new one begins a new decision log.
+    latest : callable
+        Asks whether no leader has come after this one.
+    """
+
+    config: Config
+    api: client.Client
+    identity: str
+    number: int
+    leads: Callable[[], bool]
+    observer: observers.Observer
+    log_ended: Callable[[], None]
+    known: world.World = field(init=False)
+    over: asyncio.Event = field(default_factory=asyncio.Event)
+    latest: fenced_client.Latest = field(default=fenced_client.unknown, kw_only=True)
+
+    def __post_init__(self) -> None:
+        self.known = world.World(self.api, self._options())
+        self.known.listeners.append(self.observer.changed)
+
+    @contextlib.asynccontextmanager
+    async def synced(self) -> AsyncIterator[control_loop.ControlLoop]:
+        """Yield the control loop once it knows the cluster; it runs until the body ends."""
+        writer = plan_writer.PlanWriter(
+            self.api,
+            self.number,
+            self._device_class,
+            self.leads,
+            self.known.pod,
+            self.observer,
+            self.known.live.binding_conditions,
+            latest=self.latest,
+            uuids=lambda claim: self.known.live.uuids(claim.uid, claim.rows),
+        )
+        if self.number:
+            await self._recover(writer)
+        if await server_releases.counts_largest_sum(self.api):
+            self.known.count_largest_sums()
+        async with _running(self.known.store.run(), "mirror"):
+            await self.known.store.wait_synced(self.config.sync_s)
+            async with self._controlled(writer) as loop:
+                yield loop
+
+    async def _recover(self, writer: plan_writer.PlanWriter) -> None:
+        """Finish what the leader before began.
+
+        Raises
+        ------
+        Fenced
+            Another leads by now, or may: the API server does not answer.
+        """
+        try:
+            unfinished = await recovery.recover(writer)
+        except (errors.ApiError, *fenced_client.UNANSWERED) as error:
+            if isinstance(error, errors.ApiError) and not (error.passing or error.expired):
+                raise
+            problem = f"plans of the leader before can't be read or finished: {type(error).__name__}: {error}"
+            raise fenced_client.Fenced(problem) from error
+        self.observer.recovered(unfinished)
+        log.info("recovered", plans=unfinished)
+
+    @contextlib.asynccontextmanager
+    async def _controlled(self, writer: plan_writer.PlanWriter) -> AsyncIterator[control_loop.ControlLoop]:
+        recorder = event_recorder.EventRecorder(self.api, self.identity)
+        planner = reservations.Reservations(self.known)
+        hasty = fenced_client.FencedClient(
+            self.api, self.number, writer.leads, patience_s=0.0, fenced=self.observer.fenced
+        )
+        check = check_controller.Controller(hasty, self.known.store.served, planner)
+        executor = executors.Executor(
+            self.known,
+            writer,
+            recorder,
+            evictors.Evictor(writer.fenced, record=recorder.record),
+            check.answer,
+            check.pods_came,
+            self.observer,
+            reword=check.reword,
+            deadline=check.workloads.kept_until,
+        )
+        make = self._journal if self.number else self._machine  # the decisions of a replica that stands by are not kept
+        loop = control_loop.ControlLoop(
+            self.known, gang_views.GangView(self.known), self._settings(), make, executor, leads=self.number > 0
+        )
+        planner.loop = loop
+        await loop.begin_in_steps(await run_time_records.read(hasty, self.config.namespace) if self.number else ())
+        if self.number:
+            planner.listen(check)
+        loop.turn()
+        self._log_fleet(loop.compiled)
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(recorder.run(), name="recorder")]
+            if self.number:
+                tasks.append(group.create_task(check.run(), name="kueue"))
+                tasks.append(group.create_task(lost_records.keep(loop), name="lost records"))
+                keeping = run_time_records.keep(hasty, self.config.namespace, loop)
+                tasks.append(group.create_task(keeping, name="run times"))
+                tasks.append(group.create_task(forecasts.Forecasts(loop).run(), name="forecasts"))
+                tasks.append(group.create_task(claim_templates.supply(self.api, self.known), name="claim templates"))
+                tasks.append(group.create_task(missed_pods.replace(executor.evictor, self.known), name="missed pods"))
+            tasks.append(group.create_task(loop.run(), name="control loop"))
+            if self.config.quotas:
+                following = quota_files.follow(Path(self.config.quotas), loop.machine.config.quotas, loop.set_quotas)
+                tasks.append(group.create_task(following, name="quotas"))
+            yield loop
+            for task in tasks:
+                task.cancel()
+
+    def _log_fleet(self, compiled: fleet.Compiled) -> None:
+        log.info("synced", nodes=len(compiled.topology.nodes), left_out=len(compiled.rejected), leading=self.number > 0)
+        for node, why in list(compiled.rejected.items())[:LEFT_OUT_NAMED]:
+            log.warning("node left out of the fleet", node=node, why=why)
+
+    def _options(self) -> fleet.Options:
+        labels = tuple(label.strip() for label in self.config.level_labels.split(",") if label.strip())
+        domains = fabric_file.read(Path(self.config.fabric)) if self.config.fabric else node_domains.Paths()
+        return fleet.Options(level_labels=labels, paths=domains, claimed=self.config.claimed_resources)
+
+    def _settings(self) -> control_loop.Settings:
+        return control_loop.Settings(
+            policies.load(self.config.policy), owned=self.config.owned, bind_s=self.config.bind_s
+        )
+
+    def _machine(self, compiled: fleet.Compiled) -> decision_machine.Machine:
+        return decision_machine.Machine(
+            compiled.scoring,
+            queue_config.QueueConfig(
+                quotas=self._quotas(),
+                mode=self.config.queue,
+                preempt=self.config.preempt == "execute",
+                shrink=True,
+                awaits_pods=True,
+                defragment=self.config.defragment == "execute",
+                offers=self.config.offers,
+                move_after_s=self.config.move_after_s,
+                patience_s=self.config.patience,
+                least_bandwidth=self.config.least_bandwidth,
+                reservation_s=self.config.reservation_s,
+            ),
+        )
+
+    def _quotas(self) -> tuple[queue_config.Quota, ...]:
+        return quota_documents.read(Path(self.config.quotas)) if self.config.quotas else ()
+
+    def _journal(self, compiled: fleet.Compiled) -> journals.Journal | decision_machine.Machine:
+        core = self._machine(compiled)
+        if not self.config.audit_folder:
+            return core
+        began = datetime.datetime.now(datetime.UTC).strftime("%Y%m%dT%H%M%S.%f")
+        return journals.Journal(
+            core,
+            Path(self.config.audit_folder),
+            f"{began}-{self.identity}",
+            self._unlogged,
+            self.config.audit_mib << 20,
+            self._log_filled,
+        )
+
+    def _log_filled(self) -> None:
+        if not self.over.is_set():
+            log.info("the decision log has grown to half of --audit-mib; a new term begins a new one")
+            self.over.set()
+
+    def _unlogged(self, error: OSError) -> None:
+        self.log_ended()
+        log.error(
+            "the decision log has ended; decisions go on",
+            folder=self.config.audit_folder,
+            problem=str(error),
+            remedy="make room there, then let the scheduler begin a new term: delete its pod",
+        )
+
+    def _device_class(self, name: str) -> dict[str, Any] | None:
+        """Return the config of a class as the API has it."""
+        device_class = self.known.store["classes"].get(("", name))
+        return None if device_class is None else {"spec": {"config": list(device_class.config)}}
+
+
+@contextlib.asynccontextmanager
+async def _running(job: Any, name: str) -> AsyncIterator[None]:
+    """Run something beside the body; if it fails, so does the body."""
+    async with asyncio.TaskGroup() as group:
+        task = group.create_task(job, name=name)
+        yield
+        task.cancel()

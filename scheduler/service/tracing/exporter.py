@@ -1,0 +1,53 @@
+"""The spans of gangs and their way to a collector, from a thread of its own."""
+
+import asyncio
+import threading
+import time
+
+import prometheus_client
+from opentelemetry.sdk import resources
+from opentelemetry.sdk.trace import TracerProvider, export
+
+from scheduler.common.telemetry import span_exports
+from scheduler.service.tracing import spans
+
+
+class Tracing:
+    """Spans and their way out."""
+
+    def __init__(
+        self, identity: str, registry: prometheus_client.CollectorRegistry, exporter: export.SpanExporter
+    ) -> None:
+        counter = span_exports.counter(
+            registry,
+            "muster_tracing_spans",
+            "Spans sent, lost because the collector did not take them, and dropped because too many waited.",
+        )
+        ids = spans.Ids()
+        resource = resources.Resource.create({"service.name": "muster-scheduler", "service.instance.id": identity})
+        self._provider = TracerProvider(resource=resource, id_generator=ids, shutdown_on_exit=False)
+        self._provider.add_span_processor(span_exports.Bounded(span_exports.Counted(exporter, counter), counter))
+        self.spans = spans.Spans(self._provider, ids)
+
+    def flush(self) -> None:
+        """Send what waits; blocks."""
+        self._provider.force_flush()
+
+    async def close(self) -> None:
+        """Send what waits, for `span_exports.CLOSE_S` at most; a collector that does not answer keeps no process from ending."""
+        ending = threading.Thread(target=self._provider.shutdown, name="tracing ends", daemon=True)
+        ending.start()
+        until = time.monotonic() + span_exports.CLOSE_S
+        while ending.is_alive() and time.monotonic() < until:
+            await asyncio.sleep(0.02)
+
+
+def begin(endpoint: str, identity: str, registry: prometheus_client.CollectorRegistry) -> Tracing:
+    """Start to export.
+
+    Parameters
+    ----------
+    endpoint : str
+        Base URL of a collector, to which ``/v1/traces`` is added; "" takes it from the environment.
+    """
+    return Tracing(identity, registry, span_exports.otlp(endpoint))

@@ -1,0 +1,29 @@
+"""Starts tracing where an endpoint is named; the scheduler runs without the packages that it needs."""
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+import prometheus_client
+
+from scheduler.common.telemetry import endpoints
+
+if TYPE_CHECKING:
+    from scheduler.service.tracing import exporter
+
+
+def begin(
+    endpoint: str, identity: str, registry: prometheus_client.CollectorRegistry, environment: Mapping[str, str]
+) -> "exporter.Tracing | None":
+    """Start to export, None if no endpoint is set.
+
+    Raises
+    ------
+    BadInput
+        The packages are missing.
+    """
+    if not endpoints.is_wanted(endpoint, environment):
+        return None
+    tracing: exporter.Tracing = endpoints.module("scheduler.service.tracing.exporter").begin(
+        endpoint, identity, registry
+    )
+    return tracing

@@ -1,0 +1,181 @@
+"""Domains that others have chosen for a gang, as the domain or the places that the engine keeps to."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from functools import lru_cache
+
+import numpy as np
+
+from scheduler.model import fabrics, gangs, levels, reasons, requests
+from scheduler.objects import pod_spreading
+from scheduler.snapshot import admissions, fleet_caches, topologies, trees
+from scheduler.workloads import observed_gangs, well_known
+
+
+def confined(
+    observed: observed_gangs.ObservedGang, fleet: topologies.Topology, spellings: Mapping[str, str]
+) -> observed_gangs.ObservedGang:
+    """Return a gang in the terms of the fleet: bound to what was chosen for it, its caps by the names of levels.
+
+    One domain for all roles binds the gang as a whole; several bind each role rank by rank.
+    """
+    if observed.gang is None:
+        return observed
+    observed = replace(observed, gang=_capped(observed.gang, fleet, spellings))
+    if not observed.within or observed.gang is None:
+        return observed
+    named = [(assigned, _domain(assigned, fleet, spellings)) for assigned in observed.within]
+    domains = {domain for _, domain in named}
+    bound = {assigned.role for assigned in observed.within}
+    if len(domains) == 1 and bound == {role.name for role in observed.gang.roles}:
+        return replace(observed, gang=replace(observed.gang, within=domains.pop()))
+    roles = []
+    for role in observed.gang.roles:
+        places = tuple(
+            gangs.Place(domain, assigned.count or role.count)
+            for assigned, domain in named
+            if assigned.role == role.name
+        )
+        if places and sum(place.count for place in places) != role.count:
+            total = sum(place.count for place in places)
+            where = f"{observed.identity.kind} {observed.identity.key}, role {role.name}"
+            chosen = f"places were chosen for {reasons.counted(total, 'pod')}"
+            return replace(
+                observed, problem=f"{where}: {chosen}, but {reasons.counted(role.count, 'has', 'have')} to run"
+            )
+        roles.append(replace(role, places=places))
+    return replace(observed, gang=replace(observed.gang, roles=tuple(roles)))
+
+
+def advice(observed: observed_gangs.ObservedGang, fleet: topologies.Topology, spellings: Mapping[str, str]) -> str:
+    """Say that pods may use no node of the domain that was chosen for them, and what helps; "" where they may."""
+    roles = observed.gang.roles if observed.gang and observed.within else ()
+    admitted = {role.name: admissions.admitted(fleet, role.request.nodes) for role in roles}
+    for assigned in observed.within:
+        name = _domain(assigned, fleet, spellings) if assigned.role in admitted else ""
+        there = admissions.rows_of(fleet, name) if name else None
+        if there is None:
+            continue
+        own = admitted[assigned.role]
+        if assigned.node:
+            if own.selected.any() and not own.selected[there].any():
+                return (
+                    f"; free GPUs do not help: its leader runs in {name}, and its pods select no node there: "
+                    "delete them if they were made for an earlier leader, else correct their selector"
+                )
+        elif not own.lasting[there].any() and any(other.lasting[there].any() for other in admitted.values()):
+            return (
+                f"; free GPUs do not help: Kueue has assigned {name} to role {assigned.role}, whose pods select or "
+                f"tolerate no node there; for pod sets with one {well_known.KUEUE_SET_GROUP} it goes by the workers alone: "
+                "give them the same selector and tolerations, or remove that annotation"
+            )
+    return ""
+
+
+def _capped(gang: gangs.Gang, fleet: topologies.Topology, spellings: Mapping[str, str]) -> gangs.Gang:
+    """Return a gang whose pods have caps for levels of the fleet, instead of for node labels."""
+    apart = gang.apart and replace(gang.apart, level=level_of(gang.apart.level, spellings))
+    if apart is not None and fleet.tree.level_index(apart.level) is None:
+        apart = None
+    levelled = (replace(rule, level=level_of(rule.level, spellings)) for rule in gang.balances)
+    balances = tuple(sorted(rule for rule in levelled if fleet.tree.level_index(rule.level) is not None))
+    parted = (replace(rule, level=level_of(rule.level, spellings)) for rule in gang.roles_apart)
+    roles_apart = tuple(sorted(rule for rule in parted if fleet.tree.level_index(rule.level) is not None))
+    gang = replace(gang, apart=apart, balances=balances, roles_apart=roles_apart)
+    if not any(role.request.caps for role in gang.roles):
+        return gang
+    roles = []
+    for role in gang.roles:
+        choices = [
+            replace(choice, caps=_caps(choice, role.count, fleet, spellings), alternatives=())
+            for choice in (role.request, *role.request.alternatives)
+        ]
+        roles.append(replace(role, request=replace(choices[0], alternatives=tuple(choices[1:]))))
+    return replace(gang, roles=tuple(roles))
+
+
+def _caps(
+    pod: requests.PodRequest, count: int, fleet: topologies.Topology, spellings: Mapping[str, str]
+) -> tuple[tuple[str, int], ...]:
+    """Return the caps of a pod by level; a label that is no level of the fleet is left to kube-scheduler.
+
+    Pods that have to be spread evenly are within the skew wherever they are, as long as no domain has more than the skew.
+    Only where there are too few domains for that, each gets its equal part.
+    """
+    by_level: dict[str, int] = {}
+    for label, pods in pod.caps:
+        level = level_of(label.removeprefix(pod_spreading.BALANCED), spellings)
+        index = fleet.tree.level_index(level)
+        if index is None:
+            continue
+        if label.startswith(pod_spreading.BALANCED):
+            open_to = admissions.admitted(fleet, replace(pod.nodes, closed=())).selected
+            domains = np.unique(fleet.tree.ancestor[index][open_to])
+            pods = max(pods, -(-count // max(1, int((domains >= 0).sum()))))
+        by_level[level] = min(pods, by_level.get(level, pods))
+    return tuple(sorted(by_level.items()))
+
+
+def level_of(label: str, spellings: Mapping[str, str]) -> str:
+    """Return the level of the fleet that a node label names."""
+    return fabrics.NODE_LEVEL if label in ("", levels.HOSTNAME) else spellings.get(label, label)
+
+
+@fleet_caches.per_fleet(256)
+def _are_alike(fleet: topologies.Topology, label: str, level: int) -> bool:
+    """Return whether the values of a label part the nodes that have it as the domains of a level do."""
+    column = admissions.labelled(fleet, label)
+    pairs = set(zip(column.code.tolist(), fleet.tree.ancestor[level].tolist(), strict=True))
+    named = [(code, vertex) for code, vertex in pairs if column.values[code] is not None]
+    return len(named) == len(dict(named)) == len({vertex for _, vertex in named if vertex >= 0})
+
+
+def is_level(label: str, fleet: topologies.Topology, spellings: Mapping[str, str]) -> bool:
+    """Return whether kube-scheduler, which compares the values of a label, sees the domains of a level in it.
+
+    It does not where racks of two blocks have one name, or where a label ``zone`` stands beside the well-known one.
+    """
+    level = fleet.tree.level_index(level_of(label, spellings))
+    return level is not None and (label == levels.HOSTNAME or _are_alike(fleet, label, level))
+
+
+def _domain(assigned: observed_gangs.AssignedDomain, fleet: topologies.Topology, spellings: Mapping[str, str]) -> str:
+    """Return the name of a chosen domain in the fleet; what was written where the fleet has no such domain."""
+    compiled = fleet.tree
+    level = level_of(assigned.level, spellings)
+    index = compiled.level_index(level)
+    if level == fabrics.NODE_LEVEL and assigned.domain:
+        return _by_hostname(fleet).get(assigned.domain, assigned.domain)
+    if index is None:
+        return assigned.domain or assigned.node
+    if assigned.node:
+        row = fleet.row.get(assigned.node)
+        vertex = -1 if row is None else int(compiled.ancestor[index][row])
+        return compiled.names[vertex] if vertex >= 0 else assigned.node
+    above = [(compiled.level_index(spellings.get(label, label)), value) for label, value in assigned.above]
+    for vertex in _called(compiled, index).get(assigned.domain, ()):
+        node = int(compiled.first_node[vertex])
+        if all(at is None or _is_called(compiled, int(compiled.ancestor[at][node]), value) for at, value in above):
+            return compiled.names[vertex]
+    return assigned.domain
+
+
+@lru_cache(maxsize=4)
+def _by_hostname(fleet: topologies.Topology) -> dict[str, str]:
+    """Return the names of nodes by their hostname label, as far as the fleet keeps that."""
+    return {value: node.name for node in fleet.nodes for key, value in node.labels if key == levels.HOSTNAME}
+
+
+@lru_cache(maxsize=64)
+def _called(compiled: trees.CompiledTree, level: int) -> dict[str, list[int]]:
+    """Return the domains of a level by their full name and by its last part, which is the value of their label."""
+    by_name: dict[str, list[int]] = {}
+    for vertex in compiled.domains_at(level):
+        name = compiled.names[vertex]
+        for called in dict.fromkeys((name, name.rpartition("/")[2])):
+            by_name.setdefault(called, []).append(int(vertex))
+    return by_name
+
+
+def _is_called(compiled: trees.CompiledTree, vertex: int, value: str) -> bool:
+    return vertex >= 0 and value in (compiled.names[vertex], compiled.names[vertex].rpartition("/")[2])

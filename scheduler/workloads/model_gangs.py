@@ -1,0 +1,364 @@
+"""The model's gang of an outline and its roles: constraints, minimum, priority, tenant."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from scheduler.common import bad_input
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.model import annotations, gangs, names, reasons
+from scheduler.objects import pods
+from scheduler.workloads import outlines, roles, templates, topology_requests, well_known
+from scheduler.workloads.operators import batch_pod_groups, group_rules
+
+Constraint = gangs.TopologyConstraint
+
+REMADE = ("JobSet", "Job", "LeaderWorkerSet")
+"""Owners of these kinds recreate their pods. Of other gangs, pods with an owner count as recreated."""
+
+
+def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> gangs.Gang | None:
+    """Return the gang; None while the request of a role is not known.
+
+    Raises
+    ------
+    ValueError
+        The gang contradicts itself.
+    """
+    owner = outlines.annotations(outline.item)
+    _check_name(outline, owner)
+    if any(role.request is None and not role.part.role for role in gang_roles):
+        return None  # pods of several kinds, which need not agree
+    asked = [
+        topology_requests.of_role(topology_requests.notes(role.part, _pods(role)), owner, role.part, role.count)
+        for role in gang_roles
+    ]
+    above = annotations.read(owner, outline.where, whole=False)
+    constraint, lifted = _constraint(outline, above, asked, gang_roles)
+    if any(role.request is None for role in gang_roles):
+        return None
+    members = [pod for role in gang_roles for pod in _pods(role)]
+    latest = outlines.latest(members)
+    newest = sorted(range(len(gang_roles)), key=lambda index: latest not in gang_roles[index].seats.values())
+    everyone = [above, *(asked[index].wishes for index in newest)]
+    topology_requests.agreed(
+        filter(None, (each.expected_s for each in everyone)), outline.where, names.EXPECTED_S, latest is not None
+    )
+    topology_requests.agreed(
+        filter(None, (each.alike for each in everyone)), outline.where, names.ALIKE, latest is not None
+    )
+    shape = gangs.Gang(
+        name=outline.identity.key,
+        roles=tuple(_role(role, each, lifted) for role, each in zip(gang_roles, asked, strict=True)),
+        constraint=constraint,
+        min_member=_minimum(outline, everyone, gang_roles, latest is not None),
+        movable=outline.identity.kind in REMADE or all(pod.owner.uid and not _has_state(pod) for pod in members),
+    )
+    return _described(shape, outline, members, everyone, objects, gang_roles)
+
+
+def as_foreseen(
+    gang: gangs.Gang, outline: outlines.GangOutline, members: Sequence[pods.Pod], objects: outlines.Objects
+) -> gangs.Gang:
+    """Return a gang that was made from pod sets with all else that `of` reads from pods.
+
+    Pod sets may be of several stages, which need not agree in their annotations.
+
+    Raises
+    ------
+    ValueError
+        They name several tenants, or an annotation can't be read.
+    """
+    notes = (outlines.annotations(outline.item), *(pod.annotations for pod in members))
+    everyone = [annotations.read(each, outline.where, whole=False) for each in notes]
+    return _described(gang, outline, members, everyone, objects)
+
+
+def _described(
+    shape: gangs.Gang,
+    outline: outlines.GangOutline,
+    members: Sequence[pods.Pod],
+    everyone: Sequence[annotations.GangAnnotations],
+    objects: outlines.Objects,
+    gang_roles: Sequence[roles.Role] = (),
+) -> gangs.Gang:
+    """Return a gang with its tenant, priority, protection and shared rules; the owner is the first of `everyone`."""
+    latest = outlines.latest(members)
+    least = min((pod.priority for pod in members), default=0)
+    priority = _priority(outline, members, least, objects)
+    living = [seat.pod for part in outline.parts for seat in part.seated if not seat.pod.gone] or members
+    most = max((least, *(pod.priority for pod in living), *batch_pod_groups.kept_priorities(members, objects)))
+    planned = {pod.uid for pod in members}
+    unplanned = [pod for pod in living if pod.uid not in planned]  # they would leave with the others
+    protected = _is_protected(outline.item, [*members, *unplanned], objects)
+    guaranteed = protected and _is_guaranteed(outline.item, [*members, *unplanned], objects)
+    allowed = all(each.preemptible is not False for each in everyone) and _may_leave(unplanned)
+    by_pod = protected and allowed and not guaranteed
+    return replace(
+        shape,
+        tenant=_tenant(outline, [latest, *members] if latest else members, objects),
+        priority=priority,
+        pod_priority=least if members and priority != least else None,
+        top_priority=most if most > least else None,
+        preemptible=allowed and not protected,
+        protected_pods=_protected_pods(outline.item, gang_roles, objects) if by_pod else 0,
+        guaranteed=guaranteed,
+        stateful=any(pod.mounts and pod.owner.kind == "StatefulSet" for pod in members),
+        waits_in_place=batch_pod_groups.grace_s(members, objects, outline.item) > 0,
+        apart=outline.apart,
+        preempts=_may_preempt(outline.item, members, objects),
+        balances=_balances(members),
+        expected_s=next(filter(None, (each.expected_s for each in everyone)), 0.0),
+        decision_id=next(_decisions(everyone[0], members), ""),
+        template=templates.of(outline.identity),
+        serves=outline.identity.kind == well_known.LWS or {pod.owner.kind for pod in members} == {"ReplicaSet"},
+        resident=_is_resident(members),
+        alike=next(filter(None, (each.alike for each in everyone)), ()),
+        separate_gpus=any(each.separate_gpus for each in everyone),
+    )
+
+
+def with_standing(
+    gang: gangs.Gang, owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects = lambda *_: None
+) -> gangs.Gang:
+    """Return a gang that was made from its running pods with what its owner and its other pods say of evictions.
+
+    Raises
+    ------
+    ValueError
+        An annotation of the owner can't be read.
+    """
+    living = [pod for pod in members if not pod.gone]
+    with_devices = [pod for pod in living if pod.claims]
+    own = group_rules.priority(owner)
+    own = batch_pod_groups.priority(with_devices, objects) if own is None else own
+    most = max((pod.priority for pod in living), default=gang.priority)
+    most = max((most, *batch_pod_groups.kept_priorities(with_devices, objects)))
+    above = annotations.read(outlines.annotations(owner), gang.name, whole=False)
+    return replace(
+        gang,
+        priority=gang.priority if own is None else own,
+        pod_priority=None if own in (None, gang.priority) else gang.priority,
+        top_priority=most if most > gang.priority else None,
+        preemptible=gang.preemptible
+        and above.preemptible is not False
+        and _may_leave([pod for pod in living if not pod.claims])
+        and not _is_protected(owner, living, objects),
+        guaranteed=_is_guaranteed(owner, living, objects),
+        preempts=_may_preempt(owner, with_devices, objects),
+        waits_in_place=batch_pod_groups.grace_s(with_devices, objects, owner) > 0,
+        resident=_is_resident(living),
+    )
+
+
+def _may_leave(members: Sequence[pods.Pod]) -> bool:
+    return all(pod.annotations.get(names.PREEMPTIBLE) != "false" for pod in members)
+
+
+def _is_protected(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
+    """Return whether the marks of another scheduler forbid the eviction of a gang whose owner does not allow it."""
+    return any(batch_pod_groups.protects(pod, objects, owner) for pod in members)
+
+
+def _protected_pods(owner: JsonObject, gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> int:
+    """Return how many ranks reach up to the last pod that Volcano's mark protects; 0 if that is the gang's last pod.
+
+    A pod that is still to come counts as protected if another one of its role is. The first rank stands for pods
+    without devices.
+    """
+    protected: list[bool] = []
+    for role in gang_roles:
+        seated = {position: batch_pod_groups.protects(pod, objects, owner) for position, pod in role.seats.items()}
+        coming = any(seated.values())
+        protected += (seated.get(position, coming) for position in range(role.count))
+    ranks = max((rank + 1 for rank, stays in enumerate(protected) if stays), default=1)
+    return ranks if ranks < len(protected) else 0
+
+
+def _is_guaranteed(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
+    return any(batch_pod_groups.guarantees(pod, objects, owner) for pod in members)
+
+
+def _is_resident(members: Sequence[pods.Pod]) -> bool:
+    return any(pod.owner.kind == "DaemonSet" for pod in members)
+
+
+def _may_preempt(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
+    """Return whether others may be evicted for a gang: its owner, each pod and the class of each PodGroup can forbid it."""
+    allowed = (owner.get("spec") or {}).get("preemptionPolicy") != "Never"
+    return allowed and all(pod.preempts for pod in members) and batch_pod_groups.preempts(members, objects)
+
+
+def _priority(outline: outlines.GangOutline, members: Sequence[pods.Pod], least: int, objects: outlines.Objects) -> int:
+    """Return what the owner, a PodGroup or the pods say: a sandbox that is only kept warm is the last of its class."""
+    given = batch_pod_groups.priority(members, objects) if outline.priority is None else outline.priority
+    if given is not None:
+        return given
+    return least - 1 if members and all(well_known.SANDBOX_POOL in pod.labels for pod in members) else least
+
+
+def _has_state(pod: pods.Pod) -> bool:
+    """Return whether a job ends with a pod, or forgets what it did: the head of a RayJob."""
+    return (pod.labels.get(well_known.RAY_OWNER), pod.labels.get(well_known.RAY_NODE)) == ("RayJob", "head")
+
+
+def _balances(members: Sequence[pods.Pod]) -> tuple[gangs.Balance, ...]:
+    """Return the rules that all pods share with pods of other gangs; levels are node labels as yet."""
+    return tuple(sorted(set.intersection(*(set(pod.shared_rules) for pod in members)))) if members else ()
+
+
+def _check_name(outline: outlines.GangOutline, owner: Mapping[str, str]) -> None:
+    """Refuse the name of a gang on the owner object if the pods do not have it: there it names no gang."""
+    if names.GANG_NAME in owner:
+        raise bad_input.BadInput(
+            "stands on the owner object, but the pods do not carry it",
+            file=outline.where,
+            field=f"metadata.annotations[{names.GANG_NAME}]",
+            value=owner[names.GANG_NAME],
+            remedy="write it, and the gang's size, on the pod template",
+        )
+
+
+def _pods(role: roles.Role) -> list[pods.Pod]:
+    return [role.seats[position] for position in sorted(role.seats)]
+
+
+def _role(role: roles.Role, each: topology_requests.TopologyRequest, lifted: bool) -> gangs.Role:
+    if role.request is None:
+        raise outlines.NotYet(f"the request of role {role.name}")
+    constraint = Constraint() if lifted else replace(each.constraint, together=each.together or role.group)
+    followers = role.part.followers
+    return gangs.Role(role.name, role.count, role.request, constraint, each.segment, each.spread, followers=followers)
+
+
+def _constraint(
+    outline: outlines.GangOutline,
+    above: annotations.GangAnnotations,
+    asked: Sequence[topology_requests.TopologyRequest],
+    gang_roles: Sequence[roles.Role],
+) -> tuple[Constraint, bool]:
+    """Return what holds for the gang as a whole, and whether the constraints of the roles are in it.
+
+    They are where all roles say the same and mean one domain together: pods that name their gang themselves and no roles,
+    and pod sets that are all in one Kueue group.
+    """
+    required = topology_requests.same(
+        (outline.required, "the owner's topology"), (above.required, names.REQUIRED_LEVEL), outline.where
+    )
+    whole = Constraint(required, above.preferred)
+    shared = {each.constraint for each in asked}
+    if not _together(outline, asked, gang_roles) or len(shared) != 1:
+        return whole, False
+    [inner] = shared
+    return Constraint(
+        topology_requests.same((required, outline.where), (inner.required, "the pods"), outline.where),
+        topology_requests.same((above.preferred, outline.where), (inner.preferred, "the pods"), outline.where),
+    ), True
+
+
+def _together(
+    outline: outlines.GangOutline, asked: Sequence[topology_requests.TopologyRequest], gang_roles: Sequence[roles.Role]
+) -> bool:
+    """Return whether what the roles ask for means all of them in one domain.
+
+    Raises
+    ------
+    BadInput
+        Pod sets of one Kueue group, beside others, that ask for different levels.
+    """
+    sets = {each.together for each in asked}
+    for group in sorted(sets - {""}) if len(sets) > 1 else ():
+        if len({each.constraint for each in asked if each.together == group}) > 1:
+            raise bad_input.BadInput(
+                "groups pod sets that ask for different levels",
+                file=outline.where,
+                field=f"metadata.annotations[{well_known.KUEUE_SET_GROUP}]",
+                value=group,
+                remedy="write the same required or preferred level on all pod templates of the group",
+            )
+    written = {pod.annotations.get(names.ROLE, "") for role in gang_roles for pod in _pods(role)}
+    parted = any(seat.neighbours for part in outline.parts for seat in part.seated)
+    alike = len(written) < 2 and all(not part.role for part in outline.parts) and not parted
+    return (len(sets) == 1 and sets != {""}) or alike or _split(outline, gang_roles)
+
+
+def _split(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role]) -> bool:
+    """Return whether the roles are pods of one template that ask for different things: its topology holds for all of them.
+
+    Raises
+    ------
+    BadInput
+        The template is one of several, and has a topology of its own.
+    """
+    parts = [role.name if role.group else role.part.role for role in gang_roles]
+    several = next((part for part in parts if part and parts.count(part) > 1), "")
+    if several and len(set(parts)) > 1:
+        role = next(role for role in gang_roles if role.part.role == several)
+        notes = topology_requests.notes(role.part, _pods(role))
+        if any(key in notes for key in (names.REQUIRED_LEVEL, well_known.KUEUE_REQUIRED, names.SPREAD_LEVEL)):
+            raise bad_input.BadInput(
+                "has a topology of its own, and pods that ask for different things",
+                file=role.part.where,
+                field="metadata.annotations",
+                remedy="write the level on the owner object, or let whatever changes pods at creation change all alike",
+            )
+    return bool(several) and len(set(parts)) == 1
+
+
+def _minimum(
+    outline: outlines.GangOutline,
+    everyone: Sequence[annotations.GangAnnotations],
+    gang_roles: Sequence[roles.Role],
+    updated: bool,
+) -> int:
+    """Return how many pods have to be placed for the gang to start, 0 for all; the owner is the first of `everyone`."""
+    size, spare = sum(role.count for role in gang_roles), sum(role.spare for role in gang_roles)
+    on_pods = any(role.own_minimum for role in gang_roles)
+    by_role = on_pods or (outline.identity.kind == well_known.JOBSET and any(part.least for part in outline.parts))
+    wishes = filter(None, (each.min_member for each in (everyone[:1] if by_role else everyone)))
+    minimum = topology_requests.agreed(wishes, outline.where, names.MIN_MEMBER, updated) or 0
+    most = outline.in_all_stages if outline.in_all_stages > outline.full else size  # a smaller stage starts whole
+    # Once a gang has started, pods succeed and owners scale down: it runs on with those that are left.
+    started = any(seat.pod.released for part in outline.parts for seat in part.seated)
+    if minimum > max(most, outline.full) and not started:
+        raise bad_input.BadInput(
+            f"is more than the gang's {reasons.counted(most, 'pod')}",
+            file=outline.where,
+            field=f"metadata.annotations[{names.MIN_MEMBER}]",
+            value=str(minimum),
+            remedy=f"write at most {most}",
+        )
+    if updated and outline.min_member > 1:
+        minimum = 0  # the group's own minimum follows its pods once it has started
+    if minimum and outline.min_member > 1 and minimum != outline.min_member:
+        named = any(names.ROLE in pod.annotations for role in gang_roles for pod in _pods(role))
+        may_wait = named and minimum < outline.min_member and not any(part.role for part in outline.parts)
+        of_role = "as the minimum of a role it holds once pods of another role exist; else " if may_wait else ""
+        raise bad_input.BadInput(
+            f"is {minimum}, but the group's own minimum is {outline.min_member}",
+            file=outline.where,
+            field=f"metadata.annotations[{names.MIN_MEMBER}]",
+            remedy=f"{of_role}take the annotation away",
+        )
+    if any(part.least for part in outline.parts):
+        return min(max(minimum, size - spare, 1), size) if minimum or spare else 0
+    beside = sum(len(part.slots) for part in outline.parts) - size
+    """Pods that need no devices: the owner's minimum counts them."""
+    minimum = minimum or (outline.min_member and max(1, outline.min_member - beside))
+    by_task = any(part.task_minimums for part in outline.parts)
+    return min(max(minimum, size - spare) if on_pods or by_task else minimum, size)
+
+
+def _tenant(outline: outlines.GangOutline, members: Sequence[pods.Pod], objects: outlines.Objects) -> str:
+    tenant = topology_requests.agreed(
+        filter(None, (pod.labels.get(names.TENANT, "") for pod in members)),
+        outline.where,
+        f"metadata.labels[{names.TENANT}]",
+        outlines.latest(members) is not None,
+    )
+    above = outlines.labels(outline.item).get(names.TENANT) or batch_pod_groups.tenant(members, objects, outline.item)
+    return outlines.tenant(objects, outline.identity.namespace, tenant or "", above)
+
+
+def _decisions(above: annotations.GangAnnotations, members: Sequence[pods.Pod]) -> Iterator[str]:
+    """Yield decision ids, the owner's first, then those of the pods by rank."""
+    yield from filter(None, (above.decision_id, *(pod.annotations.get(names.DECISION, "") for pod in members)))

@@ -1,0 +1,1 @@
+"""What the objects of each job operator mean as gangs."""

@@ -1,0 +1,355 @@
+"""A JobSet as a gang, or as a chain of gangs where it starts in stages.
+
+Pods of a later stage do not exist before the earlier one runs, so a gang of all pods of such a JobSet would wait for
+ever. A stage of its own is what has another ``dependsOn``, every replicated job under ``startupPolicy: InOrder``, and
+under ``exclusive-topology`` the followers of each Job: JobSet's webhook lets them in only after their leader has a node.
+The first stage has the name of the JobSet's gang, later ones that of their first replicated job in addition,
+followers that of their Job's index too.
+
+Kueue admits a JobSet only with room for all its stages. So does Muster where later stages run beside the first: else two
+JobSets could each wait for the devices of the other's first stage.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from scheduler.common import bad_input
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.model import annotations, gangs
+from scheduler.objects import pods
+from scheduler.workloads import identities, observed_gangs, outlines, ranks, well_known
+from scheduler.workloads.operators import jobs
+
+API = "jobset.x-k8s.io/v1alpha2"
+
+SCALED = ("parallelism", "completions")
+"""Fields in which a Job may come to differ from its template."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Replicated:
+    """A replicated job with its part, its stage, and its exclusive topology."""
+
+    part: outlines.RoleOutline
+    stage: tuple[str, ...]
+    exclusive: str
+    stride: int
+
+
+def read(
+    identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
+) -> tuple[outlines.GangOutline, ...]:
+    """Outline the gangs of a JobSet, the first stage first."""
+    namespace, name = identity.namespace, identity.owner
+    item = outlines.required(objects, well_known.JOBSET, namespace, name)
+    where = f"JobSet {namespace}/{name}"
+    owner = outlines.owner_of(item, API, "JobSet")
+    if (item.get("status") or {}).get("terminalState"):
+        return (outlines.GangOutline(identity, owner, where, (), item),)
+    suspended = bool((item.get("spec") or {}).get("suspend"))
+    current = _current(members, item["metadata"].get("uid", ""))
+    stages: dict[tuple[str, ...], list[_Replicated]] = {}
+    for job in _replicated(item, where, current, objects):
+        stages.setdefault(job.stage, []).append(job)
+    total = sum(job.part.full for stage in stages.values() for job in stage)
+    base = outlines.GangOutline(identity, owner, where, (), item, suspended=suspended, in_all_stages=total)
+    gang_stages: list[outlines.GangOutline] = []
+    for count, stage in enumerate(stages.values()):
+        mine = identities.staged(identity, stage[0].part.role) if count else identity
+        whole = replace(base, identity=mine, parts=_with_minimums(item, where, stage))
+        gang_stages += _led(identity, whole, stage) if any(job.exclusive for job in stage) else [whole]
+    if len(stages) > 1 and len(gang_stages) == len(stages):
+        gang_stages[0] = _followed(gang_stages[0], gang_stages[1:], _beside(item["spec"], gang_stages[0]))
+    return tuple(gang_stages)
+
+
+def _with_minimums(item: JsonObject, where: str, stage: Sequence[_Replicated]) -> tuple[outlines.RoleOutline, ...]:
+    """Return the parts of a stage with the minimums of their templates, where several of them have devices.
+
+    A template that repeats the minimum of the JobSet has none of its own. Nor has one whose leaders start first.
+    """
+    parts = tuple(job.part for job in stage)
+    if sum(part.claims for part in parts) < 2 or any(job.exclusive for job in stage):
+        return parts
+    whole = annotations.read(outlines.annotations(item), where, whole=False).min_member
+    own = [annotations.read(part.annotations, part.where, whole=False).min_member for part in parts]
+    return tuple(
+        replace(part, least=min(least, len(part.slots))) if least and least != whole else part
+        for part, least in zip(parts, own, strict=True)
+    )
+
+
+def behind_first(stages: Sequence[outlines.GangOutline]) -> list[observed_gangs.Identity]:
+    """Return the stages that wait for the first one, which needs room for them too.
+
+    JobSet starts the stages in their order only once. After an eviction the pods of all of them exist at the same time.
+    """
+    first, *later = stages
+    leading = [
+        part for part in first.parts if part.followers and not part.followers.level and part.slots and part.claims
+    ]
+    if not leading or _placed(first.parts):
+        return []
+    beside = _beside(first.item["spec"], first)
+    return [
+        stage.identity
+        for stage in later
+        if any(
+            part.role in beside and outlines.asks_alike(part.template, lead.template)
+            for part in stage.parts
+            for lead in leading
+        )
+    ]
+
+
+def held_back(stages: Sequence[outlines.GangOutline], objects: outlines.Objects) -> set[str]:
+    """Return the replicated jobs that get no Jobs before another one has completed."""
+    first = stages[0]
+    unfinished = {part.role for stage in stages for part in stage.parts if part.slots}
+    held: set[str] = set()
+    for job in first.item["spec"].get("replicatedJobs") or ():  # each depends only on earlier ones
+        awaited = (
+            on["name"] in (unfinished if on.get("status") == "Complete" else held) for on in job.get("dependsOn") or ()
+        )
+        made = objects(well_known.JOB, first.identity.namespace, f"{first.identity.owner}-{job['name']}-0")
+        if any(awaited) and (made is None or "deletionTimestamp" in made["metadata"]):
+            held.add(job["name"])
+    return held
+
+
+def _placed(parts: Sequence[outlines.RoleOutline]) -> bool:
+    """Return whether a living pod of some parts has its devices."""
+    living = [seat.pod for part in parts for seat in part.seated if not seat.pod.gone]
+    return any(pod.released or (pod.node and pod.claims) for pod in living)
+
+
+def _beside(spec: JsonObject, first: outlines.GangOutline) -> set[str]:
+    """Return the replicated jobs that start while the first stage runs, with those of that stage."""
+    beside = {part.role for part in first.parts}
+    in_order = (spec.get("startupPolicy") or {}).get("startupPolicyOrder") == "InOrder"
+    for job in spec.get("replicatedJobs") or ():
+        depends = job.get("dependsOn") or ()
+        if in_order or (depends and all(on["name"] in beside and on.get("status") == "Ready" for on in depends)):
+            beside.add(job["name"])
+    return beside
+
+
+def _followed(
+    first: outlines.GangOutline, later: Sequence[outlines.GangOutline], beside: set[str]
+) -> outlines.GangOutline:
+    """Return the first stage with the pods of later ones that ask for the same, unless these run already."""
+    coming = [part for stage in later for part in stage.parts if part.role in beside]
+    if not _placed(first.parts) and _placed(coming):
+        return first  # a pod of it is made again
+    parts = []
+    for part in first.parts:
+        alike = [each for each in coming if outlines.asks_alike(each.template, part.template)]
+        coming = [each for each in coming if each not in alike]
+        count = sum(len(each.slots) for each in alike)
+        parts.append(replace(part, followers=gangs.Followers("", count)) if count else part)
+    return replace(first, parts=tuple(parts))
+
+
+def former(members: Sequence[pods.Pod], uid: str) -> list[pods.Pod]:
+    """Return the pods of a JobSet's earlier attempts that have not ended, or that stay although they were deleted.
+
+    The JobSet deletes their Jobs in the foreground, and the next Jobs need the same names.
+    """
+    current = {pod.uid for pod in _current(members, uid)}
+    own = (pod for pod in members if pod.labels.get(well_known.JOBSET_UID, uid) == uid)
+    return [pod for pod in own if pod.uid not in current and (pod.deleting or not pod.finished)]
+
+
+def failed_leaders(item: JsonObject, members: Sequence[pods.Pod], follower: pods.Pod) -> list[pods.Pod]:
+    """Return the failed leaders of a follower's Job that stay beside their successor, under exclusive topology.
+
+    The webhook of JobSet 0.12 refuses followers unless exactly one leader exists that is not being deleted.
+    """
+    role = follower.labels.get(well_known.JOBSET_ROLE)
+    templates = (job.get("template") or {} for job in item["spec"].get("replicatedJobs") or () if job["name"] == role)
+    if not any(well_known.JOBSET_EXCLUSIVE in outlines.annotations(each) for each in (item, *templates)):
+        return []
+    own = (pod for pod in members if _job(pod) == _job(follower) and not pod.deleting)
+    leaders = [pod for pod in own if {**pod.labels, **pod.annotations}.get(well_known.COMPLETION_INDEX) == "0"]
+    return [pod for pod in leaders if pod.phase == "Failed"] if len(leaders) > 1 else []
+
+
+def _current(members: Sequence[pods.Pod], uid: str) -> list[pods.Pod]:
+    """Return the pods of this JobSet's present attempt, and of each Job's.
+
+    The attempt is read off the pods and not off the JobSet: its status may be older or newer than the pods that we see,
+    and a restart in place raises it without making new pods.
+    """
+    mine = [(member, _attempt(member)) for member in members if member.labels.get(well_known.JOBSET_UID, uid) == uid]
+    newest = max((attempt for _, (attempt, _) in mine), default=0)
+    attempts: dict[tuple[str | None, ...], tuple[int, int]] = {}
+    for member, attempt in mine:
+        attempts[_job(member)] = max(attempts.get(_job(member), (newest, 0)), attempt)
+    return [member for member, attempt in mine if attempt == attempts[_job(member)]]
+
+
+def _job(pod: pods.Pod) -> tuple[str | None, ...]:
+    return pod.labels.get(well_known.JOBSET_ROLE), pod.labels.get(well_known.JOBSET_JOB)
+
+
+def _attempt(pod: pods.Pod) -> tuple[int, int]:
+    return outlines.index(pod, well_known.JOBSET_ATTEMPT) or 0, outlines.index(pod, well_known.JOBSET_JOB_ATTEMPT) or 0
+
+
+def _replicated(
+    item: JsonObject, where: str, members: Sequence[pods.Pod], objects: outlines.Objects
+) -> Iterator[_Replicated]:
+    spec = item["spec"]
+    in_order = (spec.get("startupPolicy") or {}).get("startupPolicyOrder") == "InOrder"
+    for job in spec.get("replicatedJobs") or ():
+        part, stride = _part(item, job, f"{where}, replicatedJob {job['name']}", members, objects)
+        depends = sorted(f"{on['name']} {on.get('status', '')}" for on in job.get("dependsOn") or ())
+        stage = (job["name"],) if in_order else tuple(depends)
+        yield _Replicated(part, stage, _exclusive(item, job, where), stride)
+
+
+def _part(
+    item: JsonObject, job: JsonObject, where: str, members: Sequence[pods.Pod], objects: outlines.Objects
+) -> tuple[outlines.RoleOutline, int]:
+    """Return the part of a replicated job, whose indices are ``job index * stride + completion index``, and the stride.
+
+    `members` are the pods of all replicated jobs.
+    """
+    metadata, spec = item["metadata"], (job.get("template") or {}).get("spec") or {}
+    replicas = outlines.amount(job.get("replicas"), 1, where, "replicas")
+    empty = jobs.work(spec, {}, (), where)
+    outlines.amount(replicas * empty.full, 0, where, "replicas times parallelism")
+    pods_by_job: dict[int | None, list[pods.Pod]] = {}
+    for pod in members:
+        if pod.labels.get(well_known.JOBSET_ROLE) == job["name"]:
+            pods_by_job.setdefault(outlines.index(pod, well_known.JOBSET_JOB), []).append(pod)
+    each_job = []
+    for number in range(replicas):
+        mine = pods_by_job.get(number, ())
+        named = objects(well_known.JOB, metadata.get("namespace", ""), f"{metadata['name']}-{job['name']}-{number}")
+        made = _of_attempt(named, members, metadata)
+        scaled = {field: value for field, value in (made.get("spec") or {}).items() if field in SCALED}
+        each_job.append(jobs.work({**spec, **scaled}, made.get("status") or {}, mine, where))
+    stride = max(max(left.stride, len(left.slots)) for left in (empty, *each_job))
+    slots = [number * stride + slot for number, left in enumerate(each_job) for slot in left.slots]
+    seated = [seat for number, left in enumerate(each_job) for seat in _seated(left, number * stride)]
+    part = outlines.RoleOutline(
+        role=job["name"],
+        where=f"{where}, template.spec.template",
+        slots=tuple(slots),
+        seated=tuple(seated),
+        full=replicas * empty.full,
+        numbers=tuple(slots),
+        span=replicas * stride,
+        template=spec.get("template") or {},
+        segment=_own_level(spec, where, empty.full),
+        slice_size=empty.full,
+    )
+    return part, stride
+
+
+def _own_level(spec: JsonObject, where: str, size: int) -> gangs.Segment | None:
+    """Return the pods of each Job as a segment where ``scheduling`` (Kubernetes 1.37) names a level for them."""
+    level = outlines.topology(spec.get("scheduling") or {}, where)
+    return gangs.Segment(size, level) if level and size else None
+
+
+def _of_attempt(made: JsonObject | None, members: Sequence[pods.Pod], metadata: JsonObject) -> JsonObject:
+    """Return a Job if it is of this JobSet and of the attempt that the JobSet's pods are of; empty for any other.
+
+    Empty for a failed one too: the JobSet starts it anew, with all others or alone, so its pods are still to come. What
+    is left of the others meanwhile is no gang.
+    """
+    if made is None or pods.controller(made["metadata"]).uid != metadata.get("uid", ""):
+        return {}
+    if members and outlines.labels(made).get(well_known.JOBSET_ATTEMPT) != members[0].labels.get(
+        well_known.JOBSET_ATTEMPT
+    ):
+        return {}
+    return {} if jobs.failed(made.get("status") or {}) else made
+
+
+def _seated(left: jobs.RemainingPods, first: int) -> Iterator[outlines.IndexedPod]:
+    """Yield pods with their index in the replicated job; those of Jobs without indices take any of their Job.
+
+    A pod above the completions of a Job that was scaled down has no index: it would be one of the next Job.
+    """
+    for seat in left.seated:
+        if left.indexed:
+            yield replace(seat, index=None if seat.index is None or seat.index >= left.stride else first + seat.index)
+        else:
+            yield replace(seat, among=range(first, first + max(left.stride, len(left.slots))))
+
+
+def _exclusive(item: JsonObject, job: JsonObject, where: str) -> str:
+    """Return the topology that each Job wants for itself, "" for none."""
+    notes = {**outlines.annotations(item), **outlines.annotations(job.get("template") or {})}
+    if well_known.JOBSET_EXCLUSIVE in notes and well_known.JOBSET_NODE_SELECTOR in notes:
+        raise bad_input.BadInput(
+            "binds Jobs to nodes that were labelled beforehand, which leaves Muster nothing to place",
+            file=where,
+            field=f"metadata.annotations[{well_known.JOBSET_NODE_SELECTOR}]",
+            remedy="take the annotation away",
+        )
+    return notes.get(well_known.JOBSET_EXCLUSIVE, "")
+
+
+def _led(
+    identity: observed_gangs.Identity, whole: outlines.GangOutline, stage: Sequence[_Replicated]
+) -> Iterator[outlines.GangOutline]:
+    """Split a stage with exclusive topology: leaders first, one to a domain; then the followers of each Job."""
+    level = next(job.exclusive for job in stage if job.exclusive)
+    priority = max((seat.pod.priority for job in stage for seat in job.part.seated), default=0)
+    yield replace(
+        whole,
+        parts=tuple(_leaders(job) if job.exclusive else job.part for job in stage),
+        apart=gangs.Apart(level, f"JobSets of priority {priority}"),
+    )
+    for job in stage:
+        if job.exclusive:
+            yield from _followers(identity, whole, job, stage)
+
+
+def _leaders(job: _Replicated) -> outlines.RoleOutline:
+    slots = tuple(slot for slot in job.part.slots if slot % job.stride == 0)
+    seated = tuple(seat for seat in job.part.seated if seat.index is not None and seat.index % job.stride == 0)
+    sizes = Counter(slot - slot % job.stride for slot in job.part.slots)
+    size = max((sizes[slot] for slot in slots), default=0)
+    return replace(
+        job.part,
+        slots=slots,
+        seated=seated,
+        full=len(slots),
+        numbers=slots,
+        spread=gangs.Spread(job.exclusive, 1),
+        followers=gangs.Followers(job.exclusive, size - 1) if size > 1 else None,
+        slice_size=0,
+        segment=None,
+    )
+
+
+def _followers(
+    identity: observed_gangs.Identity, whole: outlines.GangOutline, job: _Replicated, stage: Sequence[_Replicated]
+) -> Iterator[outlines.GangOutline]:
+    """Yield the followers of each Job that has any, in the domain that its leader is in.
+
+    Where the leader has finished, only the node selector holds that JobSet's webhook has written into them.
+    """
+    part, stride = job.part, job.stride
+    before = sum(other.part.span for other in stage[: stage.index(job)] if other.part.claims)
+    for number in sorted({slot // stride for slot in part.slots if slot % stride}):
+        first = number * stride
+        seated = tuple(seat for seat in part.seated if seat.index is not None and first < seat.index < first + stride)
+        slots = tuple(slot for slot in part.slots if first < slot < first + stride)
+        near = observed_gangs.AssignedDomain(part.role, job.exclusive, node=ranks.node_of_leader(part.seated, first))
+        mine = identities.staged(identity, f"{part.role}.{number}")
+        numbers = tuple(before + slot for slot in slots)  # they are counted with the leaders, as one JobSet
+        followers = replace(part, slots=slots, seated=seated, full=len(slots), numbers=numbers)
+        yield replace(
+            whole,
+            identity=mine,
+            ranked_with=whole.identity.name,
+            parts=(replace(followers, slice_size=0, segment=None),),
+            within=(near,) if first in part.slots else (),
+        )

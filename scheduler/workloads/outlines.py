@@ -1,0 +1,371 @@
+"""What an owner object says about a gang, before the pods' requests are known."""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from scheduler.common import bad_input
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.model import gangs
+from scheduler.model.annotations import MAX_PODS
+from scheduler.objects import pods, tenants
+from scheduler.workloads import observed_gangs, well_known
+
+Objects = Callable[[str, str, str], JsonObject | None]
+"""Looks an object up by kind (the names in `marks`), namespace and name, as the API has it; None if it is not there."""
+
+Turn = tuple[int, bool, bool]
+"""Orders the pods of a group: the highest priority first, then those that lead others, then those that are protected."""
+
+MAX_COMPLETIONS = 2**31 - 1
+"""The limit of the API. Completions run one after the other, so the largest size of a gang does not bound them."""
+
+END_UPDATE = "delete the older ReplicaSet; strategy Recreate avoids this"
+"""The remedy where a Deployment is updated before its gang has started."""
+
+
+def nothing(kind: str, namespace: str, name: str) -> None:
+    """Find no object."""
+
+
+class NotYet(ValueError):
+    """Something has still to come before more can be said; the message names it: "claims of pod ml/w-0"."""
+
+
+class Unfilled(NotYet):
+    """The pods of a group that may still grow do not fill their last segment."""
+
+
+@dataclass(frozen=True, slots=True)
+class Neighbours:
+    """Some pods of a group that have to share a domain of a level; with `nested`, those of several of its tasks."""
+
+    name: str
+    level: str
+    nested: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class IndexedPod:
+    """A pod with its index, in the numbers of its owner; None where the owner numbers no pods.
+
+    Attributes
+    ----------
+    among : range or None
+        The indices of which a pod without one takes any, where the other pods of its role have theirs.
+    task : str
+        The part of its group that it is of, see `RoleOutline.task_minimums`; "" for none.
+    parted : bool
+        Whether that task may be a role of its own.
+    neighbours : Neighbours or None
+        Those with which its group wants it in one domain; they are a role of their own.
+    turn : Turn
+        Pods with a smaller one get the first free ranks, and their roles come first.
+    """
+
+    index: int | None
+    pod: pods.Pod
+    among: range | None = None
+    task: str = ""
+    parted: bool = False
+    neighbours: Neighbours | None = None
+    turn: Turn = (0, False, False)
+
+
+@dataclass(frozen=True, slots=True)
+class RoleOutline:
+    """Pods of one template.
+
+    Attributes
+    ----------
+    role : str
+        "" where pods of different kinds may be among them: they are told apart by their ``muster.dev/role``, and else
+        by what they ask for.
+    where : str
+        The object and field that speak of it, for messages.
+    slots : Sequence of int
+        Indices that have to run now, ascending; their number is the role's count, their positions are the ranks within
+        the role.
+    numbered : bool
+        Whether pods have an index of these slots. Pods without take the slots in the order of their names.
+    full : int
+        The number of slots before any finished.
+    numbers : Sequence of int
+        The rank within the role of each slot's pod, which it keeps when others finish; () for the position of the slot.
+    span : int
+        How many ranks the role may ever use; 0 for `full`.
+    template : Mapping
+        The pod template, whose annotations count until there is a pod.
+    segment, spread
+        What the owner's own fields ask for.
+    required : str
+        Level that the owner's own fields ask these pods to share.
+    together : str
+        Parts that name the same here share one domain of their `required` level, whatever their templates ask for.
+    followers : Followers or None
+        Pods that the owner makes when those of this role have nodes.
+    followed_by : RoleOutline or None
+        Their part, where they ask for something else than the pods of this one.
+    slice_size : int
+        What a Kueue slice has when no size is written; 0 for no such rule.
+    least : int
+        So many of these pods have to start with the gang, and the others where there is room; 0 where the owner says it for
+        the whole gang only.
+    optional : bool
+        The gang may start without any of these pods, if it is one of the `GangOutline.spare_parts`.
+    task_minimums : Mapping
+        So many pods of each task have to start with the gang; only where `role` is "".
+    optional_tasks : frozenset of str
+        Those of the tasks without which the gang may start. Each joins with its minimum, or not at all.
+    grows : bool
+        Nothing says how many pods there will be.
+    """
+
+    role: str
+    where: str
+    slots: Sequence[int]
+    seated: tuple[IndexedPod, ...]
+    numbered: bool = True
+    full: int = 0
+    numbers: Sequence[int] = ()
+    span: int = 0
+    template: JsonObject = field(default_factory=dict)
+    segment: gangs.Segment | None = None
+    spread: gangs.Spread | None = None
+    slice_size: int = 0
+    followers: gangs.Followers | None = None
+    required: str = ""
+    least: int = 0
+    together: str = ""
+    followed_by: "RoleOutline | None" = None
+    optional: bool = False
+    task_minimums: Mapping[str, int] = field(default_factory=dict)
+    optional_tasks: frozenset[str] = frozenset()
+    grows: bool = False
+
+    @property
+    def annotations(self) -> Mapping[str, str]:
+        """Return the annotations of the template."""
+        return annotations(self.template)
+
+    @property
+    def claims(self) -> bool:
+        """Return whether its pods have claims, also those that have finished and ask for nothing any more."""
+        asked = (self.template.get("spec") or {}).get("resourceClaims")
+        return bool(asked) or any(seat.pod.claims for seat in self.seated)
+
+
+@dataclass(frozen=True, slots=True)
+class GangOutline:
+    """A gang without requests.
+
+    Attributes
+    ----------
+    where : str
+        The owner object, for messages.
+    item : Mapping
+        The owner object; empty where there is none.
+    required : str
+        Level that the owner's own fields ask all pods to share.
+    min_member : int
+        As the owner's own fields have it; 0 for all.
+    priority : int or None
+        Where the owner's own fields say it.
+    apart : Apart or None
+        Other gangs beside which the owner's own fields forbid it to be.
+    suspended : bool
+        The owner keeps its pods from existing.
+    roles_apart : tuple of RolesApart
+        What the anti-affinity will say that the owner's webhook writes into the pods, and that their templates lack.
+    in_all_stages : int
+        Pods of this stage and all others of its owner, before any finished; 0 where the owner has no stages.
+    spare_parts : int
+        So many optional parts may be left out where room is short.
+    ranked_with : str
+        Name of the stage with whose pods these count their ranks; "" for none.
+    lacks : str
+        Which tasks are below their minimums, if the gang waits for that; else "".
+    """
+
+    identity: observed_gangs.Identity
+    owner: pods.Owner
+    where: str
+    parts: tuple[RoleOutline, ...]
+    item: JsonObject = field(default_factory=dict)
+    required: str = ""
+    min_member: int = 0
+    priority: int | None = None
+    within: tuple[observed_gangs.AssignedDomain, ...] = ()
+    suspended: bool = False
+    apart: gangs.Apart | None = None
+    roles_apart: tuple[gangs.RolesApart, ...] = ()
+    in_all_stages: int = 0
+    spare_parts: int = 0
+    ranked_with: str = ""
+    lacks: str = ""
+
+    @property
+    def full(self) -> int:
+        """Return the number of pods before any finished."""
+        return sum(part.full for part in self.parts)
+
+
+def required(objects: Objects, kind: str, namespace: str, name: str) -> JsonObject:
+    """Return an object.
+
+    Raises
+    ------
+    NotYet
+        It has not been seen.
+    """
+    item = objects(kind, namespace, name)
+    if item is None:
+        raise NotYet(observed_gangs.called(kind, namespace, name))
+    return item
+
+
+def owner_of(item: JsonObject, api_version: str, kind: str) -> pods.Owner:
+    """Return the reference by which others are owned by an object; lists leave apiVersion and kind out."""
+    metadata = item["metadata"]
+    return pods.Owner(item.get("apiVersion") or api_version, kind, metadata["name"], metadata.get("uid", ""))
+
+
+def annotations(item: JsonObject) -> Mapping[str, str]:
+    """Return the annotations of an object or template."""
+    return (item.get("metadata") or {}).get("annotations") or {}
+
+
+def labels(item: JsonObject) -> Mapping[str, str]:
+    """Return the labels of an object or template."""
+    return (item.get("metadata") or {}).get("labels") or {}
+
+
+def asks_alike(later: JsonObject, first: JsonObject) -> bool:
+    """Return whether pods of one template ask for the devices that those of another ask for, and for no less besides."""
+    pod, other = _pod_of(later), _pod_of(first)
+    devices, same = ([(ref.template, ref.claim) for ref in each.claims] for each in (pod, other))
+    shared = any(claim for _, claim in devices)
+    alike = (devices, pod.extended, pod.nodes) == (same, other.extended, other.nodes)
+    return alike and not shared and pod.cpu_milli >= other.cpu_milli and pod.memory_mib >= other.memory_mib
+
+
+def same_nodes(template: JsonObject, other: JsonObject) -> bool:
+    """Return whether the pods of two templates select the same nodes, and tolerate the same taints."""
+    return _pod_of(template).nodes == _pod_of(other).nodes
+
+
+def _pod_of(template: JsonObject) -> pods.Pod:
+    return pods.read({"metadata": {"name": ""}, "spec": template.get("spec") or {}})
+
+
+def topology(spec: JsonObject, where: str) -> str:
+    """Return the level that a PodGroup, or the ``scheduling`` of a Job, wants its pods to share; "" for none.
+
+    Raises
+    ------
+    BadInput
+        There are several; Kubernetes 1.37 takes one.
+    """
+    listed = (spec.get("schedulingConstraints") or {}).get("topology") or ()
+    if len(listed) > 1:
+        raise bad_input.BadInput(
+            "names several levels", file=where, field="schedulingConstraints.topology", remedy="name one"
+        )
+    return str(listed[0].get("key") or "") if listed else ""
+
+
+def gang_rule(item: JsonObject) -> JsonObject:
+    """Return the gang rule of a PodGroup, or of a group of these; empty for policy ``basic``."""
+    rule: JsonObject = ((item.get("spec") or {}).get("schedulingPolicy") or {}).get("gang") or {}
+    return rule
+
+
+def amount(value: object, default: int, where: str, name: str, most: int = MAX_PODS) -> int:
+    """Return a number of pods.
+
+    Raises
+    ------
+    BadInput
+        It is no whole number, negative, or above the limit.
+    """
+    if value is None:
+        return default
+    if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= most:
+        remedy = f"write a whole number from 0 to {most}"
+        raise bad_input.BadInput("is no number of pods", file=where, field=name, value=str(value), remedy=remedy)
+    return value
+
+
+def written(text: str | None, where: str, key: str, least: int = 1, most: int = MAX_PODS) -> int | None:
+    """Return the number that a label or annotation holds; None where it is not there.
+
+    Raises
+    ------
+    BadInput
+        The text is no number from `least` on, or above the limit.
+    """
+    if text is None:
+        return None
+    number = int(text) if len(text) <= 10 and text.isascii() and text.isdigit() else -1
+    if not least <= number <= most:
+        remedy = f"write a whole number from {least} to {most}"
+        raise bad_input.BadInput("is no number of pods", file=where, field=key, value=text or "(empty)", remedy=remedy)
+    return number
+
+
+def index(pod: pods.Pod, key: str) -> int | None:
+    """Return the index that a controller has set on a pod; None where there is none.
+
+    Where label and annotation differ, that counts which the controller reads: for a Job it is the annotation.
+    """
+    annotated = key in pod.annotations and (key == well_known.COMPLETION_INDEX or key not in pod.labels)
+    source, values = ("annotations", pod.annotations) if annotated else ("labels", pod.labels)
+    most = MAX_COMPLETIONS if key == well_known.COMPLETION_INDEX else MAX_PODS
+    return written(values.get(key), f"pod {pod.key}", f"metadata.{source}[{key}]", 0, most)
+
+
+def has_succeeded(pod: pods.Pod) -> bool:
+    """Return whether a pod has done its work, so that no other one comes in its place.
+
+    One that is being deleted has not: kubelets call it Succeeded too if its containers heed the signal and exit with 0. What
+    a Job counts all the same, its status says before the pod is gone. Nor has a pod of a service: it exits in that way when
+    its node shuts down, and a ReplicaSet leaves it beside its successor.
+    """
+    return pod.phase == "Succeeded" and not pod.deleting and pod.owner.kind not in well_known.REPLACING
+
+
+def latest(members: Iterable[pods.Pod]) -> pods.Pod | None:
+    """Return the newest pod of a gang that has started: where its pods differ, a new template is being rolled out.
+
+    None for a gang that has not started: its pods have to agree.
+    """
+    listed = list(members)
+    return max(listed, key=lambda pod: (pod.created, pod.uid)) if any(pod.released for pod in listed) else None
+
+
+def remedy(members: Iterable[pods.Pod], usual: str) -> str:
+    """Return what to do where pods of a gang that has not started differ.
+
+    A Deployment keeps the pods of the older template until the new ones run, and a StatefulSet replaces one pod and waits
+    until that is ready: no owner would make them alike.
+    """
+    listed = list(members)
+    if updated_deployment(listed):
+        return END_UPDATE
+    return "delete the older pods" if {pod.owner.kind for pod in listed} == {"StatefulSet"} else usual
+
+
+def updated_deployment(members: Iterable[pods.Pod]) -> str:
+    """Return a Deployment that has pods of several templates among these, as ``namespace/name``; "" for none."""
+    hashes: dict[str, str] = {}
+    for pod in members:
+        own = pod.labels.get(well_known.TEMPLATE_HASH)
+        if own and pod.owner.kind == "ReplicaSet":
+            name = f"{pod.namespace}/{pod.owner.name.removesuffix(f'-{own}')}"
+            if hashes.setdefault(name, own) != own:
+                return name
+    return ""
+
+
+def tenant(objects: Objects, namespace: str, pod: str = "", owner: str = "") -> str:
+    """Return the tenant of a pod in a namespace; `pod` and `owner` are those that it and its owner name."""
+    return tenants.of(namespace, labels(objects(well_known.NAMESPACE, "", namespace) or {}), pod, owner)

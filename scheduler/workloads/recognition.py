@@ -1,0 +1,304 @@
+"""Pods and the objects that made them become observed gangs.
+
+`recognize` is the way in: pods are gathered by `identities.of`, and what shares an identity is one gang, or several where its
+owner starts it in stages. Everything is decided anew from what exists; nothing is remembered. A gang is planned when all
+its pods exist, also where a smaller number may start: then controllers are still making the rest.
+
+``min-member`` does not change what is waited for: it only lets a gang start with fewer pods where room is short.
+"""
+
+import itertools
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from scheduler.common import bad_input
+from scheduler.model import names, reasons, requests
+from scheduler.objects import pods
+from scheduler.workloads import (
+    follower_templates,
+    identities,
+    kueue_domains,
+    model_gangs,
+    observed_gangs,
+    outlines,
+    pod_quorums,
+    ranks,
+    roles,
+    well_known,
+)
+from scheduler.workloads.operators import (
+    composite_pod_groups,
+    group_rules,
+    jobs,
+    jobsets,
+    labelled_groups,
+    leader_worker_sets,
+    pod_groups,
+    shared_groups,
+)
+
+RequestOf = Callable[[pods.Pod], requests.PodRequest]
+"""Says what a pod asks for; raises `NotYet` while its claims are not there, ValueError for what can't be read."""
+
+Reader = Callable[[observed_gangs.Identity, Sequence[pods.Pod], outlines.Objects], tuple[outlines.GangOutline, ...]]
+
+READERS: Mapping[str, Reader] = {
+    "JobSet": jobsets.read,
+    "Job": jobs.read,
+    "LeaderWorkerSet": leader_worker_sets.read,
+    "PodGroup": pod_groups.native,
+    "CompositePodGroup": composite_pod_groups.read,
+    "SigsPodGroup": pod_groups.sigs,
+    "KueuePodGroup": pod_groups.kueue,
+    "Group": labelled_groups.read,
+    "Annotated": pod_groups.annotated,
+    "Pod": pod_groups.lone,
+}
+"""By kind of identity."""
+
+NOTHING_LEFT = "nothing: all pods have finished"
+
+
+def recognize(
+    identity: observed_gangs.Identity,
+    members: Sequence[pods.Pod],
+    objects: outlines.Objects,
+    request_of: RequestOf,
+    foresee: follower_templates.Foresee | None = None,
+    hopeless: roles.Hopeless | None = None,
+) -> tuple[observed_gangs.ObservedGang, ...]:
+    """Recognise what the pods of one identity are.
+
+    Parameters
+    ----------
+    identity : Identity
+        What `identities.of` says of the pods.
+    members : sequence of Pod
+        All pods of that identity, finished and deleted ones too, in any order.
+    foresee : callable, optional
+        Without it no room is kept for followers of another template than their leader's.
+    hopeless : callable, optional
+        Without it a gang that needs only some of its groups counts on the smallest, also where they can never fit.
+
+    Returns
+    -------
+    tuple of ObservedGang
+        One for each stage, the first under `identities.base`; never empty. A stage with neither problem nor anything that it
+        waits for may be planned (`ObservedGang.complete`).
+    """
+    identity = identities.base(identity)
+    ordered = sorted(members, key=lambda pod: (pod.name, pod.uid))
+    try:
+        stages = _outlined(identity, ordered, objects)
+        share = shared_groups.share(stages, ordered, objects)
+    except outlines.NotYet as missing:
+        return (observed_gangs.ObservedGang(identity, pods.Owner(), None, _present(ordered), waiting_for=str(missing)),)
+    except ValueError as problem:
+        return (observed_gangs.ObservedGang(identity, pods.Owner(), None, _present(ordered), problem=str(problem)),)
+    if any(stage.suspended for stage in stages):
+        waits = f"{stages[0].where} to be resumed (spec.suspend)"
+        return (observed_gangs.ObservedGang(identity, stages[0].owner, None, _present(ordered), waiting_for=waits),)
+    if not any(part.slots for stage in stages for part in stage.parts):
+        left = _present(ordered)
+        return (observed_gangs.ObservedGang(identity, stages[0].owner, None, left, waiting_for=NOTHING_LEFT),)
+    everyone = [seat.pod for stage in stages for part in stage.parts for seat in part.seated]
+    seen = [_workload(stage, everyone, objects, request_of, foresee, hopeless) for stage in stages]
+    seen = _with_kept_ranks(stages, seen)
+    if share is not None:
+        seen[0] = replace(seen[0], share=share)
+    behind = jobsets.behind_first(stages) if identity.kind == "JobSet" else []
+    start = f"the start of the first stage, {identity.name}"
+    return tuple(
+        replace(stage, waiting_for=start, unbindable=True) if stage.complete and stage.identity in behind else stage
+        for stage in seen
+    )
+
+
+def expected(
+    identity: observed_gangs.Identity, objects: outlines.Objects, request_of: RequestOf
+) -> tuple[observed_gangs.ObservedGang, ...]:
+    """Return the gangs that a JobSet, a Job or a LeaderWorkerSet will have, also while it is suspended.
+
+    They equal those of the pods, when these have come as their templates are: so devices that were reserved for a
+    Workload of Kueue are found again. `request_of` is asked for pods made from the templates, which have no UID. Priorities
+    are those that `objects` writes into the templates.
+
+    Raises
+    ------
+    ValueError
+        The owner is not there (`NotYet`), contradicts itself, or has no templates.
+    """
+    return tuple(stage for stage, _ in with_templates(identity, objects, request_of))
+
+
+def with_templates(
+    identity: observed_gangs.Identity, objects: outlines.Objects, request_of: RequestOf
+) -> Iterator[tuple[observed_gangs.ObservedGang, dict[str, pods.Pod]]]:
+    """Yield the gangs of `expected`, each with a pod for each of its roles."""
+    for outline in _outlined(identities.base(identity), (), objects):
+        several = [roles.expected(part, outline.identity, request_of) for part in outline.parts if part.slots]
+        several = [role for role in several if role.request and roles.has_devices(role.request)] or several
+        several = [follower_templates.foreseen(role, outline.identity, request_of) for role in several]
+        if several:
+            ordered = roles.in_order(several, outlines.annotations(outline.item))
+            gang, made = model_gangs.of(outline, ordered, objects), {role.name for role in several}
+            apart = tuple(rule for rule in outline.roles_apart if made.issuperset(rule.roles))
+            gang = gang and replace(gang, roles_apart=apart)
+            stage = observed_gangs.ObservedGang(outline.identity, outline.owner, gang, within=outline.within)
+            yield stage, {role.name: pod for role in ordered for pod in role.seats.values()}
+
+
+def _outlined(
+    identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
+) -> list[outlines.GangOutline]:
+    return [group_rules.with_topology(stage, objects) for stage in READERS[identity.kind](identity, members, objects)]
+
+
+def _with_kept_ranks(
+    stages: Sequence[outlines.GangOutline], seen: Sequence[observed_gangs.ObservedGang]
+) -> list[observed_gangs.ObservedGang]:
+    """Return the stages with the ranks that their running pods have; those that count together follow each other."""
+    pairs = zip(stages, seen, strict=True)
+    together = itertools.groupby(pairs, key=lambda pair: pair[0].ranked_with or pair[0].identity.name)
+    return [stage for _, run in together for stage in ranks.kept([stage for _, stage in run])]
+
+
+def _present(members: Sequence[pods.Pod]) -> tuple[observed_gangs.Member, ...]:
+    """Return the pods that live, of all stages, while their ranks are not known: they still hold devices."""
+    living = [member for member in members if not member.gone]
+    return tuple(observed_gangs.Member(rank, "", rank, member) for rank, member in enumerate(living))
+
+
+def _workload(
+    outline: outlines.GangOutline,
+    everyone: Sequence[pods.Pod],
+    objects: outlines.Objects,
+    request_of: RequestOf,
+    foresee: follower_templates.Foresee | None,
+    hopeless: roles.Hopeless | None,
+) -> observed_gangs.ObservedGang:
+    """Recognise one stage; a fault in it is reported with it and does not affect the others.
+
+    `everyone` are the pods of all stages: a PodGroup may span these.
+    """
+    outline = roles.without_refused(outline, request_of)
+    seated = [seat.pod for part in outline.parts for seat in part.seated]
+    bare = observed_gangs.ObservedGang(
+        outline.identity, outline.owner, None, _present(seated), min_member=outline.min_member
+    )
+    try:
+        group_rules.check_alike(seated, objects)
+        foreseen = [
+            follower_templates.foreseen(role, outline.identity, foresee)
+            for role in roles.of(outline, request_of, hopeless)
+        ]
+        gang_roles = kueue_domains.without_followers(foreseen, objects)
+        members = tuple(_members(gang_roles))
+        chosen = (*_of_roles(outline.within, gang_roles), *kueue_domains.assigned(gang_roles, objects, staged=True))
+        bare = replace(bare, members=members, within=chosen)
+        if not gang_roles:
+            return replace(bare, waiting_for=NOTHING_LEFT)
+        size = sum(role.count for role in gang_roles)
+        short = tuple(roles.below_minimums(gang_roles))
+        short += (outline.lacks,) if outline.lacks and len(members) >= size else ()
+        waits = "; ".join(dict.fromkeys(_waiting(outline, gang_roles, size, len(members), short)))
+        gated = (member.pod for member in members if names.GATE in member.pod.gates)
+        lacks = pod_quorums.lacking(gated, everyone, objects)
+        if waits and lacks and outline.identity.kind != well_known.JOB and any(map(outlines.has_succeeded, seated)):
+            waits = lacks  # nobody makes those again that are missing
+        lacks = "" if waits else lacks
+        return replace(
+            bare,
+            gang=model_gangs.of(outline, gang_roles, objects),
+            missing=size - len(members),
+            waiting_for=waits or lacks,
+            unbindable=bool(lacks),
+            role_is_short=bool(short),
+            of_jobs=frozenset(role.name for role in gang_roles if role.of_jobs),
+        )
+    except outlines.NotYet as missing:
+        return replace(bare, waiting_for=str(missing), role_is_short=isinstance(missing, outlines.Unfilled))
+    except bad_input.BadInput as problem:
+        held = [pod for pod in seated if well_known.KUEUE_TOPOLOGY_GATE in pod.gates and not pod.gone]
+        if held and any(
+            pod.nodes != held[0].nodes for pod in seated if well_known.KUEUE_TOPOLOGY_GATE not in pod.gates
+        ):
+            # They differ only while Kueue writes their hosts into them, one by one.
+            return replace(bare, waiting_for=_gate_of(held[0]))
+        return replace(bare, problem=str(problem))
+    except ValueError as problem:
+        text = str(problem)
+        return replace(bare, problem=text if outline.where in text else f"{outline.where}: {text}")
+
+
+def _of_roles(
+    within: Sequence[observed_gangs.AssignedDomain], gang_roles: Sequence[roles.Role]
+) -> Iterator[observed_gangs.AssignedDomain]:
+    """Yield the domains chosen for the pods of a template once for each role that they make."""
+    for domain in within:
+        yield from (replace(domain, role=role.name) for role in gang_roles if role.part.role == domain.role)
+
+
+def _members(gang_roles: Sequence[roles.Role]) -> Iterator[observed_gangs.Member]:
+    first = 0
+    for role in gang_roles:
+        for index in sorted(role.seats):
+            number = role.numbers[index] if role.numbers else -1
+            yield observed_gangs.Member(first + index, role.name, index, role.seats[index], number)
+        first += role.count
+
+
+def _waiting(
+    outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], size: int, present: int, short: Sequence[str]
+) -> Iterator[str]:
+    """Yield what the gang waits for; `short` is what its roles lack for their own minimums."""
+    if present < size:
+        yield (outline.lacks or f"{size - present} of {reasons.counted(size, 'pod')}") + _in_turn(outline, gang_roles)
+    for role in gang_roles:
+        if role.unread:
+            yield role.unread
+        leaving = [pod for pod in role.seats.values() if pod.deleting]
+        if leaving:
+            yield f"the successor of pod {leaving[0].key}, which is being deleted"
+    yield from short
+    yield from _gates(gang_roles)
+    if any(not (where.domain or where.node) for where in outline.within):
+        yield "a node for the leader"
+
+
+def _in_turn(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role]) -> str:
+    """Say which StatefulSet may wait for its only pod without a node before it makes the next; "" for none."""
+    members = [pod for role in gang_roles for pod in role.seats.values()]
+    waiting = [pod for pod in members if pod.owner.kind == "StatefulSet" and not pod.node]
+    if len(waiting) != 1 or outline.identity.kind == well_known.LWS:  # whose sets make all pods at once
+        return ""
+    [pod] = waiting
+    rule = f"makes the next one when {pod.name} is ready, unless its podManagementPolicy is Parallel"
+    return f" (StatefulSet {pod.namespace}/{pod.owner.name} {rule})"
+
+
+def _gates(gang_roles: Sequence[roles.Role]) -> Iterator[str]:
+    """Yield the gate with which another controller holds a pod: devices that it got now would stand idle.
+
+    Kueue takes its topology gate away when it writes a host into the pod. Which pod gets which of the assigned hosts is
+    known only then: Kueue goes by the ranks where it can read them, and else by no order.
+    """
+    for role in gang_roles:
+        for pod in role.seats.values():
+            if foreign_gate(pod):
+                yield _gate_of(pod)
+                return
+
+
+def _gate_of(pod: pods.Pod) -> str:
+    return f"the gate {foreign_gate(pod)} of pod {pod.key} to be taken away by its owner"
+
+
+def foreign_gate(pod: pods.Pod) -> str:
+    """Return a gate that another controller has to take away, "" for none."""
+    return next((gate for gate in pod.gates if gate != names.GATE), "")
+
+
+def strange_gate(pod: pods.Pod) -> str:
+    """Return a gate with which another controller may hold a pod for long, "" for none: Kueue's topology gate goes soon."""
+    return next((gate for gate in pod.gates if gate not in (names.GATE, well_known.KUEUE_TOPOLOGY_GATE)), "")

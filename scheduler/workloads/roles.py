@@ -1,0 +1,645 @@
+"""The roles of an outline: which pods are of one kind, in which order, and what each asks for."""
+
+import itertools
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from scheduler.common import bad_input
+from scheduler.model import annotations, gangs, names, node_admission, reasons, requests
+from scheduler.objects import pod_spreading, pods
+from scheduler.workloads import observed_gangs, outlines, ranks, topology_requests, well_known
+from scheduler.workloads.operators import group_labels
+
+PARTED = "-from-"
+"""Stands between the name of a role and the first index of its later part."""
+
+RequestOf = Callable[[pods.Pod], requests.PodRequest]
+
+Hopeless = Callable[[gangs.Gang], bool]
+"""Says whether even the empty fleet can't hold a gang."""
+
+MOST_RUNS = 64
+"""Roles into which the pods of a template are parted for their rules: each is compared with all others."""
+
+RUNS = "the parts of "
+"""Before the name of a role that is parted for its rules: the group in which its parts share the domain that it asks for."""
+
+ANYWHERE = "cluster"
+"""The level of a segment that only keeps its pods from starting one by one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Role:
+    """A role with its pods.
+
+    Attributes
+    ----------
+    seats : dict
+        Pods by position in the role.
+    request : PodRequest or None
+        None while no pod shows it.
+    unread : str
+        What the request of a pod waits for; "" for nothing.
+    numbers : tuple of int
+        Rank in the gang by position, as users see it: pods keep theirs when others finish.
+    spare : int
+        So many of its last pods may be left out where room is short, by the role's own minimum.
+    group : str
+        What it shares its domain with as a part of a role, see `RUNS`; "" for nothing.
+    of_jobs : bool
+        Whether it has several `runs` of pods, and could not be parted into them.
+    own_minimum : bool
+        Whether a minimum on its pods is that of their role, and not that of the gang.
+    """
+
+    name: str
+    count: int
+    part: outlines.RoleOutline
+    seats: dict[int, pods.Pod]
+    request: requests.PodRequest | None
+    unread: str = ""
+    numbers: tuple[int, ...] = ()
+    spare: int = 0
+    group: str = ""
+    of_jobs: bool = False
+    own_minimum: bool = False
+
+
+def of(outline: outlines.GangOutline, request_of: RequestOf, hopeless: Hopeless | None = None) -> tuple[Role, ...]:
+    """Return the roles in rank order; those with nothing left to run are left out.
+
+    So are pods that need no devices (drivers, launchers, routers): kube-scheduler places them, before the others or after.
+    A gang of nothing else keeps them all.
+
+    Raises
+    ------
+    ValueError
+        The pods contradict each other, or what one asks for can't be read.
+    """
+    placed: list[Role] = []
+    others: list[Role] = []
+    first, owner = 0, outlines.annotations(outline.item)
+    of_group = hopeless if outline.min_member else None
+    for part in outline.parts:
+        if not part.slots:
+            first += part.span if part.claims else 0
+            continue
+        before = len(placed)
+        several = _uniform(part, request_of, first) if part.role else _mixed(part, request_of, first, of_group)
+        for role in _grouped([each for whole in several for each in _by_rules(whole, owner)], outline):
+            (placed if role.request is None or has_devices(role.request) else others).append(role)
+        if len(placed) > before:
+            first += part.span or len(part.slots)
+    placed = _with_tasks(_with_minimums(placed, outline))
+    extra = _left_out(placed, outline, hopeless) or _of_optional_tasks(placed, owner)
+    needed = [role for role in placed if role.name not in extra] or others
+    return (*_spare_last(needed, owner), *_whole_or_not(extra.values(), owner))
+
+
+def without_refused(outline: outlines.GangOutline, request_of: RequestOf) -> outlines.GangOutline:
+    """Return an outline without the optional parts of which a pod can't be planned, if the gang can spare all of them."""
+
+    def is_refused(part: outlines.RoleOutline) -> bool:
+        return any(problem(seat.pod, request_of) for seat in part.seated if not seat.pod.gone)
+
+    optional = (part for part in outline.parts if outline.spare_parts and part.optional and part.slots)
+    refused = {part.role for part in optional if is_refused(part)}
+    if not 0 < len(refused) <= outline.spare_parts:
+        return outline
+    parts = (replace(part, slots=(), least=0) if part.role in refused else part for part in outline.parts)
+    return replace(outline, parts=tuple(parts), spare_parts=outline.spare_parts - len(refused))
+
+
+def problem(pod: pods.Pod, request_of: RequestOf) -> str:
+    """Say why a pod can't be planned; "" if it can, or if that is not known yet."""
+    try:
+        request_of(pod)
+    except outlines.NotYet:
+        return ""
+    except ValueError as error:
+        return str(error)
+    return ""
+
+
+def _with_minimums(several: list[Role], outline: outlines.GangOutline) -> list[Role]:
+    """Return the named roles of plain pods with their own minimums, where these can't be meant for the gang.
+
+    They can't where they differ, or where they are below the minimum of the pods' group.
+    """
+    if any(role.part.role or role.request is None for role in several):
+        return several
+    firsts = [role.seats[min(role.seats)] for role in several]
+    if len({pod.annotations.get(names.ROLE) for pod in firsts}) < 2:
+        return several
+    own = [_minimum_on(pod) for pod in firsts]
+    if len(set(own) - {0}) < 2 and not 0 < max(own) < outline.min_member:
+        return several
+    return [
+        replace(role, spare=max(0, role.count - least) if least else 0, own_minimum=True)
+        for role, least in zip(several, own, strict=True)
+    ]
+
+
+def _with_tasks(several: list[Role]) -> list[Role]:
+    """Return the roles of a group with the pods as spare that no task needs; a role of several tasks starts whole."""
+    if not several or not several[0].part.task_minimums or any(role.request is None for role in several):
+        return several
+    needs = Counter(several[0].part.task_minimums)
+    tasks = {seat.pod.uid: seat.task for seat in several[0].part.seated}
+    seated = {pod.uid for role in several for pod in role.seats.values()}
+    # Pods without devices count for their tasks too.
+    needs -= Counter(seat.task for seat in _staying(several[0].part) if seat.pod.uid not in seated)
+    kept = []
+    for role in several:
+        has = Counter(tasks[pod.uid] for pod in role.seats.values())
+        needed = role.count if len(has) > 1 and has & needs else (has & needs).total()
+        needs -= has
+        spare = role.count - needed
+        kept.append(replace(role, spare=min(role.spare, spare) if role.own_minimum else spare))
+    return kept
+
+
+def _minimum_on(pod: pods.Pod) -> int:
+    return annotations.read(pod.annotations, f"pod {pod.key}", whole=False).min_member
+
+
+def below_minimums(several: Sequence[Role]) -> Iterator[str]:
+    """Yield the pods that roles lack for their own minimums: pods above another role's minimum would take their room.
+
+    A gang that runs does not wait for them while no pod waits, or one that it needs.
+    """
+    own = [role for role in several if role.own_minimum]
+    members = [pod for role in own for pod in role.seats.values()]
+    running = Counter(pod.annotations.get(names.ROLE, "") for pod in members if pod.released)
+    waiting = [pod for pod in members if not pod.released]
+    needed = (running[pod.annotations.get(names.ROLE, "")] < (_minimum_on(pod) or len(members)) for pod in waiting)
+    if not waiting or (running and any(needed)):
+        return
+    there = (seat.pod for seat in own[0].part.seated if not seat.pod.gone or outlines.has_succeeded(seat.pod))
+    has = Counter(pod.annotations.get(names.ROLE, "") for pod in there)
+    for role in own:
+        pod = role.seats[min(role.seats)]
+        name, least = pod.annotations.get(names.ROLE, ""), _minimum_on(pod)
+        if has[name] < least:
+            yield f"{least - has[name]} of {reasons.counted(least, 'pod')} of role {name or role.name} ({names.MIN_MEMBER})"
+
+
+def _left_out(several: Sequence[Role], outline: outlines.GangOutline, hopeless: Hopeless | None) -> dict[str, Role]:
+    """Return by name the roles without which a gang may start: the largest of the optional parts, the smallest of them first.
+
+    Those that can never fit count as the largest. A part stays needed whose pods ask for different things, or have segments
+    of their own.
+    """
+    most, owner = outline.spare_parts, outlines.annotations(outline.item)
+    if not most:
+        return {}
+
+    def size(role: Role) -> tuple[bool, int]:
+        if hopeless is None or role.request is None:
+            return False, _least_gpus(role)
+        own = gangs.TopologyConstraint(_asked(role, owner).constraint.required)
+        least = gangs.Role(role.name, role.count - role.spare, replace(role.request, caps=()), own)
+        alone = gangs.Gang(role.name, (least,), constraint=gangs.TopologyConstraint(outline.required))
+        return hopeless(alone), _least_gpus(role)
+
+    parts = Counter(role.part.role for role in several)
+    able = [role for role in several if role.part.optional and parts[role.part.role] == 1]
+    able = sorted((role for role in able if _asked(role, owner).segment is None), key=size)
+    return {role.name: role for role in able[max(0, len(able) - min(most, len(several) - 1)) :]}
+
+
+def _of_optional_tasks(several: Sequence[Role], owner: topology_requests.Notes) -> dict[str, Role]:
+    """Return by name the roles of the tasks without which a group may start; one role stays needed.
+
+    So does a task that is not exactly one role, or that has segments of its own.
+    """
+    if not several or not (optional := several[0].part.optional_tasks):
+        return {}
+    task_of = {seat.pod.uid: seat.task for seat in several[0].part.seated}
+    tasks = {role.name: {task_of[pod.uid] for pod in role.seats.values()} for role in several}
+    shared = {task for task, count in Counter(itertools.chain(*tasks.values())).items() if count > 1}
+    able = [
+        role
+        for role in several
+        if len(tasks[role.name]) == 1 and tasks[role.name] <= optional - shared
+        if role.request is not None and role.spare < role.count and _asked(role, owner).segment is None
+    ]
+    return {role.name: role for role in able[len(able) == len(several) :]}
+
+
+def _least_gpus(role: Role) -> int:
+    """Return about how much a role needs to start, in thousandths of a GPU."""
+    request = role.request or requests.PodRequest()
+    return (role.count - role.spare) * request.total_gpu_milli
+
+
+def _whole_or_not(extra: Iterable[Role], owner: topology_requests.Notes) -> Iterator[Role]:
+    """Yield roles that start with their minimum or not at all, and then the pods above these minimums.
+
+    A gang that starts with fewer pods has whole segments. So each minimum is one segment, which may lie anywhere.
+    """
+    above = []
+    for role in extra:
+        if role.spare and not _has_topology(role, owner):
+            role, spare = _parted(role, role.count - role.spare)
+            above.append(spare)
+        segment = gangs.Segment(role.count, ANYWHERE)
+        yield replace(role, spare=role.count, part=replace(role.part, segment=segment))
+    yield from above
+
+
+def _by_rules(role: Role, owner: topology_requests.Notes) -> Iterator[Role]:
+    """Yield a role for each run of a template's pods whose affinity and spread select the same pods.
+
+    They differ by ``matchLabelKeys``, as where the pods of each Job of a JobSet keep together. A role stays whole whose
+    rules its owner has written, or whose topology can't be said of the parts.
+    """
+    written = role.part.role and pod_spreading.has_label_keys(role.part.template.get("spec") or {})
+    if not written or role.part.segment or len(role.seats) < role.count:
+        yield role
+        return
+    sizes = [len(run) for run in runs(role.seats[position] for position in range(role.count))]
+    if not 1 < len(sizes) <= MOST_RUNS or not _can_be_parted(role, sizes, owner):
+        yield replace(role, of_jobs=len(sizes) > 1)
+        return
+    for start, count in zip(itertools.accumulate(sizes, initial=0), sizes, strict=False):
+        yield replace(
+            role,
+            name=_part_name(role.name, start),
+            count=count,
+            seats={position: role.seats[start + position] for position in range(count)},
+            numbers=role.numbers[start : start + count],
+            spare=max(0, min(count, start + count - role.count + role.spare)),
+        )
+
+
+def runs(members: Iterable[pods.Pod]) -> list[list[pods.Pod]]:
+    """Return the runs of consecutive pods whose affinity and spread select the same pods."""
+    return [list(run) for _, run in itertools.groupby(members, key=lambda pod: (pod.affinity, pod.spread))]
+
+
+def _grouped(several: Sequence[Role], outline: outlines.GangOutline) -> Sequence[Role]:
+    """Return the roles of one template in a group, where its pods' rules have parted it and it asks for a domain.
+
+    Affinity parts it too while a pod is replaced: the new one asks for the nodes beside the others. Without
+    ``matchLabelKeys`` the domain of a gang's only template is that of the gang.
+    """
+    if len(several) < 2 or not several[0].part.role:
+        return several
+    part, owner = several[0].part, outlines.annotations(outline.item)
+    drawn = len(outline.parts) > 1 and any(pod.affinity for role in several for pod in role.seats.values())
+    if not (drawn or pod_spreading.has_label_keys(part.template.get("spec") or {})):
+        return several
+    free = _asked(several[0], owner).constraint == gangs.TopologyConstraint()
+    if free or not all(_can_be_parted(role, (), owner) for role in several):
+        return several
+    return [replace(role, group=f"{RUNS}{part.role}") for role in several]
+
+
+def _can_be_parted(role: Role, sizes: Sequence[int], owner: topology_requests.Notes) -> bool:
+    """Return whether parts of some sizes can keep the topology of a role; Kueue assigns domains to whole roles."""
+    asked = _asked(role, owner)
+    by_kueue = any(key in pod.annotations for pod in role.seats.values() for key in topology_requests.KUEUE_LEVELS)
+    if by_kueue or asked.spread or asked.together or role.part.followers:
+        return False
+    return asked.segment is None or not any(size % asked.segment.size for size in sizes)
+
+
+def _spare_last(several: Sequence[Role], owner: topology_requests.Notes) -> tuple[Role, ...]:
+    """Return roles with the pods at the end that may be left out: a gang that starts with fewer leaves out its last ranks.
+
+    One role may stand on the border, with pods of both kinds. Others are parted there. Those whose pods have to be near each
+    other, or apart, can't be: they start whole. The parts of a subgroup's role still share the domain of their `Role.group`.
+    """
+    mixed = [role for role in several if 0 < role.spare < role.count]
+    ungrouped = (role for role in mixed if role.part.role or not role.group)
+    bound = {role.name for role in ungrouped if len(mixed) > 1 and _has_topology(role, owner)}
+    border = max(mixed, key=lambda role: (role.name in bound, _is_protected(role), role.spare), default=None)
+    first: list[Role] = []
+    last: list[Role] = []
+    for role in several:
+        if role is border:
+            continue
+        if role.name in bound:
+            first.append(replace(role, spare=0))
+        elif 0 < role.spare < role.count:
+            needed, spare = _parted(role, role.count - role.spare)
+            first.append(needed)
+            last.append(spare)
+        else:
+            (last if role.spare else first).append(role)
+    rest = (*((border,) if border else ()), *sorted(last, key=_is_protected, reverse=True))
+    return (*first, *rest)
+
+
+def _is_protected(role: Role) -> bool:
+    """Return whether a role has a pod that may not leave: a gang gives up no rank before that one."""
+    return any(map(group_labels.is_protected, role.seats.values()))
+
+
+def _has_topology(role: Role, owner: topology_requests.Notes) -> bool:
+    """Return whether a rule says where the pods of a role are to each other."""
+    return _asked(role, owner).binds or role.part.followers is not None
+
+
+def _asked(role: Role, owner: topology_requests.Notes) -> topology_requests.TopologyRequest:
+    members = [role.seats[position] for position in sorted(role.seats)]
+    return topology_requests.of_role(topology_requests.notes(role.part, members), owner, role.part, role.count)
+
+
+def _parted(role: Role, count: int) -> tuple[Role, Role]:
+    """Return the first pods of a role, and the others, which may be left out."""
+    first = {position: pod for position, pod in role.seats.items() if position < count}
+    rest = {position - count: pod for position, pod in role.seats.items() if position >= count}
+    return (
+        replace(role, count=count, seats=first, numbers=role.numbers[:count], spare=0),
+        replace(role, name=_part_name(role.name, count), count=role.spare, seats=rest, numbers=role.numbers[count:]),
+    )
+
+
+def has_devices(request: requests.PodRequest) -> bool:
+    """Return whether a pod needs devices, so that Muster places it."""
+    return bool(request.gpus or request.nics or request.accelerators)
+
+
+def _uniform(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> Iterator[Role]:
+    """Yield the role of a template, or several where its pods ask for different things: one for each run of equal ranks.
+
+    They differ where something changes pods at creation (a limit range, a recommender), or where volumes tie each to
+    another zone.
+    """
+    chosen = ranks.seated(part.slots, part.numbered, part.seated, first, part.numbers)
+    numbers = tuple(first + number for number in part.numbers or range(len(part.slots)))
+    spare = len(part.slots) - part.least if part.least else 0
+    asked: dict[int, requests.PodRequest] = {}
+    unread = ""
+    for position in sorted(chosen):
+        try:
+            asked[position] = request_of(chosen[position])
+        except outlines.NotYet as missing:
+            unread = unread or str(missing)
+    if len(set(asked.values())) > 1:
+        asked = _alike(_in_same_words(_with_same_wishes(asked, chosen)), chosen)
+    if len(set(asked.values())) < 2:
+        yield Role(part.role, len(part.slots), part, chosen, next(iter(asked.values()), None), unread, numbers, spare)
+        return
+    start, last = 0, next(iter(asked.values()))
+    every = [last := asked.get(position, last) for position in range(len(part.slots))]
+    for request, run in itertools.groupby(every):
+        count = len(tuple(run))
+        seats = {position - start: chosen[position] for position in range(start, start + count) if position in chosen}
+        name = _part_name(part.role, start)
+        above = max(0, min(count, start + count - len(part.slots) + spare))
+        yield Role(name, count, part, seats, request, unread, numbers[start : start + count], above)
+        start += count
+
+
+def _with_same_wishes(
+    asked: dict[int, requests.PodRequest], chosen: dict[int, pods.Pod]
+) -> dict[int, requests.PodRequest]:
+    """Give pods that have a place the wishes of those that wait: a wish must not part a role, whose topology binds."""
+    wishing = (request for position, request in asked.items() if request.nodes.preferred and not chosen[position].place)
+    waiting = {_without_wishes(request): request for request in wishing}
+    return {
+        position: waiting.get(_without_wishes(request), request) if waiting and chosen[position].place else request
+        for position, request in asked.items()
+    }
+
+
+def _without_wishes(asked: requests.PodRequest) -> requests.PodRequest:
+    return asked.with_nodes(lambda nodes: replace(nodes, preferred=()))
+
+
+def _in_same_words(asked: dict[int, requests.PodRequest]) -> dict[int, requests.PodRequest]:
+    """Return one request for all that differ only in how they say why nodes are closed: the words may name a pod's own Job."""
+    first: dict[requests.PodRequest, requests.PodRequest] = {}
+    return {position: first.setdefault(_without_words(request), request) for position, request in asked.items()}
+
+
+def _without_words(asked: requests.PodRequest) -> requests.PodRequest:
+    def wordless(nodes: node_admission.Admission) -> node_admission.Admission:
+        selector = tuple(replace(each, passing="closed") if each.passing else each for each in nodes.selector)
+        return replace(nodes, selector=selector)
+
+    return asked.with_nodes(wordless)
+
+
+def _alike(asked: dict[int, requests.PodRequest], chosen: dict[int, pods.Pod]) -> dict[int, requests.PodRequest]:
+    """Return the requests of running pods without selectors that have done their work, as the host that Kueue gave each."""
+    first = next(iter(asked.values()))
+    fixed = any(requirement.field for request in asked.values() for requirement in request.nodes.selector)
+    if fixed or not all(pod.node for pod in chosen.values()) or len(set(map(_anywhere, asked.values()))) > 1:
+        return asked
+    nodes = node_admission.common(list(dict.fromkeys(request.nodes for request in asked.values())))
+    return dict.fromkeys(asked, replace(first.with_nodes(lambda own: replace(nodes, closed=own.closed)), nodes=nodes))
+
+
+def _anywhere(asked: requests.PodRequest) -> requests.PodRequest:
+    return asked.with_nodes(lambda _: node_admission.Admission())
+
+
+def expected(part: outlines.RoleOutline, identity: observed_gangs.Identity, request_of: RequestOf) -> Role:
+    """Return the role that the pods of a template will be, with one pod made from it.
+
+    Raises
+    ------
+    ValueError
+        There is no template.
+    """
+    if not part.template:
+        raise bad_input.BadInput("has no template of its pods", file=part.where, remedy="wait until the pods exist")
+    named = {
+        **(part.template.get("metadata") or {}),
+        "name": f"{identity.owner}-{part.role}",
+        "namespace": identity.namespace,
+    }
+    job = (
+        identity.owner
+        if identity.kind == well_known.JOB
+        else f"{named['name']}-0"
+        if part.slice_size == part.full
+        else ""
+    )
+    workload = identity.name if identity.kind == well_known.LWS else identity.owner
+    pod = pods.read_template({"metadata": named, "spec": part.template.get("spec") or {}}, workload, job)
+    count, request = together(pod, len(part.slots), request_of)
+    return Role(part.role, count, part, {0: pod}, request, spare=max(0, count - part.least) if part.least else 0)
+
+
+def in_order(foreseen: Sequence[Role], owner: topology_requests.Notes) -> tuple[Role, ...]:
+    """Return the roles of templates as their pods will be ordered and parted; each part has the pod of its template."""
+    templates = {role.part.role: role.seats for role in foreseen}
+    return tuple(replace(role, seats=role.seats or templates[role.part.role]) for role in _spare_last(foreseen, owner))
+
+
+def _part_name(name: str, start: int) -> str:
+    """Return the name of the part of a role that begins at an index; the first keeps the name."""
+    return f"{name}{PARTED}{start}" if start else name
+
+
+def origin(name: str) -> str:
+    """Return the role of which the role of this name is a later part, "" for none."""
+    return name.rpartition(PARTED)[0]
+
+
+def together(pod: pods.Pod, count: int, request_of: RequestOf) -> tuple[int, requests.PodRequest]:
+    """Return how many of some equal pods get devices, and what each of these asks for.
+
+    Pods that name one claim share its devices: the first gets them, and the others run beside it.
+    """
+    request = request_of(pod)
+    if count < 2 or not shares_devices(pod) or not has_devices(request):
+        return count, request
+    several = replace(
+        pod,
+        cpu_milli=count * pod.cpu_milli,
+        memory_mib=count * pod.memory_mib,
+        resources=tuple((name, count * amount) for name, amount in pod.resources),
+        extended=tuple((name, count * amount) for name, amount in pod.extended),
+    )
+    return 1, request_of(several)
+
+
+def shares_devices(pod: pods.Pod) -> bool:
+    """Return whether pods of one template have their devices by the same claims."""
+    return bool(pod.claims) and all(ref.claim and not ref.template for ref in pod.claims)
+
+
+Kind = tuple[str, requests.PodRequest, str]
+"""The role that the user wrote on pods, what they ask for, and their task."""
+
+
+def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int, hopeless: Hopeless | None) -> Iterator[Role]:
+    """Yield the roles of pods of several kinds: by their role annotation, else by their task and what they ask for.
+
+    Which roles there are is not known before the request of the last pod is.
+    """
+    staying = _staying(part)
+    if len(staying) < len(part.slots):
+        yield _unknown(part, staying, first)
+        return
+    kinds: dict[Kind, list[outlines.IndexedPod]] = {}
+    try:
+        asked = {position: request_of(seat.pod) for position, seat in enumerate(staying)}
+    except outlines.NotYet as missing:
+        yield _unknown(part, staying, first, str(missing))
+        return
+    asked = _with_same_wishes(asked, {position: seat.pod for position, seat in enumerate(staying)})
+    for seat, request in zip(staying, asked.values(), strict=True):
+        kinds.setdefault((seat.pod.annotations.get(names.ROLE, ""), request, _task(seat)), []).append(seat)
+    called = _called(kinds, part.where)
+    left = part.numbers or range(len(part.slots))
+    several = Counter(seats[0].neighbours for seats in kinds.values())
+    ranked = any(names.RANK in seat.pod.annotations for seat in staying)  # a role that moved up would take such a rank
+    if len(kinds) < 2 or part.task_minimums:
+        hopeless = None
+    turns = {
+        kind: () if ranked else (_comes_last(kind[1], seats, hopeless), min(seat.turn for seat in seats))
+        for kind, seats in kinds.items()
+    }
+    for kind in sorted(kinds, key=lambda kind: (_lowest(kinds[kind]), turns[kind], kind[:2], _order(kinds[kind][0]))):
+        pods_of = kinds[kind]
+        numbers = tuple(first + each for each in left[: len(pods_of)])
+        places: Sequence[int] = numbers
+        if not ranked and names.SEGMENT_SIZE in pods_of[0].pod.annotations:
+            every = (first + each for each in part.numbers or range(len(part.slots)))
+            places = ranks.as_released([seat.pod for seat in pods_of], [seat.pod for seat in staying], numbers, every)
+        chosen = ranks.seated(range(len(pods_of)), False, pods_of, 0, places)
+        role = Role(called[kind], len(pods_of), part, chosen, kind[1], numbers=numbers)
+        if near := pods_of[0].neighbours:
+            role = replace(role, part=replace(part, required=near.level), group=near.name if several[near] > 1 else "")
+        yield role if ranked else _leaders_first(role, pods_of)
+        left = left[len(pods_of) :] if has_devices(kind[1]) else left
+
+
+def _comes_last(request: requests.PodRequest, seats: Sequence[outlines.IndexedPod], hopeless: Hopeless | None) -> bool:
+    """Return whether some alike pods fit no node, and their group may start without them: none leads or has had devices."""
+    if hopeless is None or not has_devices(request):
+        return False
+    needed = any(seat.pod.released or group_labels.leads(seat.pod) for seat in seats)
+    return not needed and hopeless(gangs.single("pod", replace(request, caps=())))
+
+
+def _leaders_first(role: Role, seats: Sequence[outlines.IndexedPod]) -> Role:
+    """Return a role whose released pods stand in the order of their turns, each with the rank that it has read.
+
+    The last pods of a gang leave first, and a pod that leads may have come after the others.
+    """
+    turns = {seat.pod.uid: seat.turn for seat in seats}
+    if len(set(turns.values())) < 2 or role.part.segment:
+        return role
+    if any(key in seat.pod.annotations for seat in seats for key in (names.SEGMENT_SIZE, *topology_requests.KUEUE)):
+        return role  # their places follow their ranks
+    released = sorted(position for position, pod in role.seats.items() if pod.released)
+    source = dict(zip(released, sorted(released, key=lambda position: turns[role.seats[position].uid]), strict=True))
+    return replace(
+        role,
+        seats={position: role.seats[source.get(position, position)] for position in role.seats},
+        numbers=tuple(role.numbers[source.get(position, position)] for position in range(len(role.numbers))),
+    )
+
+
+def _task(seat: outlines.IndexedPod) -> str:
+    """Return what makes a role of a pod and its likes beside their request: their task and their neighbours."""
+    task, near = seat.task if seat.parted else "", seat.neighbours.name if seat.neighbours else ""
+    if task and seat.neighbours and seat.neighbours.nested:
+        return task  # it has no other neighbours
+    return near if not task or f"{near}-".startswith(f"{task}-") else "-".join(filter(None, (task, near)))
+
+
+def _order(seat: outlines.IndexedPod) -> list[str | int]:
+    """Order the roles of tasks by name, and those of neighbours by their numbers: ranks follow the partitions."""
+    return ranks.by_numbers(_task(seat)) if seat.neighbours else [_task(seat)]
+
+
+def _unknown(part: outlines.RoleOutline, staying: Sequence[outlines.IndexedPod], first: int, unread: str = "") -> Role:
+    """Return a role for all pods of several kinds while it is not known which there are; ranks may still change."""
+    chosen = ranks.seated(part.slots, False, staying, first, part.numbers)
+    numbers = tuple(first + number for number in part.numbers or range(len(part.slots)))
+    return Role("pods", len(part.slots), part, chosen, None, unread, numbers)
+
+
+def _staying(part: outlines.RoleOutline) -> list[outlines.IndexedPod]:
+    """Return as many living pods as there are places, those that are being deleted last; one that waits gives way."""
+    living = [seat for seat in part.seated if not seat.pod.gone]
+    living.sort(key=lambda seat: (seat.pod.deleting, not (seat.pod.released or seat.pod.node), seat.pod.name))
+    return sorted(living[: len(part.slots)], key=lambda seat: (seat.pod.deleting, seat.pod.name))
+
+
+def _lowest(members: Sequence[outlines.IndexedPod]) -> int:
+    """Return the lowest rank that the user wrote on a pod of a role, 0 for none: roles come in the order of their ranks."""
+    return min((rank for rank in (ranks.written_rank(member.pod) for member in members) if rank is not None), default=0)
+
+
+def _called(kinds: dict[Kind, list[outlines.IndexedPod]], where: str) -> dict[Kind, str]:
+    """Name each kind of pods."""
+    unnamed = sorted(kind for kind in kinds if not (kind[0] or kind[2]))
+    called = {kind: f"pods-{number}" if len(unnamed) > 1 else "pods" for number, kind in enumerate(unnamed)}
+    for kind in (kind for kind in kinds if kind[0]):
+        role = kind[0]
+        if any(each[0] == role for each in called) and not _updated(kinds, role):
+            _check_free([seats for each, seats in kinds.items() if each[0] == role], role)
+        numbered = (f"{role}-{number}" for number in itertools.count(sum(each[0] == role for each in called)))
+        called[kind] = next(name for name in itertools.chain((role,), numbered) if name not in called.values())
+    for kind in sorted(kind for kind in kinds if kind[2]):
+        numbered = (f"{kind[2]}-{number}" for number in itertools.count(1))
+        called[kind] = next(name for name in itertools.chain((kind[2],), numbered) if name not in called.values())
+    return called
+
+
+def _check_free(kinds: Sequence[Sequence[outlines.IndexedPod]], role: str) -> None:
+    """Refuse several kinds of pods in a role that has a topology: each kind would keep it only among its own."""
+    if any(key in seat.pod.annotations for seats in kinds for seat in seats for key in topology_requests.KEYS):
+        raise bad_input.BadInput(
+            f"is also that of pod {kinds[0][0].pod.key}, which asks for something else, and the role has a topology",
+            file=f"pod {kinds[1][0].pod.key}",
+            field=f"metadata.annotations[{names.ROLE}]",
+            value=role,
+            remedy="give pods that ask for different things different roles",
+        )
+
+
+def _updated(kinds: dict[Kind, list[outlines.IndexedPod]], role: str) -> bool:
+    """Return whether an update of a role's template is being rolled out, so that its pods ask for different things."""
+    return outlines.latest(seat.pod for kind in kinds if kind[0] == role for seat in kinds[kind]) is not None

@@ -1,0 +1,214 @@
+"""Gives claims their devices, and takes them back.
+
+A claim takes two requests, one after the other, because the API takes the finalizer and the allocation in different
+ones: the patch that adds the finalizer is also the read. The allocation reserves the claim for its pod at once, so that
+kube-scheduler has nothing left to write to it.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
+
+from scheduler.common import faultpoint
+from scheduler.common.apiserver import client, errors, paths, timestamps
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.model import names
+from scheduler.objects import claims
+from scheduler.workloads import plans
+from scheduler.writer import allocation_status, fenced_client, pod_patch
+
+Uuids = Callable[[plans.PlannedClaim], str]
+"""Returns the value of `names.PLANNED_GPUS` for a claim, "" for none."""
+
+
+def no_uuids(_: plans.PlannedClaim) -> str:
+    """Return that the devices have no UUIDs."""
+    return ""
+
+
+@dataclass(frozen=True, slots=True)
+class ClaimWriter:
+    """Writes the claims of one leader.
+
+    Parameters
+    ----------
+    device_class : callable
+        Finds a DeviceClass object by name.
+    conditions : callable
+        Finds the binding conditions of a device.
+    """
+
+    api: fenced_client.FencedClient
+    device_class: Callable[[str], JsonDict | None]
+    conditions: allocation_status.Conditions = allocation_status.unconditional
+    uuids: Uuids = no_uuids
+
+    async def allocate_all(self, whole: plans.Plan, planned: Iterable[plans.PlannedPod]) -> None:
+        """Give all claims of some pods of a plan their devices; nothing is done to those that have them.
+
+        Raises
+        ------
+        ApiError, Refused, Fenced, LookupError
+            The first, when all have ended.
+        """
+        uses = Counter(claim.uid for pod in whole.pods for claim in pod.claims)
+        await self.api.all(
+            self._allocate(whole.identity.namespace, pod, claim, _place(whole, pod) if uses[claim.uid] == 1 else {})
+            for pod in planned
+            for claim in pod.claims
+        )
+
+    async def allocate_lone(self, namespace: str, pod: plans.PlannedPod, seen: claims.Claim) -> None:
+        """Give the claim of a lone pod its devices; our stamp on the claim stands in for a record.
+
+        It may have others that an earlier leader gave it, which left the cluster before the pod was released.
+        The stamp carries the version that was seen: it never covers that of a later leader.
+        """
+        (claim,) = pod.claims
+        metadata = {"uid": claim.uid, "resourceVersion": seen.version, "finalizers": [names.CLAIM_FINALIZER]}
+        notes = {fenced_client.TERM: str(self.api.term), **self._gpus(claim)}
+        change = {"metadata": metadata | {"annotations": notes}}
+        path = _path(namespace, claim)
+        for _ in range(fenced_client.TRIES):
+            try:
+                item = await self._protect(path, claim, change)
+                had = allocation_status.given(item) if (item.get("status") or {}).get("allocation") else claim.rows
+                if had != claim.rows and await self._unused(namespace, item, pod):
+                    await self._free(path, item, replace(claim, rows=had))
+                elif await self._settled(path, item, pod, claim):
+                    return
+            except errors.ApiError as error:
+                if not error.conflict:
+                    raise
+            item = await self.api.get(path)
+            await self.api.drop_foreign_stamp(item)
+            self.api.same(path, item, claim.uid)
+            metadata["resourceVersion"] = item["metadata"]["resourceVersion"]
+            change = {"metadata": metadata | {"annotations": notes}}
+        raise fenced_client.Contended(f"claim {namespace}/{claim.name} changed under every try")
+
+    async def _allocate(
+        self, namespace: str, pod: plans.PlannedPod, claim: plans.PlannedClaim, notes: dict[str, str]
+    ) -> None:
+        path = _path(namespace, claim)
+        change: JsonDict = {"metadata": {"uid": claim.uid, "finalizers": [names.CLAIM_FINALIZER]}}
+        if notes := notes | self._gpus(claim):
+            change["metadata"]["annotations"] = notes
+        for _ in range(fenced_client.TRIES):
+            try:
+                if await self._settled(path, await self._protect(path, claim, change), pod, claim):
+                    return
+            except errors.ApiError as error:
+                if not error.conflict:
+                    raise
+        raise fenced_client.Contended(f"claim {namespace}/{claim.name} changed under every try")
+
+    def _gpus(self, claim: plans.PlannedClaim) -> dict[str, str]:
+        """Return the annotation that shows users the GPUs of a claim, whatever they are called by then."""
+        uuids = self.uuids(claim)
+        return {names.PLANNED_GPUS: uuids} if uuids else {}
+
+    async def _protect(self, path: str, claim: plans.PlannedClaim, change: JsonDict) -> JsonDict:
+        """Put the finalizer on a claim, which has to be there before the allocation, and return the claim.
+
+        A strategic patch adds to the finalizers that others have, and changes nothing where ours is there.
+        """
+        item: JsonDict = await self.api.patch_claim(path, change, client.STRATEGIC)
+        faultpoint.reach("claim-protected")
+        await self.api.drop_foreign_stamp(item)
+        self.api.same(path, item, claim.uid)
+        return item
+
+    async def _settled(self, path: str, item: JsonDict, pod: plans.PlannedPod, claim: plans.PlannedClaim) -> bool:
+        """Allocate a claim that was just read.
+
+        Raises
+        ------
+        Refused
+            It has other devices already.
+        """
+        status = item.setdefault("status", {})
+        if status.get("allocation"):
+            if allocation_status.given(item) != claim.rows:
+                raise fenced_client.Refused(f"claim {_key(path)} is allocated to other devices already; delete its pod")
+            return True
+        status["allocation"] = allocation_status.body(
+            item, pod.node, claim, self.device_class, timestamps.timestamp(), self.conditions
+        )
+        allocation_status.note_gpus(status["allocation"], self.uuids(claim))
+        users = status.setdefault("reservedFor", [])
+        if all(user["uid"] != pod.uid for user in users):
+            users.append({"resource": "pods", "name": pod.name, "uid": pod.uid})
+        await self.api.replace(f"{path}/status", item)
+        faultpoint.reach("claim-allocated")
+        return True
+
+    async def take_back(self, namespace: str, planned: Iterable[plans.PlannedPod]) -> None:
+        """Take back every allocation of a plan that no pod uses."""
+        await self.api.all(self._take_back(namespace, pod, claim) for pod in planned for claim in pod.claims)
+
+    async def _take_back(self, namespace: str, pod: plans.PlannedPod, claim: plans.PlannedClaim) -> None:
+        """Free one claim, then drop the finalizer: a new version, so that no late write of ours allocates it again."""
+        path = _path(namespace, claim)
+        for _ in range(fenced_client.TRIES):
+            try:
+                item = await self.api.get(path)
+                await self.api.drop_foreign_stamp(item)
+                self.api.check(item)
+                if item["metadata"]["uid"] == claim.uid and await self._unused(namespace, item, pod):
+                    await self._free(path, item, claim)
+                return
+            except errors.ApiError as error:
+                if error.missing:
+                    return
+                if not error.conflict:
+                    raise
+        raise fenced_client.Contended(f"claim {namespace}/{claim.name} changed under every try to take it back")
+
+    async def _unused(self, namespace: str, item: JsonDict, pod: plans.PlannedPod) -> bool:
+        """Return whether a claim is reserved for no pod, or only for its planned one while that can't start."""
+        users = (item.get("status") or {}).get("reservedFor") or ()
+        if not users:
+            return True
+        if any(user["uid"] != pod.uid for user in users):
+            return False
+        try:
+            current = await self.api.get(paths.of("v1", "pods", namespace, pod.name))
+        except errors.ApiError as error:
+            if error.missing:
+                return True
+            raise
+        return current["metadata"]["uid"] != pod.uid or pod_patch.gated(current)
+
+    async def _free(self, path: str, item: JsonDict, claim: plans.PlannedClaim) -> None:
+        status = item.get("status") or {}
+        if status.get("allocation") and allocation_status.given(item) != claim.rows:
+            return
+        if status.get("allocation"):
+            del status["allocation"]
+            status.pop("reservedFor", None)
+            status.pop("devices", None)  # the API server takes no status of a device that is not allocated
+            item = await self.api.replace(f"{path}/status", item)
+            faultpoint.reach("claim-taken-back")
+        finalizers = item["metadata"].get("finalizers") or []
+        if names.CLAIM_FINALIZER in finalizers:
+            item["metadata"]["finalizers"] = [name for name in finalizers if name != names.CLAIM_FINALIZER]
+            await self.api.replace_claim(path, item)
+            faultpoint.reach("claim-unprotected")
+
+
+def _place(whole: plans.Plan, pod: plans.PlannedPod) -> dict[str, str]:
+    """Return what the driver writes into containers about their pod's place; a claim that pods share has no such place."""
+    return {
+        names.GANG: whole.identity.name,
+        names.PLANNED_RANK: str(pod.rank),
+        names.PLANNED_SIZE: str(len(whole.pods)),
+    }
+
+
+def _path(namespace: str, claim: plans.PlannedClaim) -> str:
+    return paths.of(paths.RESOURCE, "resourceclaims", namespace, claim.name)
+
+
+def _key(path: str) -> str:
+    return path.rpartition("namespaces/")[2].replace("/resourceclaims/", "/")

@@ -1,0 +1,256 @@
+"""GangPlacement: the record of a gang's plan, written before anything else, and what people read about it."""
+
+import contextlib
+import math
+import time
+from collections.abc import Iterable, Mapping
+from enum import Enum
+from typing import Any, NamedTuple
+
+from scheduler.common.apiserver import timestamps
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.forecast import start_times
+from scheduler.gang import capacity_search
+from scheduler.model import claims, names
+from scheduler.objects import pods
+from scheduler.workloads import observed_gangs, plans
+
+MESSAGE = 1024
+"""Characters of a message that are kept."""
+
+
+VICTIMS = 64
+"""Gangs of an offer that are named."""
+
+
+NOT_STARTED = "NotStarted"
+"""The reason of a gang that has its devices and nodes, and of which no pod can start."""
+
+NOT_BOUND = "NotBound"
+"""The reason of a gang with released pods that their scheduler has not bound."""
+
+
+class Phase(Enum):
+    """How far a gang is, for people."""
+
+    WAITING = "Waiting"
+    ALLOCATING = "Allocating"
+    RUNNING = "Running"
+    REJECTED = "Rejected"
+
+
+class Queued(NamedTuple):
+    """When a gang was queued, in seconds since 1970, and the UIDs of the owners of the record that says so.
+
+    It is due by the run time `lasts_s`, if the record has one.
+    """
+
+    at_s: float
+    owners: frozenset[str]
+    lasts_s: float | None = None
+
+
+def body(
+    gang: observed_gangs.ObservedGang,
+    planned: plans.Plan | None,
+    term: int,
+    traceparent: str = "",
+    queued_s: float = math.inf,
+    lasts_s: float | None = None,
+) -> JsonDict:
+    """Return the object without its status; `queued_s` is infinite for a gang without a place in the queue."""
+    identity = gang.identity
+    metadata: JsonDict = {"name": identity.name, "namespace": identity.namespace}
+    if traceparent:
+        metadata["annotations"] = {names.TRACEPARENT: traceparent}
+    if owners := _owners(gang):
+        metadata["ownerReferences"] = owners
+    spec: JsonDict = {"kind": identity.kind}
+    if queued_s < math.inf:
+        spec["queuedAt"] = timestamps.micro_timestamp(queued_s)
+    if lasts_s is not None:
+        spec["expectedSeconds"] = lasts_s
+    if gang.gang is not None:
+        spec["tenant"], spec["priority"] = gang.gang.tenant, gang.gang.priority
+        spec["roles"] = [{"name": role.name, "count": role.count} for role in gang.gang.roles]
+        if gang.gang.replica is not None:
+            spec["pool"] = gang.gang.replica.pool
+    if planned is not None:
+        spec["plan"] = _plan(planned, term)
+    return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": metadata, "spec": spec}
+
+
+def _owners(gang: observed_gangs.ObservedGang) -> list[JsonDict]:
+    """Return the objects with which the record goes; pods without another owner own it together, until the last is gone.
+
+    So do pods that are all being deleted: their owner may be gone, and the record says what they still hold.
+    """
+    owner = gang.owner
+    owners = {owner.uid: owner} if owner.uid else {}
+    if owner.kind == "Pod" or all(member.pod.deleting for member in gang.members):
+        alive = (member.pod for member in gang.members if not member.pod.gone)
+        owners = {pod.uid: pods.Owner("v1", "Pod", pod.name, pod.uid) for pod in alive} or owners
+    return [
+        {"apiVersion": entry.api_version, "kind": entry.kind, "name": entry.name, "uid": entry.uid}
+        for entry in owners.values()
+    ]
+
+
+def status(item: Mapping[str, Any], phase: Phase, reason: str, text: str, offered: JsonDict | None = None) -> JsonDict:
+    """Return the status that says how far a gang is; conditions keep their times until they change.
+
+    It is merged into the status that is there: None takes an offer away that does not hold any more.
+    """
+    now = timestamps.timestamp()
+    plan = item["spec"].get("plan") or {}
+    planned, mb_s = plan.get("pods") or (), plan.get("bandwidthMBs", 0)
+    before = {condition["type"]: condition for condition in (item.get("status") or {}).get("conditions") or ()}
+    released = phase is Phase.RUNNING or reason == NOT_STARTED or (reason == NOT_BOUND and bool(planned))
+    holds = {"Planned": bool(planned), "Allocated": released, "Released": released}
+    why = reason or phase.value
+    text = text.replace(f"{why}: ", "", 1) if reason else text  # an Event has no other place for the reason
+    return {
+        "phase": phase.value,
+        "reason": why,
+        "message": text[:MESSAGE],
+        "observedDecision": plan.get("decision", 0),
+        "pods": len(planned),
+        "bandwidth": f"{mb_s / 1000:.0f}" if mb_s else "",
+        "changedAt": now,
+        "offer": offered,
+        **({} if phase is Phase.WAITING else {"starts": None}),
+        "conditions": [_condition(before.get(name), name, true, why, text, now) for name, true in holds.items()],
+    }
+
+
+def expected_start(expected: start_times.Expected, now: float) -> JsonDict:
+    """Return when a gang is expected to start, as its status has it; `now` is the time of the machine."""
+    return start_stamps(expected, time.time() - now)
+
+
+def start_stamps(expected: start_times.Expected, offset_s: float) -> dict[str, str | None]:
+    """Return median and interval of an expected start as time stamps, None where nothing tells.
+
+    Parameters
+    ----------
+    offset_s : float
+        Seconds since 1970 less the time of the machine.
+    """
+    times = {"earliest": expected.earliest, "median": expected.median, "latest": expected.latest}
+    return {name: timestamps.timestamp(at + offset_s) if at < math.inf else None for name, at in times.items()}
+
+
+def offer(offered: capacity_search.Offer) -> JsonDict:
+    """Return what would let a gang start: where, whom it would cost its place, and where those would run then."""
+    moves = {holding.running.gang.name: holding.placement for holding in offered.moves}
+    gone: list[JsonDict] = []
+    for turn, holding in enumerate(offered.gone[:VICTIMS]):
+        victim: JsonDict = {
+            "gang": holding.gang.name,
+            "priority": holding.gang.priority,
+            "domain": holding.placement.domain,
+        }
+        if holding.gang.name in moves:
+            victim["movesTo"] = moves[holding.gang.name].domain
+        if offered.keeps and offered.keeps[turn]:
+            victim["keepsPods"] = offered.keeps[turn]
+        gone.append(victim)
+    return {"way": offered.way, "level": offered.placement.level, "domain": offered.placement.domain, "gangs": gone}
+
+
+def _condition(before: Mapping[str, Any] | None, name: str, true: bool, reason: str, text: str, now: str) -> JsonDict:
+    status = "True" if true else "False"
+    since = before["lastTransitionTime"] if before and before["status"] == status else now
+    return {"type": name, "status": status, "reason": reason, "message": text[:MESSAGE], "lastTransitionTime": since}
+
+
+def term(item: Mapping[str, Any]) -> int:
+    """Return the term of the leader whose plan is on a record, 0 without a plan."""
+    return int((item["spec"].get("plan") or {}).get("epoch") or 0)
+
+
+def phase(item: Mapping[str, Any]) -> str:
+    """Return what a record says how far its gang is."""
+    return str((item.get("status") or {}).get("phase") or "")
+
+
+def read_queued(items: Iterable[Mapping[str, Any]]) -> dict[str, Queued]:
+    """Return when gangs were queued, by their keys, as far as their records say it."""
+    queued = {}
+    for item in items:
+        metadata = item["metadata"]
+        owners = frozenset(owner["uid"] for owner in metadata.get("ownerReferences") or ())
+        with contextlib.suppress(ValueError):
+            at_s = timestamps.seconds(item["spec"].get("queuedAt") or "")
+            written = item["spec"].get("expectedSeconds")
+            lasts_s = None if written is None else float(written)  # the API server makes 3 of 3.0, and a log must not
+            queued[f"{metadata['namespace']}/{metadata['name']}"] = Queued(at_s, owners, lasts_s)
+    return queued
+
+
+def read_plan(item: Mapping[str, Any]) -> plans.Plan | None:
+    """Return the plan of a record."""
+    plan = item["spec"].get("plan")
+    if not plan:
+        return None
+    metadata = item["metadata"]
+    identity = observed_gangs.Identity(metadata["namespace"], metadata["name"], item["spec"].get("kind", ""))
+    return plans.Plan(
+        identity,
+        tuple(_read_pod(pod) for pod in plan.get("pods") or ()),
+        plan.get("decision", 0),
+        plan.get("decisionID", ""),
+        plan.get("domain", ""),
+        plan.get("level", ""),
+        plan.get("bandwidthMBs", 0),
+    )
+
+
+def _plan(plan: plans.Plan, term: int) -> JsonDict:
+    return {
+        "epoch": term,
+        "decision": plan.decision,
+        "decisionID": plan.decision_id,
+        "because": plan.because,
+        "domain": plan.domain,
+        "level": plan.level,
+        "bandwidthMBs": plan.bandwidth_mb_s,
+        "terms": [{"name": name, "value": value} for name, value in plan.terms],
+        "runnersUp": list(plan.runners_up),
+        "pods": [_pod(pod) for pod in plan.pods],
+    }
+
+
+def _pod(pod: plans.PlannedPod) -> JsonDict:
+    claims = [
+        {"name": claim.name, "uid": claim.uid, "devices": [_device(row, pod.node) for row in claim.rows]}
+        for claim in pod.claims
+    ]
+    return {"rank": pod.rank, "role": pod.role, "name": pod.name, "uid": pod.uid, "node": pod.node, "claims": claims}
+
+
+def _device(row: claims.Allocation, node: str) -> JsonDict:
+    """Return a device; a pool that is called as the pod's node is left out, a third of the whole record."""
+    device: JsonDict = {"request": row.request, "driver": row.driver, "device": row.device}
+    if row.pool != node:
+        device["pool"] = row.pool
+    if row.share_id:
+        device |= {"shareID": row.share_id, "consumed": dict(row.consumed)}
+    return device
+
+
+def _read_pod(item: Mapping[str, Any]) -> plans.PlannedPod:
+    claims = tuple(
+        plans.PlannedClaim(
+            claim["name"], claim["uid"], tuple(_read_device(row, item["node"]) for row in claim.get("devices") or ())
+        )
+        for claim in item.get("claims") or ()
+    )
+    return plans.PlannedPod(item["rank"], item["role"], item["name"], item["uid"], item["node"], claims)
+
+
+def _read_device(row: Mapping[str, Any], node: str) -> claims.Allocation:
+    consumed = tuple(sorted((row.get("consumed") or {}).items()))
+    return claims.Allocation(
+        row["driver"], row.get("pool") or node, row["device"], row["request"], row.get("shareID", ""), consumed
+    )

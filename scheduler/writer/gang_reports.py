@@ -1,0 +1,510 @@
+"""Reports on gangs: Events on the owner and the pods, and the status of the GangPlacement."""
+
+import asyncio
+import contextlib
+import functools
+import re
+import time
+from collections.abc import Callable, Coroutine
+from dataclasses import dataclass, field
+from typing import Any
+
+import structlog
+
+from scheduler.cluster import shared_claims, world
+from scheduler.common.apiserver import errors, timestamps
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.forecast import start_times
+from scheduler.gang import capacity_search
+from scheduler.lifecycle import tracked_gangs
+from scheduler.messages import annotation_advice, gang_messages, inference_pools, level_advice
+from scheduler.model import names, reasons
+from scheduler.writer import (
+    event_recorder,
+    fenced_client,
+    gang_placement,
+    gang_statuses,
+    kubernetes_events,
+    plan_writer,
+)
+
+PODS_WITH_EVENTS = 8
+"""Pods of a gang that get its Events; for the others there are those of the owner."""
+
+AGAIN_S = 5.0
+"""Pause before what a busy API server did not take is written again."""
+
+QUIET_S = 60.0
+"""Pause between two Events about the pods that a gang lacks, or that wait beside running ones: each pod changes that."""
+
+NUMBERS = re.compile(r"the only node|(none of |all )?\d+( \w+)?|\b(does not have|has|have|is|are|suits?)\b")
+"""A number with the word that it counts, and the other words that differ between a singular and a plural."""
+
+INCOMPLETE = "Incomplete"
+ENDING = "Ending"
+
+RESUMED = "not planned yet: waiting for its next pods"
+
+KEPT = "devices are kept for it, but "
+
+UNEXPECTED = "the last forecast does not hold any more, and there is no new one"
+
+log = structlog.get_logger()
+
+
+@dataclass(slots=True, eq=False)
+class GangReports:
+    """What was said last of each gang stands in the gang itself: nothing is said twice in a row.
+
+    Attributes
+    ----------
+    retold : set of key
+        Gangs of which something else is said than before: the conditions of their pods may have to follow.
+    lacking : set of key
+        Gangs of which was said that they lack pods, or keep devices; the reader removes those that keep none.
+    _quiet : dict of (key, word) to (TrackedGang, Reason, str) or None
+        Gangs that had such an Event within `QUIET_S`, with what only their status has said since.
+    _missed : dict of key to dict of UID to list of str
+        The volume claims that pods were last told to lack.
+    """
+
+    known: world.World
+    writer: plan_writer.PlanWriter
+    recorder: event_recorder.EventRecorder
+    retold: set[str] = field(default_factory=set, kw_only=True)
+    lacking: set[str] = field(default_factory=set, kw_only=True)
+    _quiet: dict[tuple[str, str], tuple[tracked_gangs.TrackedGang, kubernetes_events.Reason, str] | None] = field(
+        default_factory=dict, kw_only=True
+    )
+    _tasks: set[asyncio.Task[None]] = field(default_factory=set, kw_only=True)
+    _missed: dict[str, dict[str, list[str]]] = field(default_factory=dict, kw_only=True)
+
+    def say_missing_volumes(self, key: str) -> None:
+        """Write on the gated pods of StatefulSets which of their volume claims have gone.
+
+        Their controller watches no claims, and makes one anew only when a pod changes. Without a gate, kube-scheduler's
+        refusal is that change.
+        """
+        before, claims = self._missed.pop(key, {}), self.known.store["volumeclaims"]
+        for pod in self.known.gangs.members(key):
+            if pod.owner.kind != "StatefulSet" or names.GATE not in pod.gates or pod.deleting:
+                continue
+            named = (volume.claim for volume in pod.volumes if volume.coming is None)
+            if missing := [claim for claim in named if (pod.namespace, claim) not in claims]:
+                self._missed.setdefault(key, {})[pod.uid] = missing
+                if missing != before.get(pod.uid):
+                    text = (
+                        f"at {timestamps.timestamp(time.time())} it lacked PersistentVolumeClaim {', '.join(missing)}"
+                    )
+                    write = functools.partial(self.writer.pods.set_gated, pod, text)
+                    self._until_written(f"show {pod.key}", write, lambda: key in self._missed)
+
+    def say_incomplete(self, gang: tracked_gangs.TrackedGang) -> None:
+        """The gang has not all its pods or claims yet; that is said at once only in place of its end, which is off."""
+        if gang.reason == ENDING and gang.says(RESUMED):
+            self._write_status(gang, INCOMPLETE, RESUMED)
+        else:
+            gang.says("")
+
+    def say_lacks(self, gang: tracked_gangs.TrackedGang, why: str = "") -> None:
+        """The gang has waited for pods or claims for long, or has lost some."""
+        self.say_short(gang, gang_messages.incomplete(gang, why))
+
+    def say_held(self, gang: tracked_gangs.TrackedGang, why: str) -> None:
+        """The pods wait in Kueue's queue, which is no cause for a warning."""
+        self._say_seldom(gang, kubernetes_events.Reason.GANG_WAITING, INCOMPLETE, gang_messages.incomplete(gang, why))
+
+    def say_ending(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
+        """The pods end in the time that they were given, as those of any job do: that is no Event."""
+        if gang.says(text):
+            self._write_status(gang, ENDING, text)
+
+    def say_unread(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Annotations of the gang do nothing, or rules of its pods."""
+        for text in annotation_advice.unread(self.known, gang.workload):
+            self._record(gang, kubernetes_events.Reason.ANNOTATION_NOT_READ, text)
+        for text in level_advice.needed(self.known.live, gang.workload):
+            self._record(gang, kubernetes_events.Reason.LEVEL_MISSING, text)
+
+    def say_no_time(self, gang: tracked_gangs.TrackedGang, key: str, text: str) -> None:
+        """An annotation of the gang has to be a time, and is none."""
+        advice = f"annotation {key} {text[:80]!r} is no time: write it as 2026-12-01T08:30:00Z"
+        self._record(gang, kubernetes_events.Reason.ANNOTATION_NOT_READ, advice)
+
+    def say_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str = "") -> None:
+        """There is no room for the gang now, or for the rest of it."""
+        if gang.lone and gang.has_old_pods:  # its only pod is being deleted; the successor gets the Event
+            return
+        same = gang.reason == rejection.reason.value and gang.said.startswith(gang_messages.running(gang))
+        if same and gang.waits_untold():
+            text = _waiting(gang, rejection, closed)
+            self._say_seldom(gang, kubernetes_events.Reason.GANG_WAITING, rejection.reason.value, text, again=True)
+            return
+        again = gang.lone and gang.said.startswith(f"{rejection.reason.value}:")  # it has no status with a reason
+        if _lacks_a_part(gang) or again or (same and gang.plan is not None):
+            self.renew_waiting(gang, rejection, closed)
+            return
+        text = _waiting(gang, rejection, closed)
+        say = self._say if gang.plan is None else self._say_seldom
+        say(gang, kubernetes_events.Reason.GANG_WAITING, rejection.reason.value, text)
+
+    def renew_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> None:
+        """The gang lacks something else than before: that is in its status, and no Event.
+
+        A lone pod has no status, so it gets an Event where more than numbers differ.
+        """
+        text = _waiting(gang, rejection, closed)
+        if _lacks_a_part(gang):
+            return
+        if gang.lone and gang.plan is None and not gang.has_old_pods and _is_news(gang, text):
+            self._say_seldom(gang, kubernetes_events.Reason.GANG_WAITING, rejection.reason.value, text)
+        elif gang.says(text):
+            self._write_status(gang, rejection.reason.value, text)
+            if self._quiet.get(key := (gang.key, rejection.reason.value)):  # the Event that is due has the newer words
+                self._quiet[key] = gang, kubernetes_events.Reason.GANG_WAITING, text
+
+    def say_offered(
+        self,
+        gang: tracked_gangs.TrackedGang,
+        rejection: reasons.Rejection,
+        offer: capacity_search.Offer,
+        closed: str = "",
+        quiet: bool = False,
+    ) -> None:
+        """There is no room for the gang now, but others could make some; who, is in the status, which is renewed.
+
+        If `quiet`, the offer has had its Event.
+        """
+        if _lacks_a_part(gang):
+            return
+        text = _waiting(gang, rejection, f"; {gang_messages.offered(offer)}{closed}")
+        reason, word, proposal = (
+            kubernetes_events.Reason.ROOM_OFFERED,
+            rejection.reason.value,
+            gang_placement.offer(offer),
+        )
+        if not quiet and gang_messages.OFFERED not in gang.said:
+            self._say(gang, reason, word, text, proposal)
+        elif gang.says(text):
+            self._write_status(gang, word, text, proposal)
+
+    def say_expected(
+        self, gang: tracked_gangs.TrackedGang, expected: start_times.Expected, now: float, quiet: bool = False
+    ) -> None:
+        """The gang is expected to start at another time than was said last; if `quiet`, only its status says so."""
+        if not quiet:
+            self._record(gang, kubernetes_events.Reason.START_EXPECTED, expected.in_words(now))
+        if gang.recorded:
+            times = gang_placement.expected_start(expected, now)
+            self._later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, times))
+
+    def say_unexpected(self, gang: tracked_gangs.TrackedGang, quiet: bool = True) -> None:
+        """Nothing tells any more when the gang starts; unless `quiet`, an Event takes back what the last one said."""
+        if not quiet:
+            self._record(gang, kubernetes_events.Reason.START_EXPECTED, UNEXPECTED)
+        if gang.recorded:
+            self._later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, None))
+
+    def say_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, left_out: str = "") -> None:
+        """There never will be room for the gang, unless nodes come back that are left out now."""
+        remedy = gang_messages.remedy(rejection, gang)
+        text = f"{gang_messages.refusal_text(rejection)}{remedy}{left_out}{gang_messages.older_pods(gang)}"
+        self._say_news(gang, kubernetes_events.Reason.GANG_REJECTED, rejection.reason.value, text)
+
+    def say_problem(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
+        """The gang contradicts itself; what runs of it runs on."""
+        self._say(gang, kubernetes_events.Reason.GANG_INVALID, "Invalid", f"{problem}{gang_messages.older_pods(gang)}")
+
+    def say_unpublished(self, gang: tracked_gangs.TrackedGang, beside: str) -> None:
+        """No node has devices of the classes that the gang asks for yet, as in a cluster that scales from zero."""
+        why = "no node publishes any yet; if nodes have such devices, does their driver run?"
+        text = f"waiting for devices of DeviceClass {' or '.join(gang.workload.unpublished)}: {why}{beside}"
+        self._say_news(gang, kubernetes_events.Reason.GANG_WAITING, "WaitsForDevices", text)
+
+    def say_conflict(self, gang: tracked_gangs.TrackedGang, detail: str) -> None:
+        """Two hold the same device."""
+        nodes = ", ".join(sorted({member.pod.node for member in gang.workload.members if member.pod.node}))
+        log.warning("devices are not free", gang=gang.key, what=detail)
+        text = f"others hold some of what the pods of this gang have{f' on {nodes}' if nodes else ''}"
+        self._say(gang, kubernetes_events.Reason.DEVICE_CONFLICT, "DeviceConflict", text)
+
+    def say_not_bound_yet(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
+        """Released pods are not bound yet, and kube-scheduler says why."""
+        self._say(gang, kubernetes_events.Reason.GANG_NOT_BOUND, "NotBound", problem)
+
+    def say_bound(self, gang: tracked_gangs.TrackedGang) -> None:
+        """All pods are bound: what was said before does not hold any more."""
+        behind = self.writer.records.behind
+        if gang.says("") or gang.key in behind:
+            behind.discard(gang.key)
+            self._remark(gang, "", "")
+
+    def record_again(self, gang: tracked_gangs.TrackedGang) -> None:
+        """The pods run on under another owner: the record goes with the one before."""
+        if gang.recorded:
+            plan = gang.plan
+            self._until_written(f"record {gang.key}", lambda: self._restore(gang), lambda: gang.plan is plan)
+
+    def say_short(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
+        """The gang lacks some of its pods. Its status follows at once, its Events after `QUIET_S`."""
+        self.lacking.add(gang.key)
+        self._say_seldom(gang, kubernetes_events.Reason.GANG_INCOMPLETE, INCOMPLETE, text)
+
+    def say_not_started(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
+        """The pods of the gang are bound, and none of them can start."""
+        self._say_seldom(gang, kubernetes_events.Reason.GANG_INCOMPLETE, gang_placement.NOT_STARTED, text)
+
+    def _say_seldom(
+        self,
+        gang: tracked_gangs.TrackedGang,
+        reason: kubernetes_events.Reason,
+        word: str,
+        text: str,
+        again: bool = False,
+    ) -> None:
+        """Say something in the status at once, and in an Event at most once in `QUIET_S` for each word.
+
+        What was said last gets another Event only with `again`.
+        """
+        changed = gang.says(text)
+        if not (changed or again):
+            return
+        if (gang.key, word) in self._quiet:
+            self._quiet[gang.key, word] = gang, reason, text
+        else:
+            self._record_seldom(gang, reason, word, text)
+        if changed:
+            self._write_status(gang, word, text)
+
+    def _record_seldom(
+        self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, word: str, text: str
+    ) -> None:
+        self._record(gang, reason, text)
+        self._quiet[gang.key, word] = None
+        asyncio.get_running_loop().call_later(QUIET_S, self._end_quiet, gang.key, word)
+
+    def _end_quiet(self, key: str, word: str) -> None:
+        """Record what the status has said meanwhile, if it still holds."""
+        untold = self._quiet.pop((key, word), None)
+        if untold is not None:
+            gang, reason, text = untold
+            if gang.said == text and not _has_stopped(gang, text):
+                self._record_seldom(gang, reason, word, text)
+
+    def say_growth(self, gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None) -> None:
+        """Kueue asked whether a gang that runs has room for more pods."""
+        text = gang_messages.grows(gang, more, refusal)
+        gang.may_grow(text if refusal else "")
+        if refusal is not None:
+            gang.runs_short()
+            self._say(gang, kubernetes_events.Reason.GANG_WAITING, refusal.reason.value, text)
+        else:
+            self._record(gang, kubernetes_events.Reason.GANG_PLANNED, text)
+
+    def say_hidden(self, gang: tracked_gangs.TrackedGang, node: str) -> None:
+        """The gang has devices that are not published now; its record has the plan of an earlier leader, which stays."""
+        state = "runs" if any(member.pod.node for member in gang.workload.members) else "has its devices"
+        text = f"the gang {state}; Muster looks after it again when node {node} publishes its devices"
+        if not gang.says(text):
+            return
+        self._record(gang, kubernetes_events.Reason.GANG_INCOMPLETE, text)
+        gang.gets_record()
+        self._remark(gang, gang_statuses.HIDDEN, text)
+
+    def say_reserved(self, gang: tracked_gangs.TrackedGang, obstacle: str, quiet: bool = False) -> None:
+        """The gang has devices that its pods can't get yet; if `quiet`, only its status says so."""
+        self.lacking.add(gang.key)
+        text = f"{KEPT}{obstacle}"
+        if gang.says(text):
+            self._write_status(gang, "Reserved", text)
+            if not quiet:
+                self.record_reserved(gang, obstacle)
+
+    def say_followed(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
+        """The gang runs, and nodes are kept for pods that its owner makes later."""
+        self._say_news(gang, kubernetes_events.Reason.GANG_WAITING, "Reserved", text)
+
+    def record_reserved(self, gang: tracked_gangs.TrackedGang, obstacle: str) -> None:
+        """What keeps the pods from their devices has lasted long enough for an Event."""
+        self._record(gang, kubernetes_events.Reason.GANG_WAITING, f"{KEPT}{obstacle}")
+
+    def say_unasked(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Kueue was told that there is no room, and has not asked since; its Workload says why."""
+        text = f"waits until Kueue asks for room again, see its Workload; the last answer was {gang.said}"
+        gang.says(text)
+        self._write_status(gang, "WaitsForKueue", text)
+
+    async def say_occupied(
+        self, gang: tracked_gangs.TrackedGang, problem: str, grows: bool, quiet: bool = False
+    ) -> None:
+        """Others still have the devices of the gang's plan; waits until that is said, since the plan is written next.
+
+        If `quiet`, only its status says so.
+        """
+        text = f"waiting: {problem}"
+        if not gang.says(text):
+            return
+        if not quiet:
+            self._record(gang, kubernetes_events.Reason.GANG_WAITING, text)
+        if gang.lone:
+            return
+        records, phase = self.writer.records, gang_placement.Phase
+        with contextlib.suppress(*plan_writer.FAILED):
+            if grows:
+                await records.remark(gang.workload.identity, phase.RUNNING, "DevicesInUse", text)
+            else:
+                gang.gets_record()
+                await records.say(gang.workload, phase.ALLOCATING, "DevicesInUse", text)
+
+    def say_unbound(self, gang: tracked_gangs.TrackedGang, problem: str, follows: str = "") -> None:
+        """Pods were released and are not bound, and no owner would recreate them."""
+        text = f"{problem}; {follows}" if follows else problem
+        self._say_news(gang, kubernetes_events.Reason.GANG_NOT_BOUND, "NotBound", text)
+
+    def say_not_released(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
+        """The gang has its devices, but not all its pods could be released."""
+        self._say(gang, kubernetes_events.Reason.GANG_NOT_BOUND, "NotReleased", problem)
+
+    def _say(
+        self,
+        gang: tracked_gangs.TrackedGang,
+        reason: kubernetes_events.Reason,
+        word: str,
+        text: str,
+        offer: JsonDict | None = None,
+    ) -> None:
+        """Record an Event and write the status of the GangPlacement, unless the same was said last."""
+        if not gang.says(text):
+            return
+        self._record(gang, reason, text)
+        self._write_status(gang, word, text, offer)
+
+    def _say_news(
+        self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, word: str, text: str
+    ) -> None:
+        """Say something, with no Event where only numbers differ: they change with time, and with every node."""
+        if _is_news(gang, text):
+            self._say(gang, reason, word, text)
+        elif gang.says(text):
+            self._write_status(gang, word, text)
+
+    def _write_status(
+        self, gang: tracked_gangs.TrackedGang, word: str, text: str, offer: JsonDict | None = None
+    ) -> None:
+        self.retold.add(gang.key)
+        if gang.plan is not None:
+            self._remark(gang, word, text)
+            return
+        if gang.lone:
+            return
+        gang.gets_record()
+        gang.gives_reason(word, offer)
+        phase = gang_statuses.phase(gang)
+        self._until_written(
+            f"say {gang.key}",
+            lambda: self.writer.records.say(gang.workload, phase, word, text, offer),
+            lambda: gang.said == text and gang.plan is None,
+        )
+
+    def _remark(self, gang: tracked_gangs.TrackedGang, word: str, text: str) -> None:
+        """Write the status of a gang whose plan stands."""
+        gang.gives_reason(word)
+        if gang.recorded:
+            phase, plan = gang_statuses.phase(gang), gang.plan
+
+            def holds() -> bool:
+                return gang.said == text and gang.plan is plan
+
+            async def remark() -> None:
+                if not await self.writer.records.remark(gang.workload.identity, phase, word, text) and holds():
+                    await self._restore(gang)
+
+            self._until_written(f"say {gang.key}", remark, holds)
+
+    async def _restore(self, gang: tracked_gangs.TrackedGang) -> None:
+        """Write the record of a gang with a plan, which has gone with its owner."""
+        if gang.plan is not None:
+            await gang_statuses.write_again(self.writer.records, gang)
+
+    def _record(self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, text: str) -> None:
+        """Record an Event on the owner, on the first pods, and on the inference pools that these serve.
+
+        Once the term has ended there is nothing to say: the next leader goes on with the gang.
+        """
+        if not self.writer.leads():
+            return
+        if reason in (kubernetes_events.Reason.GANG_WAITING, kubernetes_events.Reason.ROOM_OFFERED):
+            gang.has_told_of_wait()
+        workload = gang.workload
+        members = [member.pod for member in workload.members]
+        members += shared_claims.all_followers(workload, self.known) if len(members) < PODS_WITH_EVENTS else ()
+        if workload.owner.uid and workload.owner.uid not in {pod.uid for pod in members}:  # a lone pod owns itself
+            owner = kubernetes_events.Subject.owner(workload.identity.namespace, workload.owner)
+            self.recorder.record(owner, reason, text)
+        for pod in members[:PODS_WITH_EVENTS]:
+            self.recorder.record(kubernetes_events.Subject.pod(pod), reason, text)
+        for pool, pod in inference_pools.serving(self.known, members[:PODS_WITH_EVENTS]):
+            self.recorder.record(pool, reason, f"pod {pod.name}: {text}")
+
+    def _until_written(
+        self, name: str, job: Callable[[], Coroutine[Any, Any, None]], holds: Callable[[], bool]
+    ) -> None:
+        """Do something that nothing waits for, again while the API server is too busy for it and it still holds."""
+        self._later(name, insist(name, job, holds))
+
+    def _later(self, name: str, job: Coroutine[Any, Any, None]) -> None:
+        """Do something that nothing waits for; a failure is logged."""
+
+        async def run() -> None:
+            try:
+                await job
+            except (errors.ApiError, *fenced_client.UNANSWERED, fenced_client.Refused, fenced_client.Fenced) as error:
+                log.warning("not written", what=name, problem=f"{type(error).__name__}: {error}")
+
+        self._keep(asyncio.create_task(run(), name=name))
+
+    def _keep(self, task: asyncio.Task[None]) -> None:
+        self._tasks.add(task)
+        task.add_done_callback(self._drop)
+
+    def _drop(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled() and task.exception() is not None:
+            log.error("a write ended in a defect", task=task.get_name(), exc_info=task.exception())
+            raise task.exception()  # type: ignore[misc]
+
+
+async def insist(name: str, job: Callable[[], Coroutine[Any, Any, None]], holds: Callable[[], bool]) -> None:
+    """Do something, again while it still holds and the API server is too busy for it, or others write the same object."""
+    while True:
+        try:
+            await job()
+            return
+        except (errors.ApiError, *fenced_client.UNANSWERED, fenced_client.Contended) as error:
+            if fenced_client.refused(error):
+                raise
+            log.warning("not written yet", what=name, problem=f"{type(error).__name__}: {error}")
+        await asyncio.sleep(AGAIN_S)
+        if not holds():
+            return
+
+
+def _has_stopped(gang: tracked_gangs.TrackedGang, text: str) -> bool:
+    """Return whether a gang that was said to run has no pod on a node any more: its status follows only after a while."""
+    living = (member.pod for member in gang.workload.members if not member.pod.gone)
+    return text.startswith("the gang runs") and not any(pod.node for pod in living)
+
+
+def _is_news(gang: tracked_gangs.TrackedGang, text: str) -> bool:
+    return NUMBERS.sub("", text) != NUMBERS.sub("", gang.said)
+
+
+def _waiting(gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> str:
+    why = gang_messages.refusal_text(rejection)
+    return f"{gang_messages.running(gang)}{why}{gang.avoided}{closed}{gang_messages.older_pods(gang)}"
+
+
+def _lacks_a_part(gang: tracked_gangs.TrackedGang) -> bool:
+    """Return whether room would not start a gang: it was evicted for good, or its status names what it still lacks."""
+    named = not gang.workload.complete and gang.reason in (INCOMPLETE, ENDING) and bool(gang.said)
+    return (gang.left or named) and gang.plan is None and not gang.reserver

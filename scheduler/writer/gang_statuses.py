@@ -1,0 +1,51 @@
+"""The status that the GangPlacement of a tracked gang has to have."""
+
+from scheduler.lifecycle import tracked_gangs
+from scheduler.writer import gang_placement, placement_writer
+
+HIDDEN = "DevicesNotPublished"
+"""The reason of a gang that runs by the plan of an earlier leader, which this one can not read yet."""
+
+
+def state(gang: tracked_gangs.TrackedGang) -> tracked_gangs.State:
+    """Return the state of a gang as people see it: one that can't be read before its devices are published waits."""
+    waits = gang.state is tracked_gangs.State.REJECTED and gang.workload.unpublished
+    return tracked_gangs.State.WAITING if waits else gang.state
+
+
+def phase(gang: tracked_gangs.TrackedGang) -> gang_placement.Phase:
+    """Return how far a gang is; one that says what it lacks does not run by pods that are being deleted."""
+    if gang.state is tracked_gangs.State.REJECTED:
+        # Pods run on whose DeviceClass is deleted, for example; the reason says what is wrong.
+        nodes = [member.pod.node for member in gang.workload.members if not (member.pod.gone or member.pod.deleting)]
+        runs = bool(nodes) and all(nodes) and gang.recorded and bool(gang.workload.problem)
+        return gang_placement.Phase.RUNNING if runs else gang_placement.Phase(state(gang).value)
+    if gang.state is tracked_gangs.State.WRITING:
+        return gang_placement.Phase.ALLOCATING
+    if gang.said and gang.reason == gang_placement.NOT_STARTED:
+        return gang_placement.Phase.WAITING
+    if gang.said and gang.reason == gang_placement.NOT_BOUND and _lacks_binding(gang):
+        return gang_placement.Phase.WAITING
+    runs = gang.reason == HIDDEN if gang.plan is None else not gang.said or gang.runs_in(gang.workload)
+    return gang_placement.Phase.RUNNING if runs else gang_placement.Phase.WAITING
+
+
+def _lacks_binding(gang: tracked_gangs.TrackedGang) -> bool:
+    """Return whether a gang needs all its pods, and one that was released has no node.
+
+    The status is not written for each binding, so it could not follow an elastic gang to its minimum.
+    """
+    asked, members = gang.workload.gang, (member.pod for member in gang.workload.members)
+    whole = asked is not None and asked.minimum == asked.size
+    return whole and any(pod.released and not (pod.node or pod.gone) for pod in members)
+
+
+async def write_again(records: placement_writer.PlacementWriter, gang: tracked_gangs.TrackedGang) -> None:
+    """Write a record that is gone, with what was said last; a plan that is being written brings its own."""
+    if gang.state is tracked_gangs.State.WRITING or all(member.pod.gone for member in gang.workload.members):
+        return
+    if gang.plan is not None:
+        record = await records.write(gang.workload, gang.plan)
+        await records.update_status(record, phase(gang), gang.reason if gang.said else "", gang.said)
+    elif gang.said:
+        await records.say(gang.workload, phase(gang), gang.reason, gang.said, gang.offer)

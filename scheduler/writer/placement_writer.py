@@ -1,0 +1,228 @@
+"""Writes the GangPlacements of one leader: their plans, and the status that users read."""
+
+import asyncio
+import math
+import weakref
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+import orjson
+import structlog
+
+from scheduler.common import faultpoint
+from scheduler.common.apiserver import errors, paths
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.model import names
+from scheduler.workloads import observed_gangs, plans
+from scheduler.writer import fenced_client, gang_placement
+
+SIZE = 1_400_000
+"""Bytes of a record that are written: etcd takes 1.5 MiB in one request, and the status comes on top."""
+
+log = structlog.get_logger()
+
+
+@dataclass(slots=True, eq=False)
+class PlacementWriter:
+    """The records of one leader.
+
+    Attributes
+    ----------
+    queued_s : callable
+        Finds when a gang was queued, by its key.
+    lasts_s : callable
+        Finds the run time by which it is due.
+    inherited : dict of gang key to Queued
+        What the records said of that when this leader began.
+    forecast : set of gang key
+        Those whose records had an expected start then.
+    behind : set of gang key
+        Those whose pods were released, and whose status could not be made to say so.
+    """
+
+    api: fenced_client.FencedClient
+    trace: Callable[[observed_gangs.ObservedGang], str] = lambda _: ""
+    _turns: "weakref.WeakValueDictionary[str, asyncio.Lock]" = field(default_factory=weakref.WeakValueDictionary)
+    queued_s: Callable[[str], float] = field(default=lambda _: math.inf, init=False)
+    lasts_s: Callable[[str], float | None] = field(default=lambda _: None, init=False)
+    inherited: dict[str, gang_placement.Queued] = field(default_factory=dict, init=False)
+    forecast: set[str] = field(default_factory=set, init=False)
+    behind: set[str] = field(default_factory=set, init=False)
+
+    async def write(self, gang: observed_gangs.ObservedGang, new: plans.Plan) -> JsonDict:
+        """Write a plan down, and return its record; raises `fenced_client.Refused` for one that no object can hold."""
+        body = self._body(gang, new)
+        _check_size(body, len(new.pods))
+        async with self._turn(gang.identity):
+            item = await self._put(body)
+        faultpoint.reach("record-written")
+        return item
+
+    async def say(
+        self,
+        gang: observed_gangs.ObservedGang,
+        phase: gang_placement.Phase,
+        reason: str,
+        text: str,
+        offered: JsonDict | None = None,
+    ) -> None:
+        """Write the state of a gang without a plan, and what would let it start."""
+        async with self._turn(gang.identity):
+            item = await self._put(self._body(gang, None))
+            faultpoint.reach("state-recorded")
+            await self._update_status(item, phase, reason, text, offered)
+
+    async def finish(self, gang: observed_gangs.ObservedGang) -> None:
+        """Delete the record of a gang that is gone: as it was read, so that a late request takes no later plan away."""
+        self.behind.discard(gang.identity.key)
+        async with self._turn(gang.identity):
+            for _ in range(fenced_client.TRIES):
+                record = await self.read(gang.identity)
+                if record is None:
+                    return
+                metadata = record["metadata"]
+                try:
+                    await self.api.delete(_path(gang.identity), metadata["uid"], metadata["resourceVersion"])
+                except errors.ApiError as error:
+                    if error.missing:
+                        return
+                    if error.conflict:
+                        continue
+                    raise
+                faultpoint.reach("record-deleted")
+                return
+        raise fenced_client.Contended(f"{names.KIND} {gang.identity.key} changed under every try to delete it")
+
+    async def read(self, identity: observed_gangs.Identity) -> JsonDict | None:
+        """Return a record, None where there is none.
+
+        Raises
+        ------
+        Fenced
+            It has the plan of a later leader.
+        """
+        try:
+            record: JsonDict = await self.api.get(_path(identity))
+        except errors.ApiError as error:
+            if error.missing:
+                return None
+            raise
+        term = gang_placement.term(record)
+        if not await self.api.is_foreign(term):
+            self.api.compare(term)
+        return record
+
+    async def remark(
+        self, identity: observed_gangs.Identity, phase: gang_placement.Phase, reason: str, text: str
+    ) -> bool:
+        """Say something about a gang whose plan stands; return whether it has a record."""
+        async with self._turn(identity):
+            record = await self.read(identity)
+            if record is not None:
+                await self._update_status(record, phase, reason, text)
+        return record is not None
+
+    async def expect(self, identity: observed_gangs.Identity, times: JsonDict | None) -> None:
+        """Write when a gang is expected to start, unless it has a plan by now; None takes the times away."""
+        async with self._turn(identity):
+            record = await self.read(identity)
+            if record is not None and not record["spec"].get("plan"):
+                version = {"resourceVersion": record["metadata"]["resourceVersion"]}
+                await self.api.patch(f"{_path(identity)}/status", {"metadata": version, "status": {"starts": times}})
+
+    async def clear(self, identity: observed_gangs.Identity, why: str) -> None:
+        """Take the plan off a record."""
+        async with self._turn(identity):
+            for _ in range(fenced_client.TRIES):
+                record = await self.read(identity)
+                if record is None:
+                    return
+                record["spec"].pop("plan", None)
+                try:
+                    record = await self.api.replace(_path(identity), record)
+                except errors.ApiError as error:
+                    if error.conflict or error.missing:
+                        continue
+                    raise
+                faultpoint.reach("record-cleared")
+                await self.update_status(record, gang_placement.Phase.WAITING, "RolledBack", why)
+                return
+        raise fenced_client.Contended(f"{names.KIND} {identity.key} changed under every try")
+
+    async def update_status(
+        self, item: JsonDict, phase: gang_placement.Phase, reason: str, text: str, offered: JsonDict | None = None
+    ) -> JsonDict:
+        """Write the status of a record that was just read or written, unless it says something else by now.
+
+        A plan goes on without its status, so a record that changes under every try is no failure.
+        """
+        try:
+            return await self._update_status(item, phase, reason, text, offered)
+        except fenced_client.Contended:
+            return item
+
+    async def _update_status(
+        self, item: JsonDict, phase: gang_placement.Phase, reason: str, text: str, offered: JsonDict | None = None
+    ) -> JsonDict:
+        identity = observed_gangs.Identity(item["metadata"]["namespace"], item["metadata"]["name"], "")
+        for _ in range(fenced_client.TRIES):
+            version = {"resourceVersion": item["metadata"]["resourceVersion"]}
+            change = {"metadata": version, "status": gang_placement.status(item, phase, reason, text, offered)}
+            try:
+                written: JsonDict = await self.api.patch(f"{_path(identity)}/status", change)
+            except errors.ApiError as error:
+                if error.missing:
+                    return item
+                if not error.conflict:
+                    raise
+                record = await self.read(identity)
+                if record is None or record["spec"] != item["spec"]:
+                    return item
+                item = record
+                continue
+            faultpoint.reach("status-written")
+            return written
+        raise fenced_client.Contended(f"the status of {names.KIND} {identity.key} changed under every try")
+
+    def _body(self, gang: observed_gangs.ObservedGang, planned: plans.Plan | None) -> JsonDict:
+        key = gang.identity.key
+        return gang_placement.body(
+            gang, planned, self.api.term, self.trace(gang), self.queued_s(key), self.lasts_s(key)
+        )
+
+    async def _put(self, body: JsonDict) -> JsonDict:
+        """Create or replace a record; what others have in its metadata stays."""
+        metadata, notes = body["metadata"], body["metadata"].get("annotations") or {}
+        identity = observed_gangs.Identity(metadata["namespace"], metadata["name"], "")
+        for turn in range(fenced_client.TRIES):
+            record = await self.read(identity) if turn else None  # most gangs are new: one request less for them
+            try:
+                if record is None:
+                    collection = paths.of(names.API_VERSION, names.PLURAL, identity.namespace)
+                    return dict(await self.api.create(collection, body))
+                record["spec"] = body["spec"]
+                record["metadata"] |= {key: metadata[key] for key in ("ownerReferences",) if key in metadata}
+                if notes:
+                    record["metadata"]["annotations"] = (record["metadata"].get("annotations") or {}) | notes
+                return dict(await self.api.replace(_path(identity), record))
+            except errors.ApiError as error:
+                if not (error.conflict or error.exists or (error.missing and record is not None)):
+                    raise
+        raise fenced_client.Contended(f"{names.KIND} {identity.key} changed under every try")
+
+    def _turn(self, identity: observed_gangs.Identity) -> asyncio.Lock:
+        """Return the lock of a record: what is said of a gang must not overwrite a plan that is written meanwhile."""
+        return self._turns.setdefault(identity.key, asyncio.Lock())
+
+
+def _path(identity: observed_gangs.Identity) -> str:
+    return paths.of(names.API_VERSION, names.PLURAL, identity.namespace, identity.name)
+
+
+def _check_size(body: JsonDict, pods: int) -> None:
+    size = len(orjson.dumps(body))
+    if size > SIZE:
+        raise fenced_client.Refused(
+            f"the record of a plan for {pods} pods has {size} bytes, and an object of the API at most {SIZE}: make several "
+            "gangs of it, each a part that must start together"
+        )

@@ -1,0 +1,261 @@
+"""Writes a plan: the record first, then the claims, then the pods; or takes back what it wrote.
+
+Round trips one after the other, however large the gang: 1 for the record, 2 for the claims, 1 for the pods, 1 for the
+last status. A lone pod has no record: one claim can't be half allocated, and our stamp on it does what a record is for
+(ADR 0007).
+
+Why a paused leader can't spoil what its successor did: see `scheduler.writer.fenced_client`.
+"""
+
+import asyncio
+import functools
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass, field
+
+import structlog
+
+from scheduler.common.apiserver import client, errors
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.lifecycle import observers
+from scheduler.objects.claims import Claim
+from scheduler.workloads import observed_gangs, plans
+from scheduler.writer import (
+    allocation_status,
+    claim_writer,
+    fenced_client,
+    gang_placement,
+    placement_writer,
+    pod_writer,
+)
+
+log = structlog.get_logger()
+
+
+class StartFailed(Exception):
+    """A plan could not be written.
+
+    Attributes
+    ----------
+    stands : Plan or None
+        The plan in force: this one if it can only be completed, or the one before.
+    unreleasable : bool
+        The API server refuses to release any of the pods, maybe for good.
+    """
+
+    def __init__(self, detail: str, stands: plans.Plan | None = None, unreleasable: bool = False) -> None:
+        super().__init__(detail)
+        self.stands = stands
+        self.unreleasable = unreleasable
+
+
+FAILED = (errors.ApiError, *fenced_client.UNANSWERED, fenced_client.Refused, StartFailed, LookupError)
+"""How a write of a plan fails; `fenced_client.Fenced` is not among them, because nothing may be taken back then."""
+
+
+@dataclass(slots=True, eq=False)
+class PlanWriter:
+    """Writes plans for one leader.
+
+    Parameters
+    ----------
+    leads : callable
+        Whether this process still leads; asked before each write.
+    seen : callable
+        Finds a pod in the mirror.
+    conditions : callable
+        Finds the binding conditions of a device.
+    latest : callable
+        Asks whether no leader has come after this one.
+    """
+
+    api: client.Client
+    term: int
+    device_class: Callable[[str], JsonDict | None]
+    leads: Callable[[], bool] = fenced_client.always
+    seen: pod_writer.Seen = pod_writer.nothing
+    observer: observers.Observer = field(default_factory=observers.Observer)
+    conditions: allocation_status.Conditions = allocation_status.unconditional
+    latest: fenced_client.Latest = field(default=fenced_client.unknown, kw_only=True)
+    uuids: claim_writer.Uuids = field(default=claim_writer.no_uuids, kw_only=True)
+    fenced: fenced_client.FencedClient = field(init=False)
+    claims: claim_writer.ClaimWriter = field(init=False)
+    pods: pod_writer.PodWriter = field(init=False)
+    records: placement_writer.PlacementWriter = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.fenced = fenced_client.FencedClient(
+            self.api, self.term, self.leads, fenced=self.observer.fenced, latest=self.latest
+        )
+        self.claims = claim_writer.ClaimWriter(self.fenced, self.device_class, self.conditions, self.uuids)
+        self.pods = pod_writer.PodWriter(self.fenced, self.seen)
+        self.records = placement_writer.PlacementWriter(self.fenced, self.observer.trace)
+
+    async def start(self, gang: observed_gangs.ObservedGang, new: plans.Plan, before: plans.Plan | None) -> None:
+        """Write a plan whole.
+
+        Raises
+        ------
+        StartFailed
+            It was rolled back, unless a pod was released or the API server could not be reached.
+        """
+        had = {pod.uid for pod in before.pods} if before else set()
+        fresh = [pod for pod in new.pods if pod.uid not in had]
+        try:
+            with self.observer.stage(new.identity.key, "record"):
+                item = await self.records.write(gang, new)
+            with self.observer.stage(new.identity.key, "claims"):
+                item = await self._allocating(item, new, fresh)
+        except fenced_client.Fenced as error:
+            raise StartFailed(fenced_client.in_words(error), new) from error
+        except FAILED as error:
+            why = fenced_client.in_words(error)
+            await self._roll_back(gang, new, before, fresh, why)
+            raise StartFailed(why, before) from error
+        await self._release_all(new, fresh, functools.partial(self._roll_back, gang, new, before, fresh), before)
+        await self.say_running(item)
+
+    async def start_lone(self, new: plans.Plan, claim: Claim | None) -> None:
+        """Write the plan of a lone pod, which has one claim or none.
+
+        Parameters
+        ----------
+        claim : Claim or None
+            Its claim as the mirror has it.
+
+        Raises
+        ------
+        StartFailed
+        """
+        (pod,) = new.pods
+        space = new.identity.namespace
+        try:
+            if claim is not None:
+                with self.observer.stage(new.identity.key, "claims"):
+                    await self.claims.allocate_lone(space, pod, claim)
+        except fenced_client.Fenced as error:
+            raise StartFailed(fenced_client.in_words(error), new) from error
+        except FAILED as error:
+            why = fenced_client.in_words(error)
+            await self._take_back_lone(new, why)
+            raise StartFailed(why) from error
+        await self._release_all(new, new.pods, functools.partial(self._take_back_lone, new))
+
+    async def resume(self, whole: plans.Plan, pending: Iterable[plans.PlannedPod]) -> None:
+        """Write what is missing of a plan whose record exists, or that was found in its claims.
+
+        Raises
+        ------
+        StartFailed
+            It was undone if no pod was released yet. Otherwise all was done that can be, and `stands` is the plan.
+        """
+        pending = list(pending)
+        try:
+            await self.claims.allocate_all(whole, pending)
+        except fenced_client.Fenced as error:
+            raise StartFailed(fenced_client.in_words(error), whole) from error
+        except FAILED as error:
+            why = fenced_client.in_words(error)
+            if not await self.pods.any_released(whole):
+                await self.undo(whole, whole.pods, why)
+                raise StartFailed(why) from error
+            log.warning("a gang of which pods run is not whole", gang=whole.identity.key, problem=why)
+        await self._release_all(whole, pending, functools.partial(self.undo, whole, whole.pods))
+        item = await self.records.read(whole.identity)
+        if item is not None:
+            await self.say_running(item)
+
+    async def undo(self, whole: plans.Plan, planned: Iterable[plans.PlannedPod], why: str) -> None:
+        """Take back the devices of a plan that no pod uses, then take the plan off its record.
+
+        Raises
+        ------
+        StartFailed
+            The API server could not be reached: the plan stands.
+        """
+        try:
+            await self.claims.take_back(whole.identity.namespace, planned)
+            await self.records.clear(whole.identity, why)
+        except (*FAILED, fenced_client.Fenced) as error:
+            raise _not_undone(why, error, whole) from error
+
+    async def _take_back_lone(self, new: plans.Plan, why: str) -> None:
+        try:
+            with self.observer.stage(new.identity.key, "rollback"):
+                await self.claims.take_back(new.identity.namespace, new.pods)
+        except (*FAILED, fenced_client.Fenced) as error:
+            raise _not_undone(why, error, new) from error
+
+    async def _roll_back(
+        self,
+        gang: observed_gangs.ObservedGang,
+        new: plans.Plan,
+        before: plans.Plan | None,
+        fresh: list[plans.PlannedPod],
+        why: str,
+    ) -> None:
+        """Leave no claim of the fresh pods, and no plan that a successor would go on with."""
+        with self.observer.stage(new.identity.key, "rollback"):
+            await self._leave(gang, new, before, fresh, why)
+
+    async def _leave(
+        self,
+        gang: observed_gangs.ObservedGang,
+        new: plans.Plan,
+        before: plans.Plan | None,
+        fresh: list[plans.PlannedPod],
+        why: str,
+    ) -> None:
+        if before is None:
+            await self.undo(new, fresh, why)
+            return
+        try:
+            await self.claims.take_back(new.identity.namespace, fresh)
+            await self.records.update_status(
+                await self.records.write(gang, before), gang_placement.Phase.RUNNING, "", why
+            )
+        except (*FAILED, fenced_client.Fenced) as error:
+            raise _not_undone(why, error, new) from error
+
+    async def _allocating(self, item: JsonDict, new: plans.Plan, fresh: Iterable[plans.PlannedPod]) -> JsonDict:
+        """Allocate, and write that into the status at the same time; return only when both have ended, even if one fails."""
+        updating = self.records.update_status(item, gang_placement.Phase.ALLOCATING, "", "")
+        allocating = self.claims.allocate_all(new, fresh)
+        done, updated = await asyncio.gather(allocating, updating, return_exceptions=True)
+        for result in (done, updated):
+            if isinstance(result, BaseException):
+                raise result
+        return updated  # type: ignore[return-value]
+
+    async def _release_all(
+        self,
+        whole: plans.Plan,
+        planned: Iterable[plans.PlannedPod],
+        undo: Callable[[str], Awaitable[None]],
+        before: plans.Plan | None = None,
+    ) -> None:
+        """Release pods. Where each is refused, `undo` takes the plan back: others would wait in vain for its devices."""
+        try:
+            with self.observer.stage(whole.identity.key, "release"):
+                await self.pods.release_all(whole, planned)
+        except (*FAILED, fenced_client.Fenced) as error:
+            why = f"not all pods were released: {fenced_client.in_words(error)}"
+            if not fenced_client.refused(error) or await self.pods.any_released(whole):
+                raise StartFailed(why, whole) from error
+            await undo(why)
+            raise StartFailed(why, before, unreleasable=True) from error
+
+    async def say_running(self, item: JsonDict) -> None:
+        """Write into the status that all pods were released; the gang runs even if that fails."""
+        key, running = f"{item['metadata']['namespace']}/{item['metadata']['name']}", gang_placement.Phase.RUNNING
+        try:
+            with self.observer.stage(key, "status"):
+                item = await self.records.update_status(item, running, "", "")
+        except (*FAILED, fenced_client.Fenced) as error:
+            log.warning("status not written", placement=item["metadata"]["name"], problem=fenced_client.in_words(error))
+        if (item.get("status") or {}).get("phase") != running.value:
+            self.records.behind.add(key)
+
+
+def _not_undone(why: str, error: Exception, plan: plans.Plan) -> StartFailed:
+    """Return the failure of a plan that could not be taken back after another one."""
+    return StartFailed(f"{why}; and it could not be taken back: {fenced_client.in_words(error)}", plan)

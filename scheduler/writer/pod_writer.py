@@ -1,0 +1,159 @@
+"""Lets pods go: pins each to its node and takes our gate off, in one request where the mirror has the pod as it is."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+
+from scheduler.cluster import mirror
+from scheduler.common import faultpoint
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.model import names
+from scheduler.objects import pods
+from scheduler.workloads import plans
+from scheduler.writer import fenced_client, pod_patch
+
+Seen = Callable[[mirror.Key], pods.Pod | None]
+"""Finds a pod in the mirror, by namespace and name."""
+
+
+def nothing(_: mirror.Key) -> None:
+    """Find no pod: there is no mirror."""
+
+
+@dataclass(frozen=True, slots=True)
+class PodWriter:
+    """Writes the pods of one leader."""
+
+    api: fenced_client.FencedClient
+    seen: Seen = nothing
+
+    async def release_all(self, whole: plans.Plan, planned: Iterable[plans.PlannedPod]) -> None:
+        """Release pods; one that can't be released does not hold the others back.
+
+        Raises
+        ------
+        ApiError, Refused, Fenced
+            The first, when all have ended.
+        """
+        await self.api.all(self._release(whole, pod) for pod in planned)
+
+    async def let_go(self, pod: pods.Pod, avoided: tuple[str, ...] = ()) -> None:
+        """Take our gate off a pod, and have it prefer other nodes than the `avoided`; one that is gone or leaves needs nothing.
+
+        Raises
+        ------
+        ApiError, Refused
+            The pod still has the gate.
+        """
+
+        def change(item: JsonDict) -> bool:
+            was_gated = pod_patch.gated(item)
+            if was_gated and avoided:
+                pod_patch.avoid(item["spec"], avoided)
+            pod_patch.ungate(item)
+            return was_gated
+
+        try:
+            if await self._change(paths.of("v1", "pods", pod.namespace, pod.name), pod.uid, change):
+                faultpoint.reach("gate-dropped")
+        except fenced_client.Gone:
+            return
+        except errors.ApiError as error:
+            if not error.missing:
+                raise
+
+    async def unplan(self, pod: pods.Pod) -> None:
+        """Take its former place off a pod without a pin, unless the pod has changed."""
+        await self._try_patch(pod, pod_patch.unplanned(pod))
+
+    async def set_terms(self, pod: pods.Pod, terms: str) -> None:
+        """Write what a pod keeps of its PodGroup."""
+        await self._try_patch(pod, {"metadata": {"uid": pod.uid, "annotations": {names.PLANNED_GROUP: terms}}})
+
+    async def set_scheduled(self, pod: pods.Pod, reason: str, text: str, if_unchanged: bool = False) -> None:
+        """Say in the pod's status why it has no node."""
+        condition = {"type": "PodScheduled", "status": "False", "reason": reason, "message": text}
+        same = {"resourceVersion": pod.version} if if_unchanged else {"uid": pod.uid}
+        await self._try_patch(pod, {"metadata": same, "status": {"conditions": [condition]}})
+
+    async def reword_refusal(self, pod: pods.Pod, text: str) -> None:
+        """Change the message of a refusal, unless the pod has changed. Its reason stays: autoscalers act on that."""
+        status = {"conditions": [{"type": "PodScheduled", "message": text}]}
+        await self._try_patch(pod, {"metadata": {"resourceVersion": pod.version}, "status": status})
+
+    async def set_gated(self, pod: pods.Pod, text: str) -> None:
+        """Say in a gated pod's status what else it lacks, unless the pod has changed: it may be released by now."""
+        await self.set_scheduled(pod, "SchedulingGated", text, if_unchanged=True)
+
+    async def _try_patch(self, pod: pods.Pod, change: JsonDict) -> None:
+        """Patch a pod or its status, unless it is gone or has another version than the change names."""
+        part, kind = ("status", client.STRATEGIC) if "status" in change else ("", client.MERGE)
+        try:
+            await self.api.patch(paths.of("v1", "pods", pod.namespace, pod.name, part), change, kind)
+        except errors.ApiError as error:
+            if not (error.missing or (error.conflict and "resourceVersion" in change["metadata"])):
+                raise
+
+    async def any_released(self, whole: plans.Plan) -> bool:
+        """Return whether a pod of the plan is without our gate; one that can't be read counts as such."""
+        for planned in whole.pods:
+            try:
+                pod = await self.api.get(paths.of("v1", "pods", whole.identity.namespace, planned.name))
+            except errors.ApiError as error:
+                if error.missing:
+                    continue
+                return True
+            except fenced_client.UNANSWERED:
+                return True
+            if pod["metadata"]["uid"] == planned.uid and not pod_patch.gated(pod):
+                return True
+        return False
+
+    async def _release(self, whole: plans.Plan, planned: plans.PlannedPod) -> None:
+        path = paths.of("v1", "pods", whole.identity.namespace, planned.name)
+
+        def change(pod: JsonDict) -> bool:
+            if pod["spec"].get("nodeName"):
+                return False
+            pod_patch.release(pod, whole.identity.name, planned, len(whole.pods), _domain(whole))
+            return True
+
+        if await self._patched(path, whole, planned) or await self._change(path, planned.uid, change):
+            faultpoint.reach("pod-released")
+
+    async def _patched(self, path: str, whole: plans.Plan, planned: plans.PlannedPod) -> bool:
+        """Let a pod go that is as the mirror has it; return whether it was."""
+        pod = self.seen((whole.identity.namespace, planned.name))
+        if pod is None or pod.uid != planned.uid:
+            return False
+        change = pod_patch.patch(pod, whole.identity.name, planned, len(whole.pods), _domain(whole))
+        if change is None:
+            return False
+        try:
+            await self.api.patch(path, change, client.MERGE)
+        except errors.ApiError as error:
+            if error.conflict:
+                return False
+            raise
+        return True
+
+    async def _change(self, path: str, uid: str, change: Callable[[JsonDict], bool]) -> bool:
+        """Read, change and replace a pod until no other write came in between; return whether anything was written."""
+        for _ in range(fenced_client.TRIES):
+            pod = await self.api.get(path)
+            await self.api.drop_foreign_stamp(pod)
+            self.api.same(path, pod, uid)
+            if not change(pod):
+                return False
+            try:
+                await self.api.replace(path, pod)
+            except errors.ApiError as error:
+                if error.conflict:
+                    continue
+                raise
+            return True
+        raise fenced_client.Contended(f"{path.rpartition('namespaces/')[2]} changed under every try")
+
+
+def _domain(plan: plans.Plan) -> str:
+    return f"{plan.level} {plan.domain}" if plan.level else ""

@@ -1,0 +1,109 @@
+"""The indexes answer as a look at all pods would, and spare that look."""
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+from hypothesis import given, settings, strategies
+
+from scheduler.cluster import shared_claims, world
+from scheduler.common.apiserver import watch
+from scheduler.lifecycle.views import gang_views
+from scheduler.model import levels
+from scheduler.node_rules import pod_affinity
+from scheduler.objects import pod_spreading
+from tests.node_rules.test_volume_nodes import known
+from tests.scenarios.waiting import test_joint_reasons, test_later_runs
+from tests.support import live, towns
+
+[PODS] = [kind for kind in world.KINDS if kind.name == "pods"]
+WORDS = strategies.sampled_from("ab")
+RULES = strategies.fixed_dictionaries(
+    {
+        "key": WORDS,
+        "operator": strategies.sampled_from(("In", "NotIn", "Exists", "DoesNotExist")),
+        "values": strategies.lists(WORDS, min_size=1, max_size=3),
+    }
+)
+TERMS = strategies.fixed_dictionaries(
+    {
+        "topologyKey": strategies.just(levels.HOSTNAME),
+        "labelSelector": strategies.fixed_dictionaries({"matchExpressions": strategies.lists(RULES, max_size=2)}),
+    },
+    optional={"namespaces": strategies.lists(WORDS, max_size=3), "namespaceSelector": strategies.just({})},
+)
+PLACED = strategies.tuples(
+    strategies.dictionaries(WORDS, WORDS), strategies.sampled_from(("", "n")), strategies.lists(TERMS, max_size=2)
+)
+
+
+def _put(there: world.World, key: tuple[str, str], labels: dict[str, str], node: str, terms: list[Any]) -> None:
+    metadata = {"namespace": key[0], "name": key[1], "uid": "/".join(key), "labels": labels}
+    spec = {"nodeName": node, "affinity": {"podAntiAffinity": {test_joint_reasons.REQUIRED: terms}}}
+    there.store._put(PODS, key, watch.Changed({"metadata": metadata, "spec": spec}))
+
+
+def _counted(monkeypatch: pytest.MonkeyPatch, owner: Any, name: str) -> list[Any]:
+    """Return a list that grows with each call of a function."""
+    calls, function = [], getattr(owner, name)
+    monkeypatch.setattr(owner, name, lambda *given: calls.append(given) or function(*given))
+    return calls
+
+
+@settings(max_examples=40, deadline=None)
+@given(strategies.lists(strategies.tuples(strategies.tuples(WORDS, WORDS), strategies.none() | PLACED), max_size=12))
+def test_the_indexes_follow_each_change(steps: list[Any]) -> None:
+    there = known()
+    for key, placed in steps:
+        if placed is None:
+            there.store._drop(PODS, key)
+        else:
+            _put(there, key, *placed)
+        every = [pod for _, pod in sorted(there.store["pods"].items())]
+        terms = {term for pod in every for term in pod.affinity}
+        assert set(there.repelling) == terms
+        assert there.indexed.on_node("n") == [pod for pod in every if pod.node]
+        for term in terms:
+            meant = [pod for pod in every if pod_affinity.selected(term, pod, there)]
+            assert sorted(there.indexed.selected(term.pods), key=lambda pod: pod.key) == meant
+            waiting = there.indexed.selected(term.pods, there.indexed.waiting)
+            assert {pod.key for pod in waiting} == {pod.key for pod in meant if not pod.node}
+            assert [pod for pod in every if term in there.repelling.about(pod, {})] == meant
+
+
+def test_a_waiting_pod_is_compared_only_with_pods_and_terms_that_may_concern_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    there = known()
+    for number in range(201):
+        labels = {"app": str(number % 200)}
+        term = {"topologyKey": levels.HOSTNAME, "labelSelector": {"matchLabels": labels}}
+        _put(there, ("ml", f"p{number}"), labels, f"n{number}" if number else "", [term])
+    compared = _counted(monkeypatch, pod_spreading.PodSelector, "selects")
+    closed = pod_affinity.requirements(there.store["pods"]["ml", "p0"], there)
+    assert {each.values for each in closed} == {("n200",)} and len(compared) < 10
+
+
+def test_a_pod_that_comes_has_no_running_gang_or_claim_read_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        [node] = [node["metadata"]["name"] for node in town.of("nodes")]
+        town.create(towns.CLAIMS, {"metadata": {"name": "own"}, "spec": live.template("", 1)["spec"]["spec"]})
+        pod = live.pod("reader")
+        pod["metadata"]["labels"] = {"gang": "reader"}
+        pod["spec"]["resourceClaims"] = [{"name": "devices", "resourceClaimName": "own"}]
+        pod["spec"] |= await test_joint_reasons.volume(town.home, [], [node])
+        town.create("pods", pod)
+        await asyncio.sleep(30)
+        assert test_later_runs.running(town) == {"reader"}
+        seen, heirs = _counted(monkeypatch, gang_views.GangView, "see"), _counted(monkeypatch, shared_claims, "heir")
+        for name in ("first", "second"):  # the first has the gang found to run
+            seen.clear()
+            spec = {"nodeName": node, "containers": [{"name": "c", "image": "c"}]}
+            town.create("pods", {"metadata": {"name": name, "labels": {"gang": name}}, "spec": spec})
+            await asyncio.sleep(2)
+        assert not heirs and not any("reader" in identity.key for _, identity, *_ in seen)
+
+    test_later_runs.live(tmp_path, monkeypatch, play)

@@ -1,0 +1,72 @@
+"""The options of the two programs come from their settings models, and every option says what it is for."""
+
+import click
+import pytest
+from click.testing import CliRunner
+
+import dra_driver.cli
+import scheduler.service.cli
+from scheduler.common import options
+from scheduler.service import config
+
+COMMANDS = {"muster-scheduler": scheduler.service.cli.group, "muster-dra-driver": dra_driver.cli.main}
+
+
+def commands(group, path):
+    yield path, group
+    if isinstance(group, click.Group):
+        context = click.Context(group)
+        for name in group.list_commands(context):
+            yield from commands(group.get_command(context, name), f"{path} {name}")
+
+
+@pytest.mark.parametrize(
+    ("path", "command"), [pair for name, group in COMMANDS.items() for pair in commands(group, name)]
+)
+def test_every_command_and_option_has_a_help_text(path, command):
+    assert command.get_short_help_str(200), path
+    silent = [
+        param.name for param in command.params if isinstance(param, click.Option) and not (param.help or "").strip()
+    ]
+    assert silent == [], path
+
+
+def echo(tmp_path, text, *args, **env):
+    """Return what a command of the scheduler's settings gets from a file, options and variables."""
+
+    @click.command()
+    def command(**values):
+        click.echo(options.validated(config.Config, values).model_dump_json())
+
+    file = tmp_path / "settings.yaml"
+    file.write_bytes(text if isinstance(text, bytes) else text.encode())
+    wrapped = options.options(config.Config, command)
+    return CliRunner().invoke(wrapped, ["--config", str(file), *args], env=env)
+
+
+def test_an_option_wins_over_a_variable_and_a_variable_over_the_file(tmp_path):
+    text = "port: 1\nhost: from-file\nnamespace: from-file\n"
+    result = echo(tmp_path, text, "--host", "option", MUSTER_HOST="variable", MUSTER_NAMESPACE="variable")
+    settings = config.Config.model_validate_json(result.output)
+    assert (settings.port, settings.host, settings.namespace) == (1, "option", "variable")
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("prot: 1", "unknown settings prot"),
+        ("1: 1", "unknown settings 1"),
+        ("- port", "must be a mapping"),
+        ("port", "must be a mapping"),
+        ("port: [", "settings.yaml"),
+        (b"\xff\xfe", "settings.yaml"),
+        ("#" * (options.MAX_FILE + 1), "more than 1048576 bytes"),
+        ("port: 70000", "--port: Input should be less than or equal to 65535"),
+        ("host: h", None),
+    ],
+)
+def test_a_wrong_file_is_refused_in_a_sentence(tmp_path, text, message):
+    result = echo(tmp_path, text)
+    assert result.exit_code == (2 if message else 0), result.output
+    assert (message or "") in " ".join(result.output.split())
+    assert result.exception is None or isinstance(result.exception, SystemExit)

@@ -1,1 +1,0 @@
-"""Nodes, kubelets and budgets that get in the way of a gang."""

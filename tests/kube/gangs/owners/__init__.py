@@ -1,1 +1,0 @@
-"""Tests of the objects that own or group pods."""

@@ -1,1 +1,0 @@
-"""Tests of what the loop does in the phases of a gang."""

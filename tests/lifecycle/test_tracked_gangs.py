@@ -1,0 +1,111 @@
+"""The states of a tracked gang: what happens to gangs is legal, and what can't happen is noticed."""
+
+from collections.abc import Callable
+
+import pytest
+
+from scheduler.lifecycle import tracked_gangs
+from scheduler.model import gangs, requests
+from scheduler.objects import pods
+from scheduler.placement import placements
+from scheduler.workloads import observed_gangs, plans
+
+IDENTITY = observed_gangs.Identity("ml", "gang-train", "Annotated")
+ASKED = gangs.Gang("ml/gang-train", (gangs.Role("w", 2, requests.PodRequest(gpus=1)),))
+PLACEMENT = placements.Placement(ASKED, (), "r0", "rack")
+PLAN, LARGER = (
+    plans.Plan(IDENTITY, tuple(plans.PlannedPod(rank, "w", f"w-{rank}", f"u{rank}", "n") for rank in range(size)), 1)
+    for size in (2, 3)
+)
+TrackedGang = tracked_gangs.TrackedGang
+Step = Callable[[TrackedGang], object]
+
+
+def seen(size: int, problem: str = "", complete: bool = True) -> observed_gangs.ObservedGang:
+    members = tuple(
+        observed_gangs.Member(rank, "w", rank, pods.Pod("ml", f"w-{rank}", f"u{rank}", "1", {}, {}))
+        for rank in range(size)
+    )
+    gang = ASKED if complete else None
+    return observed_gangs.ObservedGang(
+        IDENTITY, pods.Owner(), gang, members, problem=problem, missing=int(not complete)
+    )
+
+
+def placed(gang: TrackedGang) -> None:
+    gang.placed(PLACEMENT, 1, "GangSubmitted")
+
+
+def writes(gang: TrackedGang) -> None:
+    gang.writes(PLAN)
+
+
+def released(gang: TrackedGang) -> None:
+    gang.released(5.0)
+
+
+@pytest.mark.parametrize(
+    ("steps", "state"),
+    [
+        ((placed, writes, released, TrackedGang.bound), "Running"),
+        ((placed, writes, lambda gang: gang.write_failed(None, 6.0)), "Waiting"),
+        ((placed, writes, lambda gang: gang.write_failed(PLAN, 6.0, begun=True)), "Allocating"),
+        ((placed, writes, released, placed, lambda gang: gang.write_failed(PLAN, 6.0)), "Running"),
+        ((placed, writes, released, lambda gang: gang.evicted(7.0)), "Waiting"),
+        ((placed, TrackedGang.waits, placed), "Reserved"),
+        ((lambda gang: gang.adopted(PLAN, 5.0, gated=True), lambda gang: gang.holds(PLACEMENT)), "Allocating"),
+        ((lambda gang: gang.rejected(invalid=True), lambda gang: gang.see(seen(2))), "New"),
+        ((lambda gang: gang.recognised(PLAN, PLACEMENT, gated=False),), "Running"),
+        ((placed, writes, released, TrackedGang.drop_plan), "New"),
+    ],
+)
+def test_what_happens_to_a_gang_keeps_its_rules(steps: tuple[Step, ...], state: str) -> None:
+    gang = TrackedGang(seen(2))
+    for step in steps:
+        step(gang)
+        gang.check()
+    assert gang.state.value == state
+
+
+def test_a_state_that_contradicts_itself_is_named() -> None:
+    gang = TrackedGang(seen(2))
+    gang.released(5.0)  # without a plan
+    with pytest.raises(tracked_gangs.IllegalState, match=r"ml/gang-train is Running: a plan stands if and only if"):
+        gang.check()
+
+
+def test_a_plan_that_was_begun_is_due_since_its_first_failure() -> None:
+    gang = TrackedGang(seen(2))
+    writes(gang)
+    for now in (6.0, 9.0):
+        gang.write_failed(PLAN, now, begun=True)
+    assert (gang.released_at, gang.failures) == (6.0, 2)
+
+
+def test_a_part_stands_for_the_gang_only_while_it_is_decided_about() -> None:
+    gang = TrackedGang(seen(2, complete=False))
+    assert gang.misses_pods(3.0) == gang.misses_pods(4.0) == 3.0
+    with gang.seen_as(seen(1)):
+        assert gang.uids == ("u0",)
+    assert gang.uids == ("u0", "u1") and gang.incomplete_since == 3.0
+
+
+def test_a_release_is_announced_only_for_new_pods() -> None:
+    gang = TrackedGang(seen(3))
+    announced = []
+    for plan in (PLAN, LARGER, PLAN):
+        gang.writes(plan)
+        announced.append(gang.announces())
+    assert announced == [True, True, False]
+
+
+def test_the_same_message_is_not_said_twice() -> None:
+    gang = TrackedGang(seen(2))
+    assert [gang.says(text) for text in ("no room", "no room", "", "no room")] == [True, False, True, True]
+
+
+def test_a_release_is_announced_after_a_wait() -> None:
+    gang = TrackedGang(seen(2))
+    gang.has_told_of_wait()
+    gang.writes(PLAN)
+    assert gang.announces()

@@ -1,0 +1,20 @@
+"""Pods keep to the nodes whose kubelets declare what they need."""
+
+import pytest
+
+from scheduler.node_rules import declared_features
+from scheduler.objects import pods
+from tests.node_rules.test_volume_nodes import known
+
+NEEDED = "RestartAllContainersOnContainerExits"
+
+
+@pytest.mark.parametrize(("declared", "able"), [([], False), (["Other"], False), ([NEEDED], True)])
+def test_only_a_node_that_is_known_to_declare_a_feature_takes_its_pods(declared: list[str], able: bool) -> None:
+    """All kubelets may be older than the control plane, and a node may join while the pod waits."""
+    there = known(nodes={"metadata": {"name": "n"}, "status": {"declaredFeatures": declared}})
+    container = {"name": "c", "restartPolicyRules": [{"action": "RestartAllContainers"}]}
+    pod = pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": {"containers": [container]}})
+    [requirement] = declared_features.requirements(pod, there)
+    assert requirement.holds("n") is able
+    assert not requirement.holds("joins-later")

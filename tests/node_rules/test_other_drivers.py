@@ -1,0 +1,151 @@
+"""Pods go only where the devices of other drivers can be used that they ask for, or have already."""
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.common.apiserver import client, paths
+from tests.node_rules import growth
+from tests.node_rules.test_refusals_foreseen import label
+from tests.scenarios.starting.test_pods_beside_others import SLICES, nodes, notes
+from tests.support import live
+from tests.testbed.embedded import controllers
+
+DRIVER = "fabric.example.com"
+SWITCH = "example.com/switch"
+EAST = {"nodeSelectorTerms": [{"matchExpressions": [{"key": SWITCH, "operator": "In", "values": ["east"]}]}]}
+
+
+@pytest.fixture
+async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
+    async with live.cluster(tmp_path, "hgx-h100=3") as cluster:
+        theirs = live.device_class(DRIVER)
+        theirs["spec"]["selectors"] = [{"cel": {"expression": f"device.driver == '{DRIVER}'"}}]
+        await cluster.api.create(paths.of(paths.RESOURCE, "deviceclasses"), theirs)
+        await cluster.create(live.template("port", 1, DRIVER))
+        yield cluster
+
+
+async def publish(home: live.Cluster, name: str, device: dict[str, Any] | None = None, **where: Any) -> None:
+    pool = {"name": name, "generation": 1, "resourceSliceCount": 1}
+    spec = {"driver": DRIVER, "pool": pool, "devices": [{"name": "port-0", **(device or {})}], **where}
+    item = {"apiVersion": paths.RESOURCE, "kind": "ResourceSlice", "metadata": {"name": f"{name}-ports"}, "spec": spec}
+    await home.api.create(SLICES, item)
+
+
+def with_port(name: str, gpus: str = "one", **source: str) -> dict[str, Any]:
+    pod = live.pod(name, claim=gpus)
+    pod["spec"]["resourceClaims"].append({"name": "port", **(source or {"resourceClaimTemplateName": "port"})})
+    return pod
+
+
+async def pinned(home: live.Cluster, name: str) -> str:
+    """Wait until a pod is released; the embedded server allocates no claims, so it may never be bound."""
+
+    async def ask() -> str | None:
+        return controllers.pinned((await home.pods())[name])
+
+    node: str = await home.until(ask)
+    return node
+
+
+@pytest.mark.parametrize("by", ["slice", "device"])
+async def test_a_pod_goes_to_a_node_that_reaches_a_device_of_several_nodes(home: live.Cluster, by: str) -> None:
+    if by == "slice":
+        await publish(home, "east", nodeSelector=EAST)
+    else:
+        await publish(home, "east", {"nodeSelector": EAST}, perDeviceNodeSelection=True)
+    await home.start()
+    await home.create(with_port("w"))
+    assert f"of class {DRIVER}" in " ".join(await home.until(lambda: notes(home, "w")))
+    await label(home, SWITCH, n2="east")
+    assert await pinned(home, "w") == (await nodes(home))[2]
+
+
+async def test_a_device_with_several_terms_serves_no_node(home: live.Cluster) -> None:
+    """The API server stores such a selector, and kube-scheduler fails on it."""
+    names = await nodes(home)
+    terms = [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [name]}]} for name in names]
+    await publish(home, "bad", {"nodeSelector": {"nodeSelectorTerms": terms[:-1]}}, perDeviceNodeSelection=True)
+    await publish(home, "good", {"nodeSelector": {"nodeSelectorTerms": terms[-1:]}}, perDeviceNodeSelection=True)
+    await home.start()
+    await home.create(with_port("w"))
+    assert await pinned(home, "w") == names[-1]
+
+
+async def test_a_device_of_all_nodes_serves_those_that_have_none_of_their_own(home: live.Cluster) -> None:
+    names = await nodes(home)
+    await publish(home, names[0], nodeName=names[0])
+    await publish(home, "all", allNodes=True)
+    await home.start()
+    await home.create(*(with_port(f"w-{i}", "eight") for i in range(2)))
+    assert await pinned(home, "w-0") != await pinned(home, "w-1")
+
+
+async def test_a_pod_holds_no_gpus_while_no_node_has_its_other_devices(home: live.Cluster) -> None:
+    await home.start()
+    await home.create(with_port("w"))
+    assert f"of class {DRIVER}" in " ".join(await home.until(lambda: notes(home, "w")))
+    assert not await home.claims()
+    node = (await nodes(home))[1]
+    await publish(home, node, nodeName=node)
+    assert await pinned(home, "w") == node
+
+
+async def test_a_new_node_is_waited_for_until_it_has_the_other_devices_too(home: live.Cluster) -> None:
+    for node in await nodes(home):
+        await publish(home, node, nodeName=node)
+    await home.start()
+    await home.create(*(live.pod(f"old-{i}") for i in range(3)))
+    await home.bound("old-0", "old-1", "old-2")
+    await home.create(with_port("w"))
+    await home.until(lambda: notes(home, "w"))
+    new = await growth.grow(home)
+    await home.create(live.pod("later", claim="one"))
+    await home.bound("later")
+    assert "w" not in await home.claims()
+    await publish(home, new, nodeName=new)
+    assert await pinned(home, "w") == new
+
+
+@pytest.mark.parametrize("local", [False, True], ids=["for some nodes", "of one node"])
+async def test_pods_that_share_a_claim_of_another_driver_go_where_it_is_allocated(
+    home: live.Cluster, local: bool
+) -> None:
+    names = await nodes(home)
+    await label(home, SWITCH, n2="east")
+    for node in names if local else ():
+        await publish(home, node, nodeName=node)
+    if not local:
+        await publish(home, "east", nodeSelector=EAST)
+        await publish(home, "all", allNodes=True)
+    only = {"nodeSelectorTerms": [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": names[2:]}]}]}
+    row = {"request": "gpus", "driver": DRIVER, "pool": names[2] if local else "east", "device": "port-0"}
+    allocation = {"devices": {"results": [row]}, "nodeSelector": only if local else EAST}
+    spec = live.template("port", 1, DRIVER)["spec"]["spec"]
+    await home.create({"apiVersion": paths.RESOURCE, "kind": "ResourceClaim", "metadata": {"name": "p"}, "spec": spec})
+    status = {"status": {"allocation": allocation | {"allocationTimestamp": "2026-01-01T00:00:00Z"}}}
+    await home.api.patch(paths.of(paths.RESOURCE, "resourceclaims", "default", "p", "status"), status, client.MERGE)
+    await home.start()
+    for name in ("first", "second"):
+        await home.create(with_port(name, resourceClaimName="p"))
+        assert await home.bound(name) == {name: names[2]}
+
+
+async def test_a_second_choice_is_taken_on_a_node_that_is_closed_to_the_first(home: live.Cluster) -> None:
+    names = await nodes(home)
+    await publish(home, "all", allNodes=True)
+    [own] = [item for item in (await home.api.list(SLICES))[0] if item["spec"].get("nodeName") == names[0]]
+    uuid = own["spec"]["devices"][0]["attributes"]["uuid"]["string"]
+    that = [{"cel": {"expression": f"device.attributes['{live.GPU_CLASS}'].uuid == '{uuid}'"}}]
+    choices = [{"name": "that", "selectors": that}, {"name": "any"}]
+    listed = live.template("listed", 1)
+    requests = [{"name": "gpus", "firstAvailable": [each | {"deviceClassName": live.GPU_CLASS} for each in choices]}]
+    listed["spec"]["spec"]["devices"]["requests"] = requests
+    pod = with_port("w", "listed")
+    pod["spec"]["nodeSelector"] = {"kubernetes.io/hostname": names[1]}
+    await home.start()
+    await home.create(listed, pod)
+    assert await pinned(home, "w") == names[1]

@@ -1,0 +1,1 @@
+"""A running gang loses pods, or its owner."""

@@ -1,0 +1,230 @@
+"""A gang that has lost a pod is not evicted for a place that it could not use, or does not need."""
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.common.apiserver import errors, paths
+from scheduler.model import levels
+from scheduler.workloads import plans
+from scheduler.writer import claim_writer
+from tests.scenarios.preemption import test_disruption_budgets
+from tests.scenarios.starting.test_peer_volumes import disk, node_of, zones
+from tests.scenarios.waiting import test_later_runs
+from tests.scenarios.waiting.test_reserved_gpus import message
+from tests.support import live, towns, truths
+
+BUDGETS = "poddisruptionbudgets.policy"
+APART = {"labelSelector": {"matchLabels": {"gang": "web"}}, "topologyKey": levels.HOSTNAME}
+ONE_PER_NODE = {"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [APART]}}}
+
+
+def make(town: towns.Town, name: str, size: int, gpus: int, spec: dict[str, Any], **notes: str) -> None:
+    """Make a pod of the gang web, or of the one that stands before a hyphen in its name."""
+    gang = name.rpartition("-")[0] or "web"
+    pod = live.pod(name, gang, size, f"gpus-{gpus}", **notes)
+    made = town.store.get("configmaps", "default", gang) or town.create("configmaps", {"metadata": {"name": gang}})
+    owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": gang, "uid": made["metadata"]["uid"], "controller": True}
+    pod["metadata"] |= {"labels": {"gang": gang}, "ownerReferences": [owner]}
+    pod["spec"] |= spec
+    town.create("pods", pod)
+
+
+def running(town: towns.Town) -> set[str]:
+    return {pod["metadata"]["name"] for pod in town.pods() if truths.alive(pod) and pod["spec"].get("nodeName")}
+
+
+async def in_racks_of_two(town: towns.Town) -> None:
+    for number, name in enumerate(sorted(node["metadata"]["name"] for node in town.of("nodes"))):
+        town.patch("nodes", name, {"metadata": {"labels": {"muster.dev/rack": f"r{number // 2}"}}})
+    await asyncio.sleep(5)
+
+
+@pytest.mark.parametrize("ends_s", [40, 400])
+def test_a_successor_waits_for_the_pod_beside_which_it_may_not_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ends_s: float
+) -> None:
+    """The longer time is past the pod's grace period."""
+    monkeypatch.setattr(towns, "END_S", ends_s)
+
+    async def play(town: towns.Town) -> None:
+        for name in "abc":
+            make(town, name, 3, 1, ONE_PER_NODE)
+        await asyncio.sleep(10)
+        town.delete("pods", "a")
+        make(town, "next", 3, 1, ONE_PER_NODE)
+        await asyncio.sleep(ends_s - 5)
+        assert running(town) == {"b", "c"}
+        await asyncio.sleep(15)
+        assert running(town) == {"next", "b", "c"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+@pytest.mark.parametrize("cordoned", [False, True])
+def test_a_gang_moves_to_a_free_rack_only_if_the_node_of_its_ending_pod_is_closed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cordoned: bool
+) -> None:
+    monkeypatch.setattr(towns, "END_S", 25.0)
+
+    async def play(town: towns.Town) -> None:
+        await in_racks_of_two(town)
+        for name in "ab":
+            make(town, name, 2, 1, ONE_PER_NODE, required_level="rack")
+        await asyncio.sleep(10)
+        town.taint(node_of(town, "a"), towns.CORDONED, cordoned)
+        town.delete("pods", "a")
+        make(town, "next", 2, 1, ONE_PER_NODE, required_level="rack")
+        await asyncio.sleep(15)
+        assert running(town) == (set() if cordoned else {"b"})
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+@pytest.mark.parametrize("places", ["a", "ac"])
+def test_a_running_pod_makes_room_only_if_its_volume_can_be_used_elsewhere(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, places: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        *_, spare = await zones(town, "aac")
+        town.taint(spare, towns.CORDONED, True)
+        disks = await disk(town, "first", "a"), await disk(town, "second", *places)
+        for name, own in zip(("a", "b"), disks, strict=True):
+            make(town, name, 2, 8, own)
+        await asyncio.sleep(10)
+        town.taint(spare, towns.CORDONED, False)
+        town.taint(node_of(town, "a"), towns.CORDONED, True)
+        town.delete("pods", "a", 0)
+        make(town, "next", 2, 8, disks[0])
+        await asyncio.sleep(30)
+        assert running(town) == ({"b"} if places == "a" else set())
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+def test_nobody_is_evicted_for_a_successor_whose_node_is_about_to_be_free(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(towns, "END_S", 25.0)
+
+    async def play(town: towns.Town) -> None:
+        important = ONE_PER_NODE | {"priority": 100}
+        for name in "ab":
+            make(town, name, 2, 1, important)
+        make(town, "low-0", 1, 8, {})
+        await asyncio.sleep(10)
+        town.delete("pods", "a")
+        make(town, "next", 2, 1, important)
+        await asyncio.sleep(100)
+        assert running(town) == {"next", "b", "low-0"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")
+
+
+def test_one_of_two_gangs_with_volumes_leaves_for_the_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        await zones(town, "aaaa")
+        disks = {name: await disk(town, name, "a") for name in ("x-0", "x-1", "y-0", "y-1")}
+        for name, own in disks.items():
+            make(town, name, 2, 8, own)
+            await asyncio.sleep(5)
+        for name in ("x-1", "y-1"):
+            town.taint(node_of(town, name), towns.CORDONED, True)
+            town.delete("pods", name, 0)
+            make(town, f"{name[0]}-next", 2, 8, disks[name])
+        await asyncio.sleep(60)
+        assert running(town) == {"x-0", "x-next"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+def test_a_volume_that_goes_with_its_pod_anchors_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    asked = {"storageClassName": "local", "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1"}}}
+    scratch = {"volumes": [{"name": "tmp", "ephemeral": {"volumeClaimTemplate": {"spec": asked}}}]}
+
+    async def play(town: towns.Town) -> None:
+        async def with_scratch(name: str, node: str) -> None:
+            make(town, name, 2, 8, scratch, required_level="rack")
+            await disk(town, f"{name}-tmp", node, key=levels.HOSTNAME)
+            uid = town.store.get("pods", "default", name)["metadata"]["uid"]
+            owner = {"apiVersion": "v1", "kind": "Pod", "name": name, "uid": uid, "controller": True}
+            town.patch("persistentvolumeclaims", f"{name}-tmp", {"metadata": {"ownerReferences": [owner]}})
+
+        await in_racks_of_two(town)
+        first, second, third, _ = sorted(node["metadata"]["name"] for node in town.of("nodes"))
+        await with_scratch("a", first)
+        await with_scratch("b", second)
+        await asyncio.sleep(10)
+        assert running(town) == {"a", "b"}
+        town.taint(first, towns.CORDONED, True)
+        town.delete("pods", "a", 0)
+        await with_scratch("next", third)
+        await asyncio.sleep(30)
+        assert "b" not in running(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+def test_a_gang_stays_while_its_budget_forbids_the_move(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        definitions = paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions")
+        await town.home.api.create(definitions, test_disruption_budgets.DEFINITION)
+        await town.restart()
+        await in_racks_of_two(town)
+        for name in "ab":
+            make(town, name, 2, 8, {}, required_level="rack")
+        spec = {"maxUnavailable": 1, "selector": {"matchLabels": {"gang": "web"}}}
+        town.create(BUDGETS, {"metadata": {"name": "guard"}, "spec": spec})
+        await asyncio.sleep(10)
+        town.taint(node_of(town, "a"), towns.CORDONED, True)
+        town.delete("pods", "a", 0)
+        make(town, "next", 2, 8, {}, required_level="rack")
+        await asyncio.sleep(60)
+        assert running(town) == {"b"}
+        assert "PodDisruptionBudget guard protects its other pods" in message(town, "gang-web")
+        town.delete(BUDGETS, "guard")
+        await asyncio.sleep(40)
+        assert "b" not in running(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+def test_a_further_pod_reads_which_rule_closes_the_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        for name in "abc":
+            make(town, name, 2, 1, ONE_PER_NODE)
+            await asyncio.sleep(10)
+        assert "its podAntiAffinity allows one of its pods for each kubernetes.io/hostname" in message(town, "gang-web")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_a_pod_that_was_bound_before_its_plan_failed_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Both pods have missed the gate. One is bound as soon as its claim is written, and the other one is deleted then."""
+    allocate_all = claim_writer.ClaimWriter.allocate_all
+
+    async def play(town: towns.Town) -> None:
+        async def fail_once(writer: claim_writer.ClaimWriter, plan: plans.Plan, _: object) -> None:
+            monkeypatch.setattr(claim_writer.ClaimWriter, "allocate_all", allocate_all)
+            [planned] = (pod for pod in plan.pods if pod.name == "b")
+            await allocate_all(writer, plan, [planned])
+            binding = {"target": {"kind": "Node", "name": planned.node}}
+            if not node_of(town, "b"):
+                town.server.objects.bind(town.target("pods", "b", "binding"), binding, "kube-scheduler")
+            town.delete("pods", "a", 0)
+            make(town, "next", 2, 2, {})
+            await asyncio.sleep(1)
+            raise errors.ApiError(404, "NotFound", "the claim was deleted")
+
+        town.own_devices()
+        monkeypatch.setattr(claim_writer.ClaimWriter, "allocate_all", fail_once)
+        await asyncio.sleep(5)
+        for name in "ab":
+            make(town, name, 2, 2, {"schedulingGates": []})
+        await asyncio.sleep(60)
+        assert "GangRolledBack" in {event["reason"] for event in town.of("events")}
+        assert running(town) == {"next", "b"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")

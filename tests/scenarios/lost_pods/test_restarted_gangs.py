@@ -1,0 +1,223 @@
+"""All pods of a gang, or of a stage of it, are made anew while another gang waits for their devices."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from scheduler.cluster import world
+from scheduler.lifecycle.views import recreated_gangs
+from scheduler.model import levels
+from scheduler.workloads import identities, well_known
+from scheduler.workloads.operators import jobsets
+from tests.demo import jobset
+from tests.scenarios.lost_pods import test_owners_that_go
+from tests.scenarios.waiting import test_later_runs
+from tests.support import bodies, live, towns
+from tests.support.towns import Gang
+
+Live = Callable[[Callable[[towns.Town], Awaitable[None]]], None]
+
+JOBSETS = "jobsets.jobset.x-k8s.io"
+
+
+@pytest.fixture
+def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Live:
+    return lambda play: test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+async def apply_jobset(
+    town: towns.Town, exclusive: bool, level: str = "cluster", claim: str = "eight"
+) -> list[dict[str, Any]]:
+    """Run a JobSet of a leader and a pod that comes after it, and return their manifests."""
+    await jobset.define(town.home.api)
+    await town.restart()
+    seats = [("a", 0), ("a", 1)] if exclusive else [("a", 0), ("b", 0)]
+    roles = [test_owners_that_go.replicated(name, 2 if exclusive else 1) for name in dict(seats)]
+    for role in roles:
+        role["template"]["spec"]["template"]["spec"] = live.pod("", claim=claim)["spec"]
+    order = {} if exclusive else {"startupPolicy": {"startupPolicyOrder": "InOrder"}}
+    metadata = {"name": "train", "annotations": {well_known.JOBSET_EXCLUSIVE: level} if exclusive else {}}
+    spec = {"replicatedJobs": roles, **order}
+    kind = {"apiVersion": jobsets.API, "kind": "JobSet"}
+    uid = town.create(JOBSETS, kind | {"metadata": metadata, "spec": spec})["metadata"]["uid"]
+    members = [test_owners_that_go.member(*seat) for seat in seats]
+    for member in members:
+        member["metadata"]["labels"]["gang"] = "train"
+        member["spec"] = live.pod("", claim=claim)["spec"]
+        member["metadata"]["ownerReferences"] = [kind | {"name": "train", "uid": uid, "controller": True}]
+        await make(town, member)
+    return members
+
+
+async def make(town: towns.Town, member: dict[str, Any], wait_s: float = 5) -> None:
+    town.create("pods", member | {"metadata": dict(member["metadata"])})
+    await asyncio.sleep(wait_s)
+
+
+async def lose_all(town: towns.Town) -> None:
+    for pod in town.pods("train"):
+        town.delete("pods", pod["metadata"]["name"])
+    await asyncio.sleep(towns.END_S + 1)
+
+
+def bound(town: towns.Town, gang: str) -> int:
+    return sum(bool(pod["spec"].get("nodeName")) for pod in town.pods(gang))
+
+
+def statuses(town: towns.Town) -> dict[str, dict[str, Any]]:
+    return {record["metadata"]["name"]: record["status"] for record in town.of(towns.RECORDS)}
+
+
+@pytest.mark.parametrize("exclusive", [False, True])
+@pytest.mark.parametrize("then", ["follower", "nothing", "leader lost"])
+def test_a_leader_that_is_made_anew_keeps_the_room_of_its_followers(lived: Live, exclusive: bool, then: str) -> None:
+    async def play(town: towns.Town) -> None:
+        leader, follower = await apply_jobset(town, exclusive)
+        town.submit(Gang("next", "job", 1, 8))
+        await lose_all(town)
+        await make(town, leader, wait_s=60)
+        assert (bound(town, "train"), bound(town, "next")) == (1, 0)
+        [later] = (status for name, status in statuses(town).items() if "." in name)
+        assert later["phase"] == "Waiting" and "kept for the next ones for up to 600 s" in later["message"]
+        if then == "follower":
+            await make(town, follower)
+            assert bound(town, "train") == 2
+            assert [status["phase"] for name, status in statuses(town).items() if "train" in name] == ["Running"] * 2
+            return
+        if then == "leader lost":
+            await lose_all(town)
+        await asyncio.sleep(550 if then == "nothing" else 30)
+        assert bound(town, "next")
+
+    lived(play)
+
+
+def test_a_follower_that_selects_another_domain_than_its_leader_has_is_told_so(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        _, follower = await apply_jobset(town, exclusive=True, level=levels.HOSTNAME, claim="gpus-4")
+        [home] = {pod["spec"]["nodeName"] for pod in town.pods("train")}
+        town.delete("pods", follower["metadata"]["name"], grace_s=0)
+        await asyncio.sleep(5)
+        [other] = {node["metadata"]["name"] for node in town.of("nodes")} - {home}
+        await make(town, follower | {"spec": follower["spec"] | {"nodeSelector": {levels.HOSTNAME: other}}})
+        message = statuses(town)["jobset-train.a.0"]["message"]
+        assert f"its leader runs in {home}, and its pods select no node there: delete them" in message
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_evicted_followers_without_pods_do_not_wait_beside_their_leader(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        leader, _ = await apply_jobset(town, exclusive=True)
+        town.submit(Gang("urgent", "job", 2, 8, priority=10))
+        await asyncio.sleep(5)
+        await make(town, leader, wait_s=10)
+        assert bound(town, "urgent") == 2 and set(statuses(town)) == {"job-urgent", "jobset-train"}
+        town.end("urgent")
+        await asyncio.sleep(10)
+        assert bound(town, "train") == 1
+
+    lived(play)
+
+
+@pytest.mark.parametrize("kind", ["ReplicaSet", "Job"])
+@pytest.mark.parametrize("comes", [True, False])
+def test_an_annotated_gang_keeps_its_devices_while_its_controller_makes_all_pods_anew(
+    lived: Live, kind: str, comes: bool
+) -> None:
+    """So does a Deployment with the strategy Recreate, by another ReplicaSet."""
+
+    async def run(town: towns.Town, attempt: int) -> None:
+        name = "train" if kind == "Job" else f"train-{attempt}"
+        version = "batch/v1" if kind == "Job" else "apps/v1"
+        owner = {"apiVersion": version, "kind": kind, "name": name, "controller": True}
+        owner["uid"] = town.of("jobs.batch")[0]["metadata"]["uid"]  # else the garbage collector deletes the pods
+        for number in range(2):
+            pod = live.pod(f"train-{attempt}-{number}", "train", 2)
+            pod["metadata"] |= {"labels": {"gang": "train"}, "ownerReferences": [owner]}
+            await make(town, pod, wait_s=1)
+
+    async def play(town: towns.Town) -> None:
+        town.create("jobs.batch", {"metadata": {"name": "train"}, "spec": {"parallelism": 2}})
+        await run(town, 0)
+        town.submit(Gang("next", "job", 1, 8))
+        await lose_all(town)
+        if comes:
+            await run(town, 1)
+        await asyncio.sleep(25)
+        assert (bound(town, "train"), bound(town, "next")) == ((2, 0) if comes else (0, 1))
+
+    lived(play)
+
+
+def test_a_failed_leader_is_named_while_it_keeps_followers_from_being_made(lived: Live) -> None:
+    async def play(town: towns.Town) -> None:
+        leader, follower = await apply_jobset(town, exclusive=True)
+        name = leader["metadata"]["name"]
+        await town.home.api.patch(f"/api/v1/namespaces/default/pods/{name}/status", {"status": {"phase": "Failed"}})
+        town.delete("pods", follower["metadata"]["name"], grace_s=0)
+        await make(town, leader | {"metadata": leader["metadata"] | {"name": "second"}}, wait_s=30)
+        assert f"delete the failed leader {name}" in statuses(town)["jobset-train.a.0"]["message"]
+        town.delete("pods", name, grace_s=0)
+        await asyncio.sleep(30)
+        assert "failed leader" not in statuses(town)["jobset-train.a.0"]["message"]
+
+    lived(play)
+
+
+@pytest.mark.parametrize(
+    ("policy", "restarts", "ends"),
+    [(None, 0, True), ({"maxRestarts": 1}, 0, False), ({"maxRestarts": 1}, 1, False), ({"rules": [{}]}, 0, False)],
+)
+def test_nothing_is_kept_for_a_jobset_that_has_no_restart_left(lived: Live, policy, restarts, ends) -> None:
+    """After a restart the failed Job is of the attempt before."""
+
+    async def play(town: towns.Town) -> None:
+        await jobset.define(town.home.api)
+        await town.restart()
+        role, kind = test_owners_that_go.replicated("a", 2), {"apiVersion": jobsets.API, "kind": "JobSet"}
+        role["template"]["spec"]["template"]["spec"] = live.pod("")["spec"]
+        status = {"restarts": restarts, "restartsCountTowardsMax": restarts}
+        spec = {"replicatedJobs": [role], "failurePolicy": policy}
+        uid = town.create(JOBSETS, kind | {"metadata": {"name": "train"}, "spec": spec})["metadata"]["uid"]
+        owners = [kind | {"name": "train", "uid": uid, "controller": True}]
+        metadata = {"name": "train-a-0", "labels": {well_known.JOBSET_ATTEMPT: "0"}, "ownerReferences": owners}
+        town.create("jobs.batch", {"metadata": metadata, "spec": role["template"]["spec"]})
+        for index in range(2):
+            member = test_owners_that_go.member("a", index) | {"spec": live.pod("")["spec"]}
+            member["metadata"]["labels"] |= {"gang": "train", well_known.JOBSET_ATTEMPT: "0"}
+            member["metadata"]["ownerReferences"] = owners
+            await make(town, member)
+        town.submit(Gang("next", "job", 1, 8))
+        for sub in ("", "status"):
+            town.patch(JOBSETS, "train", {"status": status}, sub)
+        town.patch(
+            "jobs.batch",
+            "train-a-0",
+            {"status": {"conditions": [{"type": "FailureTarget", "status": "True"}]}},
+            "status",
+        )
+        town.delete("pods", town.pods("train")[0]["metadata"]["name"], 0)
+        await asyncio.sleep(30)
+        assert bound(town, "next") == ends
+
+    lived(play)
+
+
+@pytest.mark.parametrize(("replicas", "text"), [(1, "has 1 replica, where"), (2, ""), (3, "has 3 replicas, where")])
+def test_workers_of_a_leader_that_were_scaled_by_hand_are_named(replicas: int, text: str) -> None:
+    leader = bodies.pod("m-0", labels={well_known.LWS_WORKER: "0"}, annotations={well_known.LWS_SIZE: "3"})
+    sets = {
+        (leader.namespace, "m-0"): world.read_ordinals(
+            {"metadata": {}, "spec": {"replicas": replicas, "ordinals": {"start": 1}}}
+        )
+    }
+    known = SimpleNamespace(gangs=SimpleNamespace(members=lambda _: [leader]), store={"statefulsets": sets})
+    said = recreated_gangs.scaled_workers(SimpleNamespace(known=known), identities.lws(leader.namespace, "m", "0"))
+    assert text in said and bool(said) == bool(text)

@@ -1,0 +1,1 @@
+"""A node fails, is cordoned or refuses pods."""

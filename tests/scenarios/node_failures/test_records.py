@@ -1,0 +1,65 @@
+"""What a gang's record says while its last pod hangs on a node that does not answer."""
+
+import asyncio
+
+import pytest
+
+from tests.support import clocks, days, towns, truths
+
+DEAD = "sim-b00-r00-n01"
+
+
+@pytest.mark.parametrize("kind", ["job", "owned", "bare", "group"])
+def test_a_deleted_gang_holds_and_names_only_what_its_last_pod_has(kind, tmp_path, monkeypatch):
+    async def live_through():
+        async with days.lived_in(tmp_path, "hgx-h100=2", {}) as town:
+            town.submit(towns.Gang("old", kind, 2, 8))
+            await asyncio.sleep(30)
+            town.ready(DEAD, False)
+            town.end("old")
+            town.submit(towns.Gang("next", "bare", 1, 8))
+            await asyncio.sleep(400)
+            assert town.pods("next")[0]["spec"]["nodeName"]
+            [(phase, _, message)] = truths.records(town).values()
+            assert phase == "Waiting"
+            assert f"keeps its devices, since node {DEAD} does not answer" in message
+            assert "successor" not in message
+            town.delete("pods", town.pods("old")[0]["metadata"]["name"], 0)
+            await asyncio.sleep(30)
+            assert not truths.records(town)
+
+    towns.quiet_scheduler(monkeypatch)
+    clocks.run(live_through(), monkeypatch)
+
+
+@pytest.mark.parametrize("node", [DEAD, "sim-b00-r00-n00"])
+def test_a_pod_that_hangs_is_named_only_to_gangs_that_may_use_its_node(node, tmp_path, monkeypatch):
+    async def live_through():
+        async with days.lived_in(tmp_path, "hgx-h100=2", {}) as town:
+            town.submit(towns.Gang("old", "bare", 2, 8))
+            await asyncio.sleep(30)
+            town.ready(DEAD, False)
+            town.submit(towns.Gang("next", "bare", 2, 1, node=node))
+            await asyncio.sleep(600)
+            return town.store.get(towns.RECORDS, "default", "gang-next")["status"]["message"]
+
+    towns.quiet_scheduler(monkeypatch)
+    message = clocks.run(live_through(), monkeypatch)
+    assert "lacks" in message
+    assert ("should have ended" in message) == (node == DEAD)
+
+
+def test_nothing_is_kept_for_lost_pods_beside_one_that_hangs(tmp_path, monkeypatch):
+    async def live_through():
+        async with days.lived_in(tmp_path, "hgx-h100=2", {}) as town:
+            town.submit(towns.Gang("old", "bare", 2, 8))
+            await asyncio.sleep(30)
+            town.ready(DEAD, False)
+            for pod in town.pods("old"):
+                town.delete("pods", pod["metadata"]["name"], 1)
+            town.submit(towns.Gang("next", "bare", 1, 8))
+            await asyncio.sleep(100)  # the pod is overdue, and the wait for successors is not over
+            return town.pods("next")[0]["spec"].get("nodeName")
+
+    towns.quiet_scheduler(monkeypatch)
+    assert clocks.run(live_through(), monkeypatch)

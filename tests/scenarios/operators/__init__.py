@@ -1,0 +1,1 @@
+"""A user submits a job of an operator."""

@@ -1,0 +1,132 @@
+"""Volcano's cooldown, KAI's minimum of a Job, and the times and budgets that Muster does not read."""
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from scheduler.model import names
+from scheduler.service import extender_preemption
+from tests.scenarios.operators.test_batch_pod_groups import STORAGE, VOLCANO, marked, said, serve, started
+from tests.scenarios.waiting import test_later_runs
+from tests.support import live, towns, truths
+from tests.support.groups import job
+
+
+def create(town: towns.Town, name: str, priority: int = 0, size: int = 1, **metadata: dict[str, str]) -> None:
+    """Create a pod of the gang that is called as its first letter."""
+    pod = live.pod(name, name[0], size)
+    pod["spec"]["priority"] = priority
+    pod["metadata"]["labels"] = {"gang": name[0]} | metadata.get("labels", {})
+    pod["metadata"]["annotations"] |= metadata.get("annotations", {})
+    town.create("pods", pod)
+
+
+@pytest.mark.parametrize(
+    ("written", "meanwhile"), [("labels", ""), ("annotations", "restart"), ("annotations", "loss")]
+)
+def test_a_gang_stays_until_its_cooldown_ends(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, written: str, meanwhile: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        for name in ("z-0", "z-1"):
+            create(town, name, size=2, **{written: {names.VOLCANO_COOLDOWN: "5m"}})
+        await asyncio.sleep(10)
+        for name in ("a-0", "a-1"):
+            create(town, name, priority=100, size=2)
+        await asyncio.sleep(20)
+        if meanwhile == "restart":
+            await town.restart()
+        elif meanwhile == "loss":
+            town.delete("pods", "z-1")
+        await asyncio.sleep(250)
+        assert started(town, "z") and not started(town, "a")
+        assert "is not read" not in said(town)
+        assert "stay for their cooldown: default/gang-z until" in truths.records(town)["gang-a"][2]
+        assert town.home.scheduler is not None and town.home.scheduler.loop is not None
+        assert town.pods("z")[0]["metadata"]["uid"] not in extender_preemption.HoldersByPod(town.home.scheduler.loop)
+        await asyncio.sleep(90)
+        assert started(town, "a") == "aa"
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+def test_a_cooldown_that_is_no_time_protects_nobody_and_is_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        create(town, "z-0", annotations={names.VOLCANO_COOLDOWN: "600"})
+        await asyncio.sleep(10)
+        create(town, "a-0", priority=100)
+        await asyncio.sleep(60)
+        assert started(town, "a") and f"{names.VOLCANO_COOLDOWN} is not read" in said(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+
+
+@pytest.mark.parametrize("key", ["sla-waiting-time", "volcano.sh/sla-waiting-time", "volcano.sh/jdb-min-available"])
+@pytest.mark.parametrize("on_group", [False, True])
+def test_terms_without_effect_are_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, key: str, on_group: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, VOLCANO)
+        metadata = {"name": "g", "annotations": {key: "1"} if on_group else {}}
+        town.create(STORAGE[VOLCANO], {"metadata": metadata, "spec": {"minMember": 1}})
+        pod = live.pod("a-0")
+        pod["metadata"]["annotations"] |= marked(VOLCANO)["annotations"] | ({} if on_group else {key: "1"})
+        town.create("pods", pod)
+        await asyncio.sleep(20)
+        assert f"{key} is not read" in said(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.parametrize(
+    ("least", "own", "runs", "named"),
+    [("2", {}, 2, False), ("9", {}, 0, False), ("two", {}, 0, True), ("2", {names.MIN_MEMBER: "3"}, 0, True)],
+)
+def test_a_job_starts_with_its_minimum_for_kai(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, least: str, own: dict[str, Any], runs: int, named: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await job(town, "other", 2)
+        town.submit(towns.Gang("g", "job", 4, 8))
+        town.patch("jobs.batch", "g", {"metadata": {"annotations": {names.KAI_MIN_MEMBER: least} | own}})
+        await asyncio.sleep(30)
+        assert len(started(town)) == runs
+        assert (f"{names.KAI_MIN_MEMBER} is not read" in said(town)) == named
+        town.delete("jobs.batch", "other")
+        await asyncio.sleep(60)
+        assert len(started(town)) == 4
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+@pytest.mark.parametrize(("idle", "size", "named"), [(0, 1, True), (64, 1, True), (64, 2, False)])
+def test_the_owner_of_a_quota_learns_which_borrower_stays(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, idle: int, size: int, named: bool
+) -> None:
+    tenants = [
+        {"name": "a", "nominal": 8, "borrow": 8},
+        {"name": "b", "nominal": 8 * size},
+        {"name": "c", "nominal": idle},
+    ]
+    quotas = tmp_path / "own.yaml"
+    quotas.write_text(yaml.safe_dump({"apiVersion": names.API_VERSION, "kind": "Quotas", "spec": {"tenants": tenants}}))
+
+    async def play(town: towns.Town) -> None:
+        town.settings["quotas"] = str(quotas)
+        await town.restart()
+        for gang in ("first", "second"):
+            town.submit(towns.Gang(gang, "job", 1, 8, priority=9, tenant="a"))
+            await asyncio.sleep(10)
+        town.submit(towns.Gang("owner", "job", size, 8, tenant="b"))
+        await asyncio.sleep(30)
+        phase, _, text = truths.records(town)["job-owner"]
+        assert phase == "Waiting"
+        assert ("borrow quota stay (they are more important, or not preemptible): default/job-second" in text) == named
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")

@@ -1,0 +1,119 @@
+"""Pods that outlive their PodGroup keep its queue, priority and protection: KubeRay deletes it before the cluster."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.gang import queue_config
+from scheduler.workloads import well_known
+from scheduler.workloads.operators import batch_pod_groups
+from tests.scenarios.operators.test_batch_pod_groups import KAI, STORAGE, VOLCANO, make, marked, serve, started
+from tests.scenarios.waiting import test_later_runs
+from tests.support import bodies, towns
+from tests.support.groups import job, running
+
+TERMS = "muster.dev/planned-group"
+
+
+@pytest.mark.parametrize("kind", [VOLCANO, KAI])
+def test_the_pods_and_their_successors_count_for_the_queue(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        async def used() -> dict[str, int]:
+            assert town.home.scheduler and town.home.scheduler.loop
+            loop = town.home.scheduler.loop
+            loop.set_quotas((queue_config.Quota("q", 16), queue_config.Quota("default", 16)))
+            await asyncio.sleep(20)
+            return {tenant: milli // 1000 for tenant, milli in loop.machine.ledger.used.items() if milli}
+
+        await serve(town, kind)
+        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2, "queue": "q"}})
+        for name in "ab":
+            make(town, name, marked(kind))
+        assert await used() == {"q": 16}
+        town.delete(STORAGE[kind], "g")
+        assert await used() == {"q": 16}
+        for lost, successor in ("ac", "bd"):
+            town.delete("pods", lost)
+            make(town, successor, marked(kind))
+            await asyncio.sleep(40)
+        await town.restart()
+        assert await used() == {"q": 16} and started(town) == "cd"
+        town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2}})
+        assert await used() == {"default": 16}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+@pytest.mark.parametrize(
+    ("kind", "spec", "metadata", "stays"),
+    [
+        (VOLCANO, {"priorityClassName": "high"}, {}, True),
+        (VOLCANO, {}, {"annotations": {"volcano.sh/preemptable": "false"}}, True),
+        (VOLCANO, {}, {"annotations": {"muster.dev/preemptible": "false"}}, True),
+        (KAI, {"preemptibility": "non-preemptible"}, {}, True),
+        (KAI, {}, {}, False),
+    ],
+)
+def test_what_kept_the_pods_from_eviction_still_does(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, spec: JsonDict, metadata: JsonDict, stays: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, kind)
+        high = {"metadata": {"name": "high"}, "value": 100}
+        await town.home.api.create("/apis/scheduling.k8s.io/v1/priorityclasses", high)
+        town.create(STORAGE[kind], {"metadata": {"name": "g", **metadata}, "spec": spec})
+        make(town, "a", marked(kind))
+        await asyncio.sleep(10)
+        town.delete(STORAGE[kind], "g")
+        make(town, "b", marked(kind))
+        await job(town, "other", priority=50)
+        await town.restart()
+        await asyncio.sleep(60)
+        assert (started(town), running(town, "other")) == (("a", 0) if stays else ("", 1))
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+
+
+@pytest.mark.parametrize("text", ["", "{", "[]", '{"spec": 1}', '{"labels": {"muster.dev/tenant": [1]}}'])
+def test_terms_that_can_not_be_read_say_nothing(text: str) -> None:
+    notes = marked(VOLCANO)["annotations"] | {"muster.dev/planned-rank": "0", TERMS: text}
+    pod = bodies.pod("a", annotations=notes, gates=(), node="n")
+    assert batch_pod_groups.tenant([pod], lambda kind, *_: {} if kind == well_known.WATCHED else None) == ""
+
+
+def test_a_class_that_a_pod_has_kept_gets_no_other_pod_ahead() -> None:
+    notes = marked(VOLCANO)["annotations"]
+    forged = notes | {"muster.dev/planned-rank": "0", TERMS: '{"spec": {"priorityClassName": "top"}}'}
+    placed, waiting = bodies.pod("a", annotations=forged, gates=(), node="n"), bodies.pod("b", annotations=notes)
+
+    def objects(kind, *_):
+        return {well_known.WATCHED: {}, well_known.PRIORITY_CLASS: {"value": 100}}.get(kind)
+
+    assert list(batch_pod_groups.kept_priorities([placed, waiting], objects)) == [100]
+    assert batch_pod_groups.priority([placed, waiting], objects) is None
+
+
+def test_released_pods_follow_their_group_as_long_as_it_exists(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        async def kept() -> str:
+            await asyncio.sleep(10)
+            return str(town.pods("g")[0]["metadata"]["annotations"].get(TERMS))
+
+        await serve(town, VOLCANO)
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"queue": "first"}})
+        make(town, "a", marked(VOLCANO))
+        assert "first" in await kept()
+        town.patch("pods", "a", {"metadata": {"annotations": {TERMS: None}}})  # as released from a recovered plan
+        assert "first" in await kept()
+        town.patch(STORAGE[VOLCANO], "g", {"spec": {"queue": None}})
+        assert await kept() == "{}"
+        town.patch(STORAGE[VOLCANO], "g", {"metadata": {"labels": {"muster.dev/tenant": "second"}}})
+        assert "second" in await kept()
+        town.delete(STORAGE[VOLCANO], "g")
+        assert "second" in await kept()
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")

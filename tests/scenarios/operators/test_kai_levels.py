@@ -1,0 +1,55 @@
+"""The levels that a PodGroup of KAI requires: by an alias, and on a subgroup that has all the others below it."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from scheduler.workloads.operators import labelled_groups
+from tests.scenarios.operators import test_kinds_live
+from tests.scenarios.operators.test_batch_pod_groups import (
+    KAI,
+    STORAGE,
+    group,
+    make,
+    marked,
+    of_tasks,
+    serve,
+    started,
+    subgroup,
+)
+from tests.scenarios.waiting import test_later_runs
+from tests.support import bodies, towns
+
+
+@pytest.mark.parametrize("above", [[("p", "", "block")], [("top",), ("p", "top", "block")]])
+def test_a_parent_of_all_subgroups_keeps_its_level_beside_theirs(above: list[tuple[str, ...]]) -> None:
+    listed = [*above, ("a", "p", "rack"), ("b", "p", "rack"), ("c", "p")]
+    cluster = bodies.Cluster(group(KAI, {"subGroups": [subgroup(*each) for each in listed]}))
+    seen = cluster.gang(*of_tasks(KAI, "abc"))
+    assert seen.gang and seen.gang.constraint.required == "block"
+    assert [role.constraint.required for role in seen.gang.roles] == ["rack", "rack", ""]
+    assert not any(labelled_groups.unread(seen, cluster.find))
+
+
+@pytest.mark.parametrize("whole", [True, False], ids=["of the group", "of a subgroup"])
+def test_an_alias_means_its_node_label(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, whole: bool) -> None:
+    def levels(label: str) -> dict[str, object]:
+        return {"spec": {"levels": [{"nodeLabel": "muster.dev/block"}, {"nodeLabel": label, "alias": "rack"}]}}
+
+    async def play(town: towns.Town) -> None:
+        await test_kinds_live.install(town.home, "kai.scheduler/v1alpha1", "Topology", "Cluster", "topologies")
+        await serve(town, KAI)
+        town.create("topologies.kai.scheduler", {"metadata": {"name": "t"}, **levels("kubernetes.io/hostname")})
+        own = subgroup("a", level="rack") | {"minMember": 2}
+        spec = {"minMember": 2, "topologyConstraint": own["topologyConstraint"]} if whole else {"subGroups": [own]}
+        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": spec})
+        for name in ("a-0", "a-1"):
+            make(town, name, marked(KAI, "a"))
+        await asyncio.sleep(40)
+        assert not started(town), "each pod fills a node"
+        town.patch("topologies.kai.scheduler", "t", levels("muster.dev/rack"))
+        await asyncio.sleep(40)
+        assert started(town) == "aa"
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")

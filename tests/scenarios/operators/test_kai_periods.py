@@ -1,0 +1,167 @@
+"""KAI's times: for how long a gang evicts nobody, and whether one that has lost pods stays."""
+
+import asyncio
+import math
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.model import names
+from scheduler.workloads import well_known
+from scheduler.workloads.operators import batch_pod_groups
+from tests.scenarios.operators.test_batch_pod_groups import KAI, STORAGE, VOLCANO, marked, said, serve, started
+from tests.scenarios.waiting import test_later_runs, test_stuck_pods
+from tests.support import bodies, live, towns
+from tests.support.groups import job, running
+
+
+@pytest.mark.parametrize("written", ["field", "annotation"])
+@pytest.mark.parametrize("restart", [False, True])
+def test_nobody_is_evicted_before_the_delay_ends(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, written: str, restart: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, KAI)
+        await job(town, "low", priority=0)
+        pod = live.pod("a-0")
+        pod["spec"]["priority"] = 100
+        pod["metadata"]["labels"] = {"gang": "g"}
+        if written == "field":
+            town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": {"preemptionDelay": "4m60s"}})
+        pod["metadata"]["annotations"] |= (
+            marked(KAI)["annotations"] if written == "field" else {well_known.KAI_DELAY[1]: "5m"}
+        )
+        town.create("pods", pod)
+        await asyncio.sleep(200)
+        if restart:
+            await town.restart()
+        await asyncio.sleep(60)
+        assert started(town, "low") and not started(town)
+        assert "its preemption delay lasts until" in said(town) and "does not read" not in said(town)
+        await asyncio.sleep(120)
+        assert started(town) == "a"
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+
+
+@pytest.mark.parametrize(("period", "wanted"), [("-1s", "a"), ("1h", "a"), ("1s", "")])
+def test_a_gang_that_opts_out_stays_when_it_loses_a_pod(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, period: str, wanted: str
+) -> None:
+    def create(town: towns.Town, name: str, claim: str) -> None:
+        pod = live.pod(name, claim=claim)
+        pod["metadata"] |= marked(KAI) | {"labels": {"gang": "g"}}
+        town.create("pods", pod)
+
+    async def play(town: towns.Town) -> None:
+        await serve(town, KAI)
+        level = {"topology": "t", "requiredTopologyLevel": "kubernetes.io/hostname"}
+        spec = {"minMember": 2, "stalenessGracePeriod": period, "topologyConstraint": level}
+        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": spec})
+        create(town, "a", "four")
+        create(town, "b", "four")
+        await asyncio.sleep(30)
+        assert started(town) == "ab"
+        await town.restart()
+        node = town.pods("g")[0]["spec"]["nodeName"]
+        town.taint(node, towns.CORDONED, True)
+        town.delete("pods", "b")
+        await asyncio.sleep(10)
+        create(town, "c", "four")
+        await asyncio.sleep(60)
+        assert started(town) == wanted
+        assert "does not read" not in said(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def _annotate(monkeypatch: pytest.MonkeyPatch, storage: str, notes: dict[str, str], drawn: bool = False) -> None:
+    """Have the Job ``train`` or its pods made with some annotations; `drawn` pods keep to one node by affinity."""
+    create = towns.Town.create
+
+    def annotated(town: towns.Town, kind: str, item: JsonDict) -> JsonDict:
+        if item["metadata"].get("name", "").startswith("train"):
+            if kind == storage:
+                item["metadata"]["annotations"] = item["metadata"].get("annotations", {}) | notes
+            if drawn and kind == "pods":
+                item = test_stuck_pods._drawn(item, "train")
+        return create(town, kind, item)
+
+    monkeypatch.setattr(towns.Town, "create", annotated)
+
+
+def test_the_delay_of_an_owner_holds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        await job(town, "low")
+        await job(town, "train", priority=100)
+        await asyncio.sleep(260)
+        assert running(town, "low") and not running(town, "train")
+        await asyncio.sleep(100)
+        assert running(town, "train")
+
+    _annotate(monkeypatch, "jobs.batch", {names.KAI_DELAY: "5m"})
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+
+
+@pytest.mark.parametrize("tie", ["level", "affinity"])
+@pytest.mark.parametrize("storage", ["pods", "jobs.batch"])
+@pytest.mark.parametrize("period", ["-1s", "20m"])
+def test_a_gang_moves_only_after_its_grace_period(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, period: str, storage: str, tie: str
+) -> None:
+    """The period is longer than the devices of a lost pod are kept without one, and each loss has its own."""
+
+    async def play(town: towns.Town) -> None:
+        def nodes() -> list[str]:
+            return sorted(test_stuck_pods._nodes(town, "train"))
+
+        town.submit(towns.Gang("train", "job", 2, 4, level="node" if tie == "level" else ""))
+        await asyncio.sleep(10)
+        [home] = set(nodes())
+        for mended in (True, False):
+            town.taint(home, towns.CORDONED, True)
+            town.delete("pods", town.pods("train")[-1]["metadata"]["name"])
+            await asyncio.sleep(1150)
+            assert nodes() == ["", home]
+            town.taint(home, towns.CORDONED, not mended)
+            await asyncio.sleep(150)
+            if mended:
+                assert nodes() == [home, home]
+        first, second = nodes()
+        assert (first, second) == ("", home) if period == "-1s" else first == second not in ("", home)
+
+    _annotate(monkeypatch, storage, {names.KAI_STALENESS: period}, drawn=tie == "affinity")
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize(("periods", "wanted"), [(["", "-1s"], math.inf), (["1m", "x", "90s"], 90), (["0s", ""], 0)])
+def test_the_longest_grace_period_of_the_pods_counts(periods: list[str], wanted: float) -> None:
+    members = [bodies.pod(f"p-{rank}", annotations={names.KAI_STALENESS: text}) for rank, text in enumerate(periods)]
+    assert batch_pod_groups.grace_s(members, bodies.Cluster().find) == wanted
+
+
+def test_a_negative_delay_of_the_owner_hides_none_of_the_pod() -> None:
+    owner = bodies.job("train", bodies.job_spec(1))
+    owner["metadata"]["annotations"] = {names.KAI_DELAY: "-1s"}
+    [pod] = bodies.job_pods("train", range(1), annotations={names.KAI_DELAY: "1m"})
+    made = replace(pod, created="1970-01-01T00:01:00Z")
+    assert batch_pod_groups.evicts_from([made], bodies.Cluster(owner).find) == 120
+
+
+@pytest.mark.parametrize("text", ["300", "5 m", "m", "-5m", "1d", "9999999999h", 5])
+def test_a_delay_that_is_no_time_is_named(text: object) -> None:
+    group = batch_pod_groups.Group(KAI, "ml", "g", {"spec": {"preemptionDelay": text}})
+    assert list(group.unread(planned=True)) == ["spec.preemptionDelay"]
+
+
+def test_the_policy_whose_minimum_is_not_read_is_named() -> None:
+    policies: list[JsonDict] = [
+        {"name": "head", "minSubGroups": 1},
+        {"name": "gpu", "minSubGroups": 2, "matchLabelKeys": ["replica"]},
+    ]
+    group = batch_pod_groups.Group(VOLCANO, "ml", "g", {"spec": {"subGroupPolicy": policies}})
+    assert list(group.unread(planned=True)) == [
+        "spec.subGroupPolicy[].minSubGroups (of head, which has no matchLabelKeys)"
+    ]

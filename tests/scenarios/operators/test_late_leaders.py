@@ -1,0 +1,46 @@
+"""A pod that leads its group leaves last, also if it was made after the others had started."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from scheduler.model import names
+from tests.scenarios.operators.test_batch_pod_groups import STORAGE, VOLCANO, make, marked, serve, started
+from tests.scenarios.waiting import test_later_runs
+from tests.support import live, towns
+from tests.support.groups import job, running
+
+
+@pytest.mark.parametrize("restart", [False, True])
+@pytest.mark.parametrize(("task", "priority"), [("master", 0), ("monitor", 10)])
+def test_a_late_leader_keeps_its_rank_and_leaves_last(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, task: str, priority: int, restart: bool
+) -> None:
+    def ranks(town: towns.Town) -> dict[str, str]:
+        notes = {pod["metadata"]["name"]: pod["metadata"]["annotations"] for pod in town.pods("g")}
+        return {name: own[names.PLANNED_RANK] for name, own in notes.items()}
+
+    async def play(town: towns.Town) -> None:
+        await serve(town, VOLCANO)
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 2}})
+        for index in range(2):
+            make(town, f"e-{index}", marked(VOLCANO, "executor"))
+        await asyncio.sleep(30)
+        master = live.pod("m")
+        master["metadata"] |= marked(VOLCANO, task) | {"labels": {"gang": "g"}}
+        master["spec"]["priority"] = priority
+        town.create("pods", master)
+        await asyncio.sleep(30)
+        if restart:
+            await town.restart()
+        assert ranks(town) == {"e-0": "0", "e-1": "1", "m": "2"}
+        await job(town, "urgent", priority=100)
+        await asyncio.sleep(60)
+        assert started(town) == "em" and running(town, "urgent")
+        make(town, "e-2", marked(VOLCANO, "executor"))
+        town.end("urgent")
+        await asyncio.sleep(60)
+        assert started(town) == "eem" and ranks(town) == {"e-0": "0", "e-2": "1", "m": "2"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")

@@ -1,0 +1,182 @@
+"""A PodGroup of KAI with ``minSubGroup`` starts with some of its subgroups, and the others join whole."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.workloads.operators import labelled_groups
+from tests.scenarios.operators.test_batch_pod_groups import (
+    KAI,
+    STORAGE,
+    group,
+    make,
+    marked,
+    needed,
+    of_tasks,
+    said,
+    serve,
+    started,
+)
+from tests.scenarios.waiting import test_later_runs
+from tests.support import bodies, live, towns
+from tests.support.groups import job
+
+
+def pairs(called: str, **more: str) -> list[JsonDict]:
+    return [{"name": name, "minMember": 2, **more} for name in called]
+
+
+ONE_OF_THREE: JsonDict = {"minSubGroup": 1, "subGroups": pairs("abc")}
+ONE_OF_EACH: JsonDict = {
+    "subGroups": [
+        {"name": "prefill", "minSubGroup": 1},
+        {"name": "decode", "minSubGroup": 1},
+        *pairs("ab", parent="prefill"),
+        *pairs("cd", parent="decode"),
+    ]
+}
+NESTED: JsonDict = {
+    "minSubGroup": 1,
+    "subGroups": [{"name": "x"}, {"name": "y"}, *pairs("ab", parent="x"), *pairs("cd", parent="y")],
+}
+
+
+@pytest.mark.parametrize(
+    ("spec", "tasks", "wanted", "size"),
+    [
+        (ONE_OF_THREE, "aabbcc", "aa", 6),
+        (ONE_OF_THREE, "aaabbb", "aa", 6),
+        (ONE_OF_THREE, "abb", "bb", 2),
+        (ONE_OF_THREE | {"minSubGroup": 2}, "aabcc", "aacc", 4),
+        (ONE_OF_THREE | {"minSubGroup": 3}, "aabbcc", "aabbcc", 6),
+        (ONE_OF_THREE | {"minSubGroup": 0}, "bbcc", "bb", 4),
+        (ONE_OF_EACH, "aabbdd", "aadd", 6),
+        (NESTED, "aaccdd", "ccdd", 4),
+        (NESTED, "aabbccdd", "aabbccdd", 8),
+    ],
+)
+def test_only_so_many_subgroups_are_needed(spec: JsonDict, tasks: str, wanted: str, size: int) -> None:
+    cluster = bodies.Cluster(group(KAI, spec))
+    seen = cluster.gang(*of_tasks(KAI, tasks))
+    assert (needed(seen), len(seen.members)) == (wanted, size)
+    assert ("minSubGroup" in "".join(labelled_groups.unread(seen, cluster.find))) == (spec is NESTED)
+
+
+@pytest.mark.parametrize(
+    ("spec", "tasks", "words"),
+    [
+        (ONE_OF_THREE, "b", "1 of 2 pods of subgroup b"),
+        (ONE_OF_THREE | {"minSubGroup": 0}, "b", "1 of 2 pods of subgroup b"),
+        (ONE_OF_EACH, "aabb", "2 pods of subgroup c"),
+    ],
+)
+def test_a_group_with_too_few_whole_subgroups_waits(spec: JsonDict, tasks: str, words: str) -> None:
+    assert bodies.Cluster(group(KAI, spec)).gang(*of_tasks(KAI, tasks)).waiting_for == words
+
+
+def test_a_subgroup_that_is_its_own_parent_makes_no_circle() -> None:
+    spec = {"minSubGroup": 1, "subGroups": [*pairs("ab"), *pairs("b", parent="b")]}
+    assert needed(bodies.Cluster(group(KAI, spec)).gang(*of_tasks(KAI, "aa"))) == "aa"
+
+
+@pytest.mark.parametrize(("nodes", "wanted"), [(3, "aa"), (4, "aabb"), (5, "aabbb")])
+def test_pods_above_a_minimum_do_not_start_before_their_subgroup(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, nodes: int, wanted: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, KAI)
+        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": ONE_OF_THREE})
+        for name in ("a-0", "a-1"):
+            make(town, name, marked(KAI, "a"))
+        await asyncio.sleep(20)
+        for index in range(4):
+            make(town, f"b-{index}", marked(KAI, "b"))
+        await asyncio.sleep(60)
+        assert started(town) == wanted
+
+    test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={nodes}")
+
+
+def test_an_important_gang_takes_no_subgroup_below_its_minimum(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, KAI)
+        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": ONE_OF_THREE})
+        for name in ("a-0", "a-1", "b-0", "b-1"):
+            make(town, name, marked(KAI, name[0]))
+        await asyncio.sleep(20)
+        assert started(town) == "aabb"
+        urgent = live.pod("urgent")
+        urgent["metadata"]["labels"], urgent["spec"]["priority"] = {"gang": "urgent"}, 9
+        town.create("pods", urgent)
+        await asyncio.sleep(90)
+        assert started(town, "urgent") == "u" and started(town) in ("", "aa", "bb")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+
+
+def test_subgroups_join_whole_and_leave_without_the_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, KAI)
+        await job(town, "first")
+        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": ONE_OF_THREE})
+        for name in ("a-0", "a-1", "b-0", "b-1", "c-0"):
+            make(town, name, marked(KAI, name[0]))
+        await asyncio.sleep(40)
+        assert started(town) == "aa" and "subgroup c or one above it lacks pods" in said(town)
+        uids = {pod["metadata"]["uid"] for pod in town.pods("g")}
+        await town.restart()
+        await asyncio.sleep(40)
+        assert started(town) == "aa"
+        town.delete("jobs.batch", "first")
+        del town.gangs["first"]
+        town.delete("pods", town.pods("first")[0]["metadata"]["name"])
+        await asyncio.sleep(60)
+        assert started(town) == "aabb"
+        make(town, "c-1", marked(KAI, "c"))
+        await asyncio.sleep(40)
+        assert started(town) == "aabb" and uids < {pod["metadata"]["uid"] for pod in town.pods("g")}
+        town.delete("pods", "a-0")
+        town.delete("pods", "a-1")
+        await asyncio.sleep(60)
+        assert started(town) == "bbcc"
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+
+
+def test_a_pod_without_devices_does_not_make_its_subgroup_needed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each subgroup has a router and a server, and there is room for one server."""
+
+    async def play(town: towns.Town) -> None:
+        await serve(town, KAI)
+        town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": ONE_OF_THREE})
+        for subgroup in "ab":
+            router, metadata = live.pod(f"router-{subgroup}", gated=False), marked(KAI, subgroup)
+            del router["spec"]["resourceClaims"]
+            router["spec"]["nodeName"] = town.of("nodes")[0]["metadata"]["name"]
+            router["metadata"] |= metadata | {"labels": {"gang": "routers", **metadata["labels"]}}
+            town.create("pods", router)
+        await asyncio.sleep(10)
+        for subgroup in "ab":
+            make(town, f"{subgroup}-0", marked(KAI, subgroup))
+        await asyncio.sleep(60)
+        assert started(town) == "a"
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [
+        {"minSubGroup": 3, "subGroups": pairs("ab")},
+        {"subGroups": [{"name": "x", "minSubGroup": 3}, *pairs("ab", parent="x")]},
+        {"minSubGroup": 2},
+    ],
+)
+def test_a_minimum_above_the_number_of_subgroups_is_named(spec: JsonDict) -> None:
+    cluster = bodies.Cluster(group(KAI, spec))
+    seen = cluster.gang(*of_tasks(KAI, "aabb"))
+    assert "minSubGroup (above the number of subgroups)" in "".join(labelled_groups.unread(seen, cluster.find))

@@ -1,0 +1,88 @@
+"""Pods that KubeRay and Kubeflow make from templates with the annotations of a gang."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from scheduler.model import names
+from scheduler.workloads import identities, well_known
+from tests.scenarios.operators.test_batch_pod_groups import make, said, started
+from tests.scenarios.waiting import test_later_runs
+from tests.support import live, towns
+
+GANG = {names.GANG_NAME: "g", names.GANG_SIZE: "3"}
+
+
+@pytest.mark.parametrize("roles", [False, True])
+@pytest.mark.parametrize("least", [{names.MIN_MEMBER: "2"}, {names.GANG_SIZE: "2"}])
+def test_a_gang_that_starts_in_part_has_its_head(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, roles: bool, least: dict[str, str]
+) -> None:
+    async def play(town: towns.Town) -> None:
+        for name, kind in (("head", "head"), ("a", "worker"), ("b", "worker")):
+            role = {names.ROLE: "head" if kind == "head" else "gpu-group"} if roles else {}
+            make(town, name, {"annotations": GANG | least | role, "labels": {well_known.RAY_NODE: kind}})
+        await asyncio.sleep(30)
+        assert started(town) == "ah", said(town)
+        town.delete("pods", "b")
+        await town.restart()
+        await asyncio.sleep(30)
+        assert started(town) == "ah", said(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize("more", [{}, {names.MIN_MEMBER: "2", names.RANK: "0", names.ROLE: "head"}])
+def test_the_cleanup_of_a_ray_cluster_waits_for_no_workers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, more: dict[str, str]
+) -> None:
+    async def play(town: towns.Town) -> None:
+        make(town, "cleanup", {"annotations": GANG | more, "labels": {well_known.RAY_NODE: "redis-cleanup"}})
+        await asyncio.sleep(30)
+        assert started(town) == "c", said(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")
+
+
+def test_a_cleanup_without_devices_loses_its_gate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        pod = live.pod("cleanup", "g", 3)
+        pod["metadata"]["labels"] = {"gang": "g", well_known.RAY_NODE: "redis-cleanup"}
+        del pod["spec"]["resourceClaims"]
+        town.create("pods", pod)
+        await asyncio.sleep(10)
+        [made] = town.pods("g")
+        assert not made["spec"].get("schedulingGates") and names.GANG_SIZE not in said(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")
+
+
+def test_the_workload_of_a_job_of_volcano_waits_for_no_job_of_kubernetes() -> None:
+    owner = {"apiVersion": "batch.volcano.sh/v1alpha1", "kind": "Job", "name": "a", "uid": "1", "controller": True}
+    assert identities.of_workload({"metadata": {"name": "job-a", "ownerReferences": [owner]}}) is None
+
+
+@pytest.mark.parametrize("roles", [False, True])
+@pytest.mark.parametrize("nodes", [3, 4])
+def test_pods_run_on_while_their_head_moves_up_and_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, roles: bool, nodes: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        async def add(name: str, kind: str = "worker") -> None:
+            role = {names.ROLE: "head" if kind == "head" else "gpu-group"} if roles else {}
+            make(town, name, {"annotations": GANG | role, "labels": {well_known.RAY_NODE: kind}})
+            await asyncio.sleep(20)
+
+        await add("head", "head")
+        for name in "abc":
+            await add(name)
+        assert started(town) == ("abch" if nodes == 4 else "abh")
+        town.delete("pods", "a")
+        await asyncio.sleep(30)
+        await add("d")
+        assert started(town) == ("bcdh" if nodes == 4 else "bch")
+        ranks = {pod["metadata"]["annotations"].get(names.PLANNED_RANK) for pod in town.pods("g")}
+        assert ranks - {None} == set(map(str, range(nodes)))
+
+    test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")

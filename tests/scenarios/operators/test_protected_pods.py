@@ -1,0 +1,161 @@
+"""Volcano's mark protects single pods: an elastic gang gives up its others, and never leaves whole."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.model import names
+from scheduler.workloads import well_known
+from tests.scenarios.operators.test_batch_pod_groups import STORAGE, VOLCANO, Play, make, marked, said, serve, started
+from tests.scenarios.waiting import test_later_runs
+from tests.support import towns
+from tests.support.groups import job, running
+
+MARK = {well_known.VOLCANO_PREEMPTABLE: "false"}
+WORDS = "on some pods protects their gang's minimum and all earlier ranks"
+
+
+@pytest.fixture
+def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Play:
+    return lambda play, nodes: test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")
+
+
+async def start(town: towns.Town, protected: str, least: int, mark: JsonDict = MARK, tenant: str = "") -> None:
+    """Run the pods a to d, each on a node."""
+    await serve(town, VOLCANO)
+    labels = {names.TENANT: tenant} if tenant else {}
+    town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": least}})
+    for name in "abcd":
+        notes = marked(VOLCANO)["annotations"] | (mark if name in protected else {})
+        make(town, name, {"annotations": notes, "labels": labels})
+    await asyncio.sleep(10)
+    assert started(town) == "abcd"
+
+
+@pytest.mark.parametrize("restart", [False, True])
+@pytest.mark.parametrize(
+    ("protected", "least", "size", "stay"),
+    [("cd", 2, 1, "acd"), ("d", 2, 2, "ad"), ("bcd", 1, 1, "bcd"), ("bcd", 1, 2, "abcd"), ("d", 4, 1, "abcd")],
+)
+def test_only_unprotected_pods_above_the_minimum_leave(
+    lived: Play, protected: str, least: int, size: int, stay: str, restart: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await start(town, protected, least)
+        if restart:
+            await town.restart()
+        await job(town, "urgent", size, priority=100)
+        await asyncio.sleep(60)
+        assert started(town) == stay
+        assert running(town, "urgent") == (0 if stay == "abcd" else size)
+        assert (WORDS in said(town)) == (stay == "abcd")
+
+    lived(play, 4)
+
+
+@pytest.mark.parametrize(
+    ("mark", "above"),
+    [
+        ({well_known.KAI_PREEMPTIBILITY: well_known.KAI_PROTECTED}, {}),
+        (MARK, MARK),
+        (MARK, {names.PREEMPTIBLE: "false"}),
+    ],
+)
+def test_other_marks_protect_the_whole_gang(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mark: JsonDict, above: JsonDict
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await start(town, "ab", 2, mark)
+        town.patch(STORAGE[VOLCANO], "g", {"metadata": {"annotations": above}})
+        await job(town, "urgent", priority=100)
+        await asyncio.sleep(60)
+        assert started(town) == "abcd" and "(they are not preemptible)" in said(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+
+
+@pytest.mark.parametrize(("workers", "size"), [("xya", 1), ("xyabc", 1), ("xyabc", 3)])
+def test_the_overflow_workers_of_ray_leave_and_its_baseline_stays(lived: Play, workers: str, size: int) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, VOLCANO)
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 3}})
+        for name in f"h{workers}":
+            group = "head" if name == "h" else "baseline" if name in "xy" else "overflow"
+            labels = {well_known.RAY_GROUP: group, well_known.RAY_NODE: "head" if name == "h" else "worker"}
+            notes = {names.VOLCANO_GROUPS[0]: "g"} | (MARK if group == "baseline" else {})
+            make(town, name, {"annotations": notes, "labels": labels})
+        await asyncio.sleep(10)
+        await job(town, "urgent", size, priority=100)
+        await asyncio.sleep(60)
+        assert running(town, "urgent") == size and len(started(town)) == 1 + len(workers) - size
+        assert set("hxy") <= set(started(town))
+
+    lived(play, 1 + len(workers))
+
+
+def test_protected_pods_above_the_minimum_of_their_task_come_before_those_of_other_tasks(lived: Play) -> None:
+    async def play(town: towns.Town) -> None:
+        await serve(town, VOLCANO)
+        spec = {"minMember": 2, "minTaskMember": {"a": 1, "z": 1}}
+        town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": spec})
+        for number, task in enumerate("aaazz"):
+            notes = marked(VOLCANO, task)["annotations"] | (MARK if task == "z" else {})
+            make(town, f"{task}-{number}", {"annotations": notes})
+        await job(town, "urgent", 2, priority=100)
+        await asyncio.sleep(60)
+        assert started(town) == "azz" and running(town, "urgent") == 2
+
+    lived(play, 5)
+
+
+def test_they_leave_for_a_gang_that_waited_while_no_leader_evicted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await start(town, "cd", 2)
+        await job(town, "urgent", priority=100)
+        town.settings["preempt"] = "execute"
+        await town.restart()
+        await asyncio.sleep(60)
+        assert started(town) == "acd" and running(town, "urgent")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="never")
+
+
+@pytest.mark.parametrize("lost", [False, True])
+def test_they_leave_for_the_pod_that_a_running_gang_lacks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lost: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await start(town, "cd", 2)
+        await job(town, "urgent", 2, priority=100)
+        if lost:
+            pod = town.pods("urgent")[0]
+            town.taint(pod["spec"]["nodeName"], towns.CORDONED, True)
+            town.delete("pods", pod["metadata"]["name"])
+        else:
+            town.resize("urgent", 3)
+        await asyncio.sleep(100)
+        assert started(town) == "acd" and running(town, "urgent") == (2 if lost else 3)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=6", preempt="execute")
+
+
+@pytest.mark.parametrize(("tenant", "size", "stay"), [("b", 1, "acd"), ("b", 3, "abcd"), ("a", 1, "acd")])
+def test_they_give_back_quota(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tenant: str, size: int, stay: str
+) -> None:
+    quotas = tmp_path / "own.yaml"
+    tenants = "[{name: a, nominal: 8, borrow: 24}, {name: b, nominal: 24}]"
+    quotas.write_text(f"{{apiVersion: muster.dev/v1alpha1, kind: Quotas, spec: {{tenants: {tenants}}}}}")
+
+    async def play(town: towns.Town) -> None:
+        town.settings["quotas"] = str(quotas)
+        await start(town, "cd", 2, tenant="a")
+        town.submit(towns.Gang("urgent", "job", size, 8, 100 if tenant == "a" else 0, tenant))
+        await asyncio.sleep(60)
+        assert started(town) == stay and running(town, "urgent") == 4 - len(stay)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")

@@ -1,0 +1,150 @@
+"""What is left of a subgroup of KAI gives its devices to waiting gangs, if its PodGroup works without it."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.objects import pods
+from scheduler.workloads.operators import batch_pod_groups, task_minimums
+from scheduler.writer import evictors
+from tests.scenarios.operators.test_batch_pod_groups import KAI, STORAGE, make, marked, said, serve, started
+from tests.scenarios.operators.test_optional_subgroups import pairs
+from tests.scenarios.waiting import test_later_runs
+from tests.support import bodies, live, towns
+from tests.support.groups import job, running
+
+
+async def lose_pod(town: towns.Town, spec: JsonDict, notes: JsonDict | None = None, subgroups: str = "ab") -> JsonDict:
+    """Start subgroups of two, of which all but the first lose a pod with its node; return the metadata for successors."""
+    await serve(town, KAI)
+    uid = town.create("configmaps", {"metadata": {"name": "g"}})["metadata"]["uid"]
+    owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "g", "uid": uid, "controller": True}
+    town.create(
+        STORAGE[KAI], {"metadata": {"name": "g"}, "spec": {"minSubGroup": 1, "subGroups": pairs(subgroups)} | spec}
+    )
+    for name in (f"{subgroup}-{index}" for subgroup in subgroups for index in range(2)):
+        metadata = marked(KAI, name[0]) | {"ownerReferences": [owner]}
+        metadata["annotations"] |= notes or {}
+        make(town, name, metadata)
+    await asyncio.sleep(20)
+    assert started(town) == "".join(sorted(subgroups * 2))
+    for lost in (f"{subgroup}-1" for subgroup in subgroups[1:]):
+        [node] = [pod["spec"]["nodeName"] for pod in town.pods("g") if pod["metadata"]["name"] == lost]
+        await town.home.api.patch(f"/api/v1/nodes/{node}", {"spec": {"unschedulable": True}})
+        town.delete("pods", lost)
+    return metadata
+
+
+@pytest.mark.parametrize("recreated", ["", "gpus-8", "gpus-4"])
+def test_the_rest_leaves_once_a_gang_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, recreated: str) -> None:
+    async def play(town: towns.Town) -> None:
+        metadata = await lose_pod(town, {})
+        if recreated:
+            successor = live.pod("b-2", claim=recreated)
+            successor["metadata"] |= metadata | {"labels": {"gang": "g", **metadata["labels"]}}
+            town.create("pods", successor)
+        await asyncio.sleep(300)
+        assert started(town) == "aab"
+        town.submit(towns.Gang("next", "job", 1, 8, 0))
+        for _ in range(600):
+            await asyncio.sleep(0.1)
+            if started(town) != "aab":
+                break
+        if recreated:  # while the evicted pod still ends
+            make(town, "b-3", metadata)
+        await asyncio.sleep(60)
+        assert started(town) == "aa" and running(town, "next") and "subgroup b is below" in said(town)
+        for node in town.of("nodes"):
+            await town.home.api.patch(f"/api/v1/nodes/{node['metadata']['name']}", {"spec": {"unschedulable": False}})
+        await asyncio.sleep(30)
+        assert started(town) == "aa"
+        town.delete("jobs.batch", "next")
+        del town.gangs["next"]
+        town.delete("pods", town.pods("next")[0]["metadata"]["name"])
+        await asyncio.sleep(60)
+        assert started(town) == ("aabb" if recreated else "aa")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+
+
+@pytest.mark.parametrize(
+    ("spec", "notes", "after_s"),
+    [
+        ({}, {}, 90),
+        ({"stalenessGracePeriod": "10m"}, {}, 500),
+        ({"stalenessGracePeriod": "-1s"}, {}, 800),
+        ({"minSubGroup": 2}, {}, 300),
+        ({"preemptibility": "non-preemptible"}, {}, 300),
+        ({}, {"karpenter.sh/do-not-disrupt": "true"}, 300),
+    ],
+)
+def test_the_rest_stays_in_its_grace_period_or_if_it_is_needed_or_protected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spec: JsonDict, notes: JsonDict, after_s: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await lose_pod(town, spec, notes)
+        await job(town, "next")
+        await asyncio.sleep(after_s)
+        assert started(town) == "aab"
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+
+
+@pytest.mark.parametrize(("preempt", "size", "priority"), [("offer", 1, 0), ("execute", 1, -1), ("execute", 2, 0)])
+def test_the_rest_stays_for_a_gang_that_may_evict_nobody_or_needs_more(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, preempt: str, size: int, priority: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await lose_pod(town, {})
+        await job(town, "next", size, priority)
+        await asyncio.sleep(300)
+        assert started(town) == "aab"
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt=preempt)
+
+
+def test_the_reason_outlasts_that_of_the_eviction_api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    mark, seen = evictors.Evictor._mark, []
+
+    async def play(town: towns.Town) -> None:
+        async def look_and_mark(self: evictors.Evictor, pod: pods.Pod, condition: evictors.Condition) -> None:
+            for item in (item for item in town.pods("g") if "deletionTimestamp" in item["metadata"]):
+                theirs = {"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI"}
+                others = [each for each in item["status"]["conditions"] if each["type"] != theirs["type"]]
+                seen.append(pods.read(item | {"status": {"conditions": [theirs, *others]}}))
+            await mark(self, pod, condition)
+
+        monkeypatch.setattr(evictors.Evictor, "_mark", look_and_mark)
+        await lose_pod(town, {})
+        await job(town, "next")
+        await asyncio.sleep(200)
+        assert [(pod.disrupted, pod.evicted) for pod in seen] == [(task_minimums.STALE, "")]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+
+
+@pytest.mark.parametrize(
+    ("waiting", "claims", "stale"),
+    [("b", (), []), ("b", (pods.ClaimRef("gpu"),), ["b"]), ("ab", (), []), ("a", (), [])],
+)
+def test_a_pending_pod_without_devices_saves_its_subgroup_and_makes_none_spare(
+    waiting: str, claims: tuple[pods.ClaimRef, ...], stale: list[str]
+) -> None:
+    group = batch_pod_groups.Group(KAI, "ml", "g", {"spec": {"minSubGroup": 1, "subGroups": pairs("ab")}})
+    placed = {"annotations": {"muster.dev/planned-rank": "0"}, "gates": (), "node": "n"}
+    there = ["a-0", "b-0", *(["a-1"] if "a" not in waiting else [])]
+    members = [bodies.pod(name, **marked(KAI, name[0]) | placed) for name in there]
+    members += [bodies.pod(f"{name}-1", **marked(KAI, name), claims=claims) for name in waiting]
+    assert list(task_minimums.stale(group, members)) == stale
+
+
+def test_two_subgroups_leave_for_a_gang_that_needs_both(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        await lose_pod(town, {}, subgroups="abc")
+        await job(town, "next", 2)
+        await asyncio.sleep(400)
+        assert (started(town), running(town, "next")) == ("aa", 2)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=6", preempt="execute")

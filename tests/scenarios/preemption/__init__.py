@@ -1,0 +1,1 @@
+"""A gang needs capacity that others hold."""

@@ -1,0 +1,51 @@
+"""A gang that names its last checkpoint leaves before one that would lose more, and its Event says how much that is."""
+
+import time
+from pathlib import Path
+
+import pytest
+
+from scheduler.common.apiserver.timestamps import timestamp
+from tests.service.test_verifier import told
+from tests.support import live
+
+KEY = "muster.dev/last-checkpoint"
+
+
+async def says(home: live.Cluster, reason: str, text: str) -> None:
+    """Wait for an Event with a reason and some words."""
+
+    async def said() -> bool:
+        return any(text in event["note"] for event in await told(home, reason))
+
+    await home.until(said)
+
+
+@pytest.mark.parametrize("saved", ["a", "b"])
+async def test_the_gang_leaves_that_has_saved_its_work(tmp_path: Path, saved: str) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=2") as home:
+        await home.start(preempt="execute")
+        await home.create(live.pod("a", "a", 1), live.pod("b", "b", 1))
+        await home.bound("a", "b")
+        held = home.scheduler.loop.machine.held  # type: ignore[union-attr]
+
+        async def has_work() -> bool:
+            """Return whether both gangs have run so long that what they lose is counted differently."""
+            return all(time.monotonic() - held[f"default/gang-{name}"].since > 0.5 for name in "ab")
+
+        await home.until(has_work)
+        path = f"/api/v1/namespaces/default/pods/{saved}"
+        await home.api.patch(path, {"metadata": {"annotations": {KEY: "yesterday"}}})
+        await says(home, "AnnotationNotRead", "is no time")
+        await home.api.patch(path, {"metadata": {"annotations": {KEY: timestamp(time.time() + 60)}}})
+
+        async def known() -> bool:
+            return held[f"default/gang-{saved}"].saved_at > 0
+
+        await home.until(known)
+        high = live.pod("high", "high", 1)
+        high["spec"]["priority"] = 1000
+        await home.create(high)
+        await home.bound("high")
+        assert saved not in await home.pods()
+        await says(home, "GangEvicted", "since its last checkpoint")

@@ -1,0 +1,270 @@
+"""Pods that are being deleted count before anybody else is evicted. One that never ends is not waited for for ever."""
+
+import asyncio
+import math
+
+import pytest
+
+from scheduler.writer import evictors
+from tests.support import clocks, days, steps, towns, truths
+
+
+async def _contest(town):
+    """Have an elastic gang grow in the place of a pod that hangs; of its gang only the other pod can leave."""
+    town.submit(towns.Gang("job", "job", 1, 8, 100))
+    town.submit(towns.Gang("hangs", "bare", 2, 8, 0, least=1))
+    await asyncio.sleep(30)
+    steps.take(town, ("linger", "hangs", 1))
+    town.submit(towns.Gang("grows", "owned", 2, 8, 300, least=1))
+    await asyncio.sleep(800)
+
+
+def _bound(town, gang):
+    return sum(bool(pod["spec"].get("nodeName")) for pod in town.pods(gang))
+
+
+def test_a_gang_that_grows_evicts_another_pod(tmp_path, monkeypatch):
+    async def live_through():
+        async with days.lived_in(tmp_path, "hgx-h100=4", {"preempt": "execute"}) as town:
+            await _contest(town)
+            return _bound(town, "grows"), _bound(town, "job")
+
+    towns.quiet_scheduler(monkeypatch)
+    assert clocks.run(live_through(), monkeypatch) == (2, 1)
+
+
+def test_the_gang_of_the_pod_waits_for_no_room(tmp_path, monkeypatch):
+    async def live_through():
+        async with days.lived_in(tmp_path, "hgx-h100=4", {"preempt": "execute"}) as town:
+            await _contest(town)
+            return truths.records(town)["gang-hangs"]
+
+    towns.quiet_scheduler(monkeypatch)
+    _, reason, message = clocks.run(live_through(), monkeypatch)
+    assert reason == "Incomplete"
+    assert "should have ended" in message
+
+
+def _staying(town, gang):
+    return sum(truths.alive(pod) and bool(pod["spec"].get("nodeName")) for pod in town.pods(gang))
+
+
+def _hold(town, gang, held=True):
+    for pod in town.pods(gang):
+        town.patch("pods", pod["metadata"]["name"], {"metadata": {"finalizers": [towns.SLOW] if held else None}})
+
+
+def _play(folder, monkeypatch, nodes, play):
+    async def live_through():
+        async with days.lived_in(folder, f"hgx-h100={nodes}", {"preempt": "execute"}) as town:
+            await play(town)
+
+    towns.quiet_scheduler(monkeypatch)
+    clocks.run(live_through(), monkeypatch)
+
+
+def test_others_leave_only_for_what_pods_that_end_do_not_free(tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(towns.Gang("done", "bare", 1, 8, 0))
+        town.submit(towns.Gang("low", "bare", 3, 8, 0, least=1))
+        await asyncio.sleep(10)
+        _hold(town, "done")
+        town.end("done")
+        await asyncio.sleep(5)
+        town.submit(towns.Gang("high", "job", 2, 8, 100))
+        await asyncio.sleep(10)
+        _hold(town, "done", False)
+        await asyncio.sleep(10)
+        assert (_staying(town, "low"), _staying(town, "high")) == (2, 2)
+
+    _play(tmp_path, monkeypatch, 4, play)
+
+
+@pytest.mark.parametrize(("priority", "ends"), [(50, True), (200, True), (200, False)])
+def test_nobody_leaves_in_the_place_of_pods_that_their_operator_deletes(priority, ends, tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(towns.Gang("done", "owned", 2, 8, priority))
+        town.submit(towns.Gang("low", "bare", 2, 8, 0))
+        await asyncio.sleep(10)
+        _hold(town, "done")
+        del town.gangs["done"]
+        for pod in town.pods("done"):
+            town.delete("pods", pod["metadata"]["name"])
+        await asyncio.sleep(2)
+        town.submit(towns.Gang("high", "job", 2, 8, 100))
+        await asyncio.sleep(20)
+        assert _staying(town, "low") == 2
+        _hold(town, "done", not ends)
+        await asyncio.sleep(10 if ends else 200)
+        assert (_staying(town, "low"), _staying(town, "high")) == (2 if ends else 0, 2)
+
+    _play(tmp_path, monkeypatch, 4, play)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_gang_whose_pods_hang_on_two_nodes_is_not_shrunk_again(restarts, tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(towns.Gang("low", "bare", 5, 8, 0, least=1))
+        await asyncio.sleep(10)
+        _hold(town, "low")
+        town.submit(towns.Gang("high", "job", 2, 8, 100))
+        await asyncio.sleep(200)
+        if restarts:
+            await town.restart()
+        await asyncio.sleep(100)
+        assert _staying(town, "low") == 3
+        assert "should have ended" in truths.records(town)["job-high"][2]
+        _hold(town, "low", False)
+        await asyncio.sleep(10)
+        assert (_staying(town, "low"), _staying(town, "high")) == (3, 2)
+
+    _play(tmp_path, monkeypatch, 5, play)
+
+
+@pytest.mark.parametrize("then", ["ends", "restart", "room appears", "node fails", "never ends"])
+def test_one_victim_that_hangs_causes_no_second_eviction(then, tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(towns.Gang("low", "bare", 4, 8, 0, least=1))
+        town.submit(towns.Gang("other", "bare", 1, 8, 200))
+        await asyncio.sleep(10)
+        town.submit(towns.Gang("high", "job", 2, 8, 100))
+        await asyncio.sleep(1)
+        victim = next(pod for pod in town.pods("low") if not truths.alive(pod))
+        name = victim["metadata"]["name"]
+        town._ended_at[victim["metadata"]["uid"]] = math.inf
+        await asyncio.sleep(150)
+        if then == "restart":
+            await town.restart()
+        await asyncio.sleep(50)
+        said = truths.records(town)["job-high"][2]
+        assert _staying(town, "low") == 2
+        assert f"{name} should have ended" in said and "no other pod has to leave in its place before" in said
+        if then == "room appears":
+            town.end("other")
+        elif then == "node fails":
+            town.ready(victim["spec"]["nodeName"], False)
+        elif then != "never ends":
+            town.delete("pods", name, 0)
+        await asyncio.sleep(450 if then == "never ends" else 20)
+        assert _staying(town, "high") == 2
+        assert _staying(town, "low") == (1 if then in ("node fails", "never ends") else 2)
+
+    _play(tmp_path, monkeypatch, 5, play)
+
+
+@pytest.mark.parametrize("other", [False, True])
+def test_nobody_waits_for_ever_behind_a_gang_whose_pods_hang(other, tmp_path, monkeypatch):
+    """Another gang leaves as soon as for one pod that hangs. Where there is none, the next pods are tried later."""
+
+    async def play(town):
+        town.submit(towns.Gang("low", "bare", 5, 8, 0, least=1))
+        town.submit(towns.Gang("other", "bare", 2, 8, 50 if other else 200))
+        await asyncio.sleep(10)
+        town.submit(towns.Gang("high", "job", 2, 8, 100))
+        await asyncio.sleep(1)
+        for pod in [pod for pod in town.pods("low") if not truths.alive(pod)]:
+            town._ended_at[pod["metadata"]["uid"]] = math.inf
+        await asyncio.sleep(650 if other else 1250)
+        assert [_staying(town, gang) for gang in ("low", "other", "high")] == ([3, 0, 2] if other else [1, 2, 2])
+
+    _play(tmp_path, monkeypatch, 7, play)
+
+
+@pytest.mark.parametrize("kind", ["bare", "job"])
+def test_a_new_leader_counts_pods_that_a_gang_has_given_up_as_leaving(kind, tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(towns.Gang("low", kind, 4, 8, 0, least=1))
+        await asyncio.sleep(10)
+        before = {pod["metadata"]["uid"] for pod in town.pods("low")}
+        town.submit(towns.Gang("high", "job", 2, 8, 100))
+        await asyncio.sleep(3)
+        await town.restart()
+        await asyncio.sleep(60)
+        assert len(before & {pod["metadata"]["uid"] for pod in town.pods("low") if truths.alive(pod)}) == 2
+        assert _staying(town, "high") == 2
+
+    monkeypatch.setattr(towns, "END_S", 28.0)
+    _play(tmp_path, monkeypatch, 4, play)
+
+
+@pytest.mark.parametrize("elastic", [False, True])
+def test_a_victim_counts_as_leaving_before_the_api_shows_it(elastic, tmp_path, monkeypatch):
+    mark = evictors.Evictor._mark
+
+    async def slowly(*arguments):
+        await asyncio.sleep(8)
+        await mark(*arguments)
+
+    async def play(town):
+        low = [towns.Gang(f"low{index}", "bare", 1, 8, 0) for index in range(3)]
+        low = [towns.Gang("low", "bare", 3, 8, 0, least=1)] if elastic else low
+        for gang in low:
+            town.submit(gang)
+        await asyncio.sleep(10)
+        for index in range(3):
+            town.submit(towns.Gang(f"high{index}", "bare", 1, 1, 100))
+            await asyncio.sleep(2)
+        await asyncio.sleep(60)
+        assert sum(_staying(town, gang.name) for gang in low) == 2
+        assert all(_staying(town, f"high{index}") for index in range(3))
+
+    monkeypatch.setattr(evictors.Evictor, "_mark", slowly)
+    _play(tmp_path, monkeypatch, 3, play)
+
+
+@pytest.mark.parametrize(("size", "least"), [(1, 0), (2, 0), (2, 1)])
+def test_a_gang_that_waits_long_for_its_victim_asks_for_nodes(size, least, tmp_path, monkeypatch):
+    def shown(town):
+        conditions = (each for pod in town.pods("high") for each in pod["status"].get("conditions") or ())
+        return [each["message"] for each in conditions if each.get("reason") == "Unschedulable"]
+
+    async def play(town):
+        town.submit(towns.Gang("low", "bare", 1, 8, 0))
+        await asyncio.sleep(10)
+        _hold(town, "low")
+        town.submit(towns.Gang("high", "job", size, 8, 100, least=least))
+        await asyncio.sleep(32)
+        assert not shown(town), "a victim with the usual grace period costs no node"
+        await asyncio.sleep(20)
+        assert len(shown(town)) == size - _bound(town, "high") > 0
+        assert all("low" in text for text in shown(town))
+        _hold(town, "low", False)
+        await asyncio.sleep(10)
+        assert _staying(town, "high") == size
+
+    _play(tmp_path, monkeypatch, size, play)
+
+
+def test_a_successor_goes_farther_away_if_its_predecessor_takes_long(tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(towns.Gang("job", "job", 2, 4))
+        await asyncio.sleep(5)
+        town.delete("pods", "job-0", 3600)
+        await asyncio.sleep(100)
+        assert _staying(town, "job") == 1
+        await asyncio.sleep(40)
+        assert (_staying(town, "job"), town.made["job"]) == (2, 3)
+
+    monkeypatch.setattr(towns, "END_S", 3600.0)
+    _play(tmp_path, monkeypatch, 2, play)
+
+
+def test_a_gang_takes_a_wider_place_if_its_victim_takes_long(tmp_path, monkeypatch):
+    async def play(town):
+        first, *others = [node["metadata"]["name"] for node in town.of("nodes")]
+        town.submit(towns.Gang("low", "bare", 1, 8, node=first))
+        for node in others:
+            town.submit(towns.Gang(f"on-{node}", "bare", 1, 4, 200, node=node))
+        await asyncio.sleep(5)
+        _hold(town, "low")
+        for node in others:
+            town.taint(node, towns.CORDONED, True)
+        await asyncio.sleep(5)
+        town.submit(towns.Gang("high", "job", 2, 4, 100))
+        await asyncio.sleep(60)
+        for node in others:
+            town.taint(node, towns.CORDONED, False)
+        await asyncio.sleep(80)
+        assert _staying(town, "high") == 2
+
+    _play(tmp_path, monkeypatch, 3, play)

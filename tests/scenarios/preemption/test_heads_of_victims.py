@@ -1,0 +1,114 @@
+"""The CPU of a member without devices gets free with its gang, and that of other pods does not."""
+
+import asyncio
+
+import pytest
+
+from scheduler.model import levels, names
+from tests.scenarios.lost_pods.test_futile_restarts import running
+from tests.scenarios.waiting import test_later_runs
+from tests.scenarios.waiting.test_reserved_gpus import message
+from tests.support import live
+
+
+def pod(town, name, gang, gpus, cpu, node=""):
+    size, tenant = 2 if gang in ("low", "far") else 1, "owner" if gang == "own" else "guest"
+    item = live.pod(name, gang, size, f"gpus-{gpus or 1}")
+    item["metadata"]["labels"] = {"gang": gang, names.TENANT: tenant}
+    item["spec"]["containers"][0]["resources"]["requests"]["cpu"] = str(cpu)
+    item["spec"]["priority"] = -5 if gang == "lower" else 0
+    if not gpus:
+        del item["spec"]["resourceClaims"], item["spec"]["schedulingGates"]
+        item["spec"]["nodeName"] = node
+    elif node:
+        item["spec"]["nodeSelector"] = {levels.HOSTNAME: node}
+    town.create("pods", item)
+
+
+@pytest.fixture
+def lived(tmp_path, monkeypatch):
+    quotas = tmp_path / "own.yaml"
+    tenants = "[{name: owner, nominal: 24}, {name: guest, nominal: 0, borrow: 24}]"
+    quotas.write_text(f"apiVersion: muster.dev/v1alpha1\nkind: Quotas\nspec: {{tenants: {tenants}}}\n")
+
+    def live_with(play, nodes):
+        async def with_quotas(town):
+            town.settings["quotas"] = str(quotas)
+            await town.restart()
+            await play(town, *sorted(node["metadata"]["name"] for node in town.of("nodes")))
+
+        test_later_runs.live(tmp_path, monkeypatch, with_quotas, f"hgx-h100={nodes}", preempt="execute")
+
+    return live_with
+
+
+def test_a_borrower_leaves_whose_head_has_the_cpu(lived):
+    async def play(town, node):
+        pod(town, "head", "low", 0, 200, node)
+        pod(town, "worker", "low", 8, 1)
+        await asyncio.sleep(20)
+        pod(town, "wanted", "own", 8, 100)
+        await asyncio.sleep(60)
+        assert running(town) == {"wanted"}
+
+    lived(play, 1)
+
+
+def test_a_borrower_stays_beside_a_pod_that_keeps_the_cpu_and_the_status_says_so(lived):
+    async def play(town, node):
+        pod(town, "other", "", 0, 200, node)
+        pod(town, "worker", "lone", 8, 1)
+        await asyncio.sleep(20)
+        pod(town, "wanted", "own", 8, 100)
+        await asyncio.sleep(60)
+        assert running(town) == {"other", "worker"}
+        assert "nobody is evicted for it" in message(town, "gang-own") and "lack 76 CPUs" in message(town, "gang-own")
+
+    lived(play, 1)
+
+
+def test_a_borrower_leaves_whole_of_which_only_the_head_is_in_the_way(lived):
+    """The head is on the first node, and its worker on another one, which the owner does not select."""
+
+    async def play(town, first, second):
+        pod(town, "head", "far", 0, 200, first)
+        pod(town, "worker", "far", 8, 1, second)
+        pod(town, "near", "near", 8, 1, first)
+        await asyncio.sleep(20)
+        pod(town, "wanted", "own", 8, 100, first)
+        await asyncio.sleep(60)
+        assert running(town) == {"wanted"}
+
+    lived(play, 2)
+
+
+async def contest_a_waiting_gang(town, node, head_cpu, wanted_cpu):
+    """Have the owner ask for the GPUs that a borrower with a running head is about to get."""
+    pod(town, "old", "old", 8, 1)
+    pod(town, "head", "low", 0, head_cpu, node)
+    await asyncio.sleep(20)
+    town.patch("pods", "old", {"metadata": {"finalizers": ["example.com/hold"]}})
+    town.delete("pods", "old", 100)
+    pod(town, "worker", "low", 8, 1)
+    pod(town, "lower", "lower", 8, 1)
+    await asyncio.sleep(1)
+    pod(town, "wanted", "own", 8, wanted_cpu)
+    await asyncio.sleep(20)
+    town.patch("pods", "old", {"metadata": {"finalizers": None}})
+    await asyncio.sleep(120)
+
+
+def test_a_head_leaves_too_whose_worker_still_waits_for_its_gpus(lived):
+    async def play(town, node):
+        await contest_a_waiting_gang(town, node, 200, 100)
+        assert running(town) == {"wanted"}
+
+    lived(play, 1)
+
+
+def test_a_waiting_gang_stays_whose_head_is_in_nobody_s_way(lived):
+    async def play(town, node):
+        await contest_a_waiting_gang(town, node, 1, 1)
+        assert running(town) == {"head", "wanted"} and len(town.pods("low")) == 2
+
+    lived(play, 1)

@@ -1,0 +1,300 @@
+"""A gang evicts nobody while its head would have no node, and keeps its place in the queue meanwhile."""
+
+import asyncio
+
+import pytest
+
+from scheduler.model import names
+from tests.scenarios.lost_pods.test_futile_restarts import running
+from tests.scenarios.waiting import test_later_runs
+from tests.scenarios.waiting.test_reserved_gpus import message
+from tests.support import live, towns
+
+IN_POOL = {"nodeSelector": {"pool": "heads"}}
+
+
+def pod(town, name, size, gpus, cpu=1, **spec):
+    """Make a pod of the gang that the first part of its name says; those of x and y are important."""
+    gang = name.partition("-")[0]
+    item = live.pod(name, gang, size, f"gpus-{gpus}")
+    item["metadata"]["labels"] = {"gang": gang, names.TENANT: "owner" if gang == "own" else "guest"}
+    item["spec"]["containers"][0]["resources"]["requests"]["cpu"] = str(cpu)
+    if not gpus:
+        del item["spec"]["resourceClaims"]
+        item["spec"]["schedulerName"] = "nobody"
+    item["spec"] |= {"priority": 10 * (gang in "xy")} | spec
+    town.create("pods", item)
+
+
+def head_node(town, **spec):
+    status = town.of("nodes")[0]["status"]
+    town.create("nodes", {"metadata": {"name": "cpu", "labels": {"pool": "heads"}}, "spec": spec, "status": status})
+    town.patch("nodes", "cpu", {"status": status}, "status")
+
+
+def is_gated(town, name):
+    return bool(town.store.get("pods", "default", name)["spec"].get("schedulingGates"))
+
+
+@pytest.mark.parametrize("cause", ["cordon", "taint", "equal", "reclaim"])
+def test_nobody_leaves_and_the_head_shows_to_autoscalers(tmp_path, monkeypatch, cause):
+    async def play(town):
+        gang = "own" if cause == "reclaim" else "x"
+        if cause == "reclaim":
+            tenants = "[{name: owner, nominal: 24}, {name: guest, nominal: 0, borrow: 24}]"
+            (tmp_path / "own.yaml").write_text(
+                f"apiVersion: muster.dev/v1alpha1\nkind: Quotas\nspec: {{tenants: {tenants}}}\n"
+            )
+            town.settings["quotas"] = str(tmp_path / "own.yaml")
+            await town.restart()
+        elif cause != "equal":
+            taint = towns.CORDONED if cause == "cordon" else {"key": "kept", "effect": "NoSchedule"}
+            head_node(town, unschedulable=cause == "cordon", taints=[taint])
+        pod(town, "y-0", 1, 4, 200)
+        pod(town, "low-0", 1, 4)
+        await asyncio.sleep(20)
+        pod(town, f"{gang}-head", 2, 0, 100, **({} if cause == "equal" else IN_POOL))
+        pod(town, f"{gang}-0", 2, 4)
+        await asyncio.sleep(60)
+        assert running(town) == {"y-0", "low-0"} and not is_gated(town, f"{gang}-head")
+        assert f"pod {gang}-head, which needs no devices; no eviction would" in message(town, f"gang-{gang}")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+
+
+async def queue_with_head(town):
+    head_node(town)
+    pod(town, "top-0", 1, 8, priority=20)
+    pod(town, "small-0", 1, 1)
+    await asyncio.sleep(20)
+    pod(town, "x-head", 3, 0, 100, **IN_POOL)
+    for rank in range(2):
+        pod(town, f"x-{rank}", 3, 8)
+    await asyncio.sleep(60)
+
+
+def test_a_restart_leaves_the_gate_on_a_head_that_has_room(tmp_path, monkeypatch):
+    async def play(town):
+        await queue_with_head(town)
+        await town.restart()
+        await asyncio.sleep(60)
+        assert is_gated(town, "x-head")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+def test_a_gang_whose_head_was_refused_for_a_while_starts_before_a_later_one(tmp_path, monkeypatch):
+    async def play(town):
+        await queue_with_head(town)
+        for rank in range(2):
+            pod(town, f"y-{rank}", 2, 8)
+        pod(town, "other-0", 1, 0, 200, nodeName="cpu", schedulingGates=[], priority=10)
+        await asyncio.sleep(5)
+        town.patch("pods", "x-0", {"metadata": {"labels": {"some": "label"}}})
+        await asyncio.sleep(5)
+        refused = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
+        refused["message"] = "0/3 nodes are available: 3 Insufficient cpu."
+        town.patch("pods", "x-head", {"status": {"conditions": [refused]}}, "status")
+        await asyncio.sleep(60)
+        assert "kube-scheduler says" in message(town, "gang-x")
+        town.delete("pods", "other-0", 0)
+        town.server.objects.bind(
+            town.target("pods", "x-head", "binding"), {"target": {"kind": "Node", "name": "cpu"}}, "test"
+        )
+        await asyncio.sleep(60)
+        town.delete("pods", "top-0", 0)
+        await asyncio.sleep(60)
+        assert running(town) == {"x-head", "x-0", "x-1"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+@pytest.mark.parametrize("gates", [[], [{"name": names.GATE}]])
+def test_a_gang_takes_no_free_gpus_without_its_head_also_after_a_restart(tmp_path, monkeypatch, gates):
+    async def play(town):
+        pod(town, "low-0", 1, 1)
+        await asyncio.sleep(20)
+        pod(town, "x-head", 2, 0, schedulingGates=gates, **IN_POOL)
+        pod(town, "x-0", 2, 4)
+        await asyncio.sleep(60)
+        await town.restart()
+        await asyncio.sleep(60)
+        assert running(town) == {"low-0"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+
+
+BESIDE_CACHE = {"labelSelector": {"matchLabels": {"gang": "cache"}}, "topologyKey": "kubernetes.io/hostname"}
+
+
+@pytest.mark.parametrize("cached", [False, True])
+def test_nobody_leaves_for_a_head_whose_affinity_finds_no_pod(tmp_path, monkeypatch, cached):
+    async def play(town):
+        pod(town, "low-0", 1, 8)
+        if cached:
+            pod(
+                town, "cache-0", 1, 0, nodeName=town.of("nodes")[0]["metadata"]["name"], schedulingGates=[], priority=10
+            )
+        await asyncio.sleep(20)
+        pod(
+            town,
+            "x-head",
+            2,
+            0,
+            affinity={"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [BESIDE_CACHE]}},
+        )
+        pod(town, "x-0", 2, 4)
+        await asyncio.sleep(60)
+        assert ("low-0" in running(town)) != cached
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+
+
+@pytest.mark.parametrize(("cpu", "evicts"), [(210, False), (150, True)])
+def test_nobody_leaves_for_a_head_that_fits_only_without_its_worker(tmp_path, monkeypatch, cpu, evicts):
+    async def play(town):
+        pod(town, "low-0", 1, 8)
+        await asyncio.sleep(20)
+        pod(town, "x-head", 2, 0, cpu)
+        pod(town, "x-0", 2, 4, 20)
+        await asyncio.sleep(60)
+        assert ("low-0" in running(town)) != evicts
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+
+
+def test_a_gang_keeps_its_gpus_while_its_large_head_is_being_bound(tmp_path, monkeypatch):
+    async def play(town):
+        other = town.of("nodes")[1]["metadata"]["name"]
+        pod(town, "low-0", 1, 1, nodeSelector={"kubernetes.io/hostname": other})
+        await asyncio.sleep(5)
+        pod(town, "x-head", 2, 0, 210)
+        pod(town, "x-0", 2, 8, 20)
+        await asyncio.sleep(0.01)
+        pod(town, "z-0", 1, 8, 20, priority=10)
+        while is_gated(town, "x-head"):
+            await asyncio.sleep(0.05)
+        await asyncio.sleep(0.2)
+        town.server.objects.bind(
+            town.target("pods", "x-head", "binding"), {"target": {"kind": "Node", "name": other}}, "test"
+        )
+        await asyncio.sleep(20)
+        assert "x-0" in running(town)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+async def with_launcher(town, gang, **spec):
+    """Make a gang of three pods with 42 CPUs each, and bind its launcher as kube-scheduler would."""
+    node = town.of("nodes")[0]["metadata"]["name"]
+    pod(town, f"{gang}-head", 3, 0, 42, **spec)
+    for rank in range(2):
+        pod(town, f"{gang}-{rank}", 3, 1, 42, **spec)
+    for _ in range(20):
+        await asyncio.sleep(0.2)
+        if not is_gated(town, f"{gang}-head"):
+            await asyncio.sleep(0.2)
+            target = {"target": {"kind": "Node", "name": node}}
+            town.server.objects.bind(town.target("pods", f"{gang}-head", "binding"), target, "test")
+            break
+    await asyncio.sleep(5)
+
+
+@pytest.mark.parametrize("preempt", ["offer", "execute"])
+def test_a_gang_takes_the_cpu_of_another_one_s_launcher_only_where_that_gang_leaves(tmp_path, monkeypatch, preempt):
+    async def play(town):
+        await with_launcher(town, "low")
+        await with_launcher(town, "x")
+        workers = {name for name in running(town) if not name.endswith("head")}
+        assert workers == ({"x-0", "x-1"} if preempt == "execute" else {"low-0", "low-1"})
+        assert preempt == "execute" or is_gated(town, "x-0")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt=preempt)
+
+
+def test_a_gang_that_may_evict_waits_for_the_cpu_that_its_launcher_takes(tmp_path, monkeypatch):
+    async def play(town):
+        pod(town, "low-0", 1, 1, 126)
+        await asyncio.sleep(5)
+        await with_launcher(town, "x")
+        assert running(town) == {"x-head", "x-0", "x-1"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+
+
+def test_a_gang_that_less_important_ones_overtake_is_told_for_how_long(tmp_path, monkeypatch):
+    async def play(town):
+        pod(town, "y-0", 1, 4)
+        await asyncio.sleep(5)
+        pod(town, "x-0", 1, 8)
+        await asyncio.sleep(20)
+        assert "go before it" not in message(town, "gang-x")
+        pod(town, "later-0", 1, 2)
+        await asyncio.sleep(60)
+        assert "nodes are kept for it after 5 h of waiting" in message(town, "gang-x")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, queue="quick")
+
+
+def test_a_gang_leaves_whole_for_the_cpu_of_its_head_alone(tmp_path, monkeypatch):
+    async def play(town):
+        first = town.of("nodes")[0]["metadata"]["name"]
+        for gang, cpu in (("low", 200), ("small", 1)):
+            pod(town, f"{gang}-head", 2, 0, cpu, nodeName=first, schedulingGates=[])
+            pod(town, f"{gang}-0", 2, 1, nodeSelector={"kubernetes.io/hostname": first})
+        await asyncio.sleep(20)
+        for rank in range(2):
+            pod(town, f"x-{rank}", 2, 4, 120)
+        await asyncio.sleep(60)
+        assert running(town) == {"small-head", "small-0", "x-0", "x-1"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_the_least_important_gang_whose_head_is_in_the_way_leaves_alone(tmp_path, monkeypatch, order):
+    async def play(town):
+        for (gang, priority), node in zip((("mid", 9), ("low", 0)), town.of("nodes")[::order], strict=True):
+            name = node["metadata"]["name"]
+            there = {"nodeSelector": {"kubernetes.io/hostname": name}}
+            pod(town, f"{gang}-head", 2, 0, 200, nodeName=name, schedulingGates=[], priority=priority)
+            pod(town, f"{gang}-0", 2, 4, priority=priority, **there)
+            await asyncio.sleep(100)
+            pod(town, f"by{gang}-0", 1, 4, **there)
+        await asyncio.sleep(20)
+        pod(town, "x-0", 1, 4, 100)
+        await asyncio.sleep(60)
+        assert running(town) == {"mid-head", "mid-0", "bymid-0", "bylow-0", "x-0"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+def test_an_elastic_gang_only_shrinks_beside_a_gang_that_leaves_for_its_head(tmp_path, monkeypatch):
+    async def play(town):
+        first, second = (node["metadata"]["name"] for node in town.of("nodes"))
+        here, there = ({"nodeSelector": {"kubernetes.io/hostname": name}} for name in (first, second))
+        pod(town, "low-head", 2, 0, 200, nodeName=first, schedulingGates=[])
+        pod(town, "low-0", 2, 8, **there)
+        for rank in range(4):
+            item = live.pod(f"e-{rank}", "e", 4, "gpus-2", min_member="2")
+            item["metadata"]["labels"], item["spec"] = {"gang": "e"}, item["spec"] | here
+            town.create("pods", item)
+        await asyncio.sleep(20)
+        pod(town, "x-0", 1, 2, 100, **here)
+        await asyncio.sleep(60)
+        assert running(town) == {"e-0", "e-1", "e-2", "x-0"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+def test_no_gang_leaves_for_cpu_that_less_important_pods_have(tmp_path, monkeypatch):
+    async def play(town):
+        pod(town, "cpu-0", 1, 0, 110, nodeName=town.of("nodes")[0]["metadata"]["name"], schedulingGates=[])
+        pod(town, "mid-0", 1, 4, 108, priority=5)
+        pod(town, "low-0", 1, 4, 2)
+        await asyncio.sleep(20)
+        pod(town, "x-0", 1, 4, 56)
+        await asyncio.sleep(20)
+        assert "low-0" not in running(town) and "mid-0" in running(town) and not is_gated(town, "x-0")
+
+    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")

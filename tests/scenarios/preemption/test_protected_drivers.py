@@ -1,0 +1,58 @@
+"""A pod without devices leaves with its gang, so what protects that pod protects the gang."""
+
+import asyncio
+
+import pytest
+
+from scheduler.common.apiserver import paths
+from tests.scenarios.preemption import test_disruption_budgets
+from tests.scenarios.preemption.test_hanging_victims import _play, _staying
+from tests.support import towns
+
+MARKS = [
+    {"labels": {"app": "head"}},
+    {"annotations": {"karpenter.sh/do-not-disrupt": "true"}},
+    {"annotations": {"muster.dev/preemptible": "false"}},
+    {"annotations": {"volcano.sh/preemptable": "false"}},
+    {"labels": {"kai.scheduler/preemptibility": "non-preemptible"}},
+]
+
+
+def _mark_driver(town, mark):
+    [driver] = (pod for pod in town.pods() if "driver" in pod["metadata"]["labels"])
+    town.patch("pods", driver["metadata"]["name"], {"metadata": mark})
+
+
+@pytest.mark.parametrize("mark", MARKS)
+def test_another_gang_leaves(mark, tmp_path, monkeypatch):
+    async def play(town):
+        create = town.home.api.create
+        await create(
+            paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), test_disruption_budgets.DEFINITION
+        )
+        await create(
+            paths.of("policy/v1", "poddisruptionbudgets", "default"), test_disruption_budgets.budget("head", 0)
+        )
+        await town.restart()
+        town.submit(towns.Gang("older", "bare", 1, 8))
+        await asyncio.sleep(10)
+        town.submit(towns.Gang("led", "bare", 1, 8, driver=True))
+        _mark_driver(town, mark)
+        await asyncio.sleep(10)
+        town.submit(towns.Gang("high", "bare", 1, 8, 100))
+        await asyncio.sleep(10)
+        assert [_staying(town, gang) for gang in ("older", "led", "high")] == [0, 2, 1]
+
+    _play(tmp_path, monkeypatch, 2, play)
+
+
+def test_with_volcanos_mark_the_gang_still_shrinks(tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(towns.Gang("led", "bare", 3, 8, least=2, driver=True))
+        _mark_driver(town, {"annotations": {"volcano.sh/preemptable": "false"}})
+        await asyncio.sleep(10)
+        town.submit(towns.Gang("high", "bare", 1, 8, 100))
+        await asyncio.sleep(10)
+        assert [_staying(town, gang) for gang in ("led", "high")] == [3, 1]
+
+    _play(tmp_path, monkeypatch, 3, play)

@@ -1,0 +1,1 @@
+"""A gang or the cluster grows or shrinks."""

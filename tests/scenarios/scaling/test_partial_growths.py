@@ -1,0 +1,118 @@
+"""A gang that runs gets some of its new pods, unless these would only wait for the others."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from scheduler.gang import events
+from scheduler.lifecycle import tracked_gangs
+from scheduler.lifecycle.views import partial_growths
+from scheduler.model import gangs, requests
+from scheduler.objects import pods
+from scheduler.workloads import observed_gangs, plans
+from tests.gang.test_machine_live import core, gang
+from tests.scenarios.waiting import test_later_runs
+from tests.support import bodies, live, towns, truths
+
+
+def seen(kind: str, roles: dict[str, str], least: int = 0) -> observed_gangs.ObservedGang:
+    """Return a gang of pods with names of one letter each, by role; a PodGroup may have several roles, as ``a, a-from-2``."""
+    asked = tuple(gangs.Role(role, len(names), requests.PodRequest(gpus=4)) for role, names in roles.items())
+    placed = [(role, index, name) for role, names in roles.items() for index, name in enumerate(names)]
+    grouped = kind == "CompositePodGroup"
+    members = tuple(
+        observed_gangs.Member(
+            rank, role, index, bodies.pod(name, uid=name, group=role.partition("-from-")[0] if grouped else "")
+        )
+        for rank, (role, index, name) in enumerate(placed)
+    )
+    identity = observed_gangs.Identity("ml", "g", kind)
+    return observed_gangs.ObservedGang(
+        identity, pods.Owner(), gangs.Gang("ml/g", asked, min_member=least), members, min_member=least
+    )
+
+
+@pytest.mark.parametrize(
+    ("kind", "roles", "least", "start"),
+    [
+        ("Job", {"pods": "abcd"}, 0, "abc"),
+        ("SigsPodGroup", {"pods": "ab", "pods-1": "cd"}, 2, "abc"),
+        ("CompositePodGroup", {"ring-a": "abcd"}, 0, "abc"),
+        ("CompositePodGroup", {"ring-a": "ab", "ring-b": "cd"}, 0, ""),
+        ("CompositePodGroup", {"ring-a": "ab", "ring-b": "cd"}, 3, "abc"),
+        ("CompositePodGroup", {"ring-a": "ab", "ring-b": "cd", "ring-b-from-2": "e"}, 4, ""),
+        ("CompositePodGroup", {"ring-a": "ab", "ring-a-from-2": "cd"}, 2, "abc"),
+        ("SigsPodGroup", {"pods": "abcd"}, 4, ""),
+        ("JobSet", {"w": "cdef"}, 0, ""),
+    ],
+    ids=[
+        "larger-job",
+        "other-workers",
+        "larger-group",
+        "new-group",
+        "new-group-of-one-or-more",
+        "spare-pods-of-a-new-group",
+        "spare-pods",
+        "raised-minimum",
+        "restarted-whole",
+    ],
+)
+def test_new_pods_start_as_far_as_there_is_room_unless_they_belong_together(
+    kind: str, roles: dict[str, str], least: int, start: str
+) -> None:
+    """Two pods ran, and there is room for one more."""
+    machine = core()
+    machine.handle(events.GangSubmitted(gang("other", 3)), 0)
+    before = seen(kind, {next(iter(roles)): "ab"})
+    assert before.gang is not None
+    machine.handle(events.GangSubmitted(before.gang), 0)
+    runs = tracked_gangs.TrackedGang(before, ranked=("a", "b"), plan=plans.Plan(before.identity, (), 1))
+    part = partial_growths.find(machine, runs, seen(kind, roles, least))
+    names = [member.pod.name for member in part.members] if part else []
+    assert "".join(names) == start
+
+
+@pytest.mark.parametrize("evicts", [False, True])
+def test_segments_join_one_by_one_and_a_lost_pod_comes_back_without_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, evicts: bool
+) -> None:
+    """Three nodes hold three of the four segments."""
+
+    def make(town: towns.Town, name: str, rank: int) -> None:
+        notes = {"rank": str(rank), "min_member": "2", "segment_size": "2", "segment_level": "node"}
+        pod = live.pod(name, "ring", 8, "gpus-4", **notes)
+        pod["metadata"]["labels"] = {"gang": "ring"}
+        pod["spec"]["priority"] = 5
+        town.create("pods", pod)
+
+    def placed(town: towns.Town) -> list[str]:
+        """Return the names of the pods on each node."""
+        nodes = {pod["metadata"]["name"]: pod["spec"].get("nodeName") for pod in town.pods("ring")}
+        return sorted(
+            "".join(sorted(name for name in nodes if nodes[name] == node)) for node in {*nodes.values()} - {None}
+        )
+
+    async def play(town: towns.Town) -> None:
+        town.submit(towns.Gang("first", "bare", 1, 8, priority=0 if evicts else 9))
+        town.submit(towns.Gang("second", "bare", 1, 8, priority=9))
+        await asyncio.sleep(5)
+        for rank, name in enumerate("abcdefgh"):
+            make(town, name, rank)
+        await asyncio.sleep(60)
+        if not evicts:
+            assert placed(town) == ["ab"]
+            town.end("first")
+            await asyncio.sleep(30)
+        assert placed(town) == ["ab", "cd"]
+        assert "only a segment of 2 pods needs one node" in truths.records(town)["gang-ring"][2]
+        town.delete("pods", "c")
+        await asyncio.sleep(10)
+        make(town, "x", 2)
+        await asyncio.sleep(15)
+        assert placed(town) == ["ab", "dx"]
+        town.end("second")
+        await asyncio.sleep(30)
+        assert placed(town) == ["ab", "dx", "ef"]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")

@@ -1,0 +1,1 @@
+"""A user submits a gang."""

@@ -1,0 +1,130 @@
+"""The first of some pods that have to run beside each other starts where the volumes of the others can be used."""
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.common.apiserver import paths
+from scheduler.model import levels
+from tests.scenarios.starting.test_pods_beside_others import storage
+from tests.scenarios.waiting import test_later_runs
+from tests.support import live, towns
+from tests.support.towns import Gang
+
+ZONE = "topology.kubernetes.io/zone"
+
+
+async def disk(town: towns.Town, name: str, *places: str, key: str = ZONE) -> dict[str, Any]:
+    """Make a bound claim, and return the part of a pod's spec that names it."""
+    there = {"nodeSelectorTerms": [{"matchExpressions": [{"key": key, "operator": "In", "values": list(places)}]}]}
+    spec = {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "nodeAffinity": {"required": there}}
+    await town.home.api.create(paths.of("v1", "persistentvolumes"), storage("PersistentVolume", name, spec=spec))
+    claim = storage("PersistentVolumeClaim", name, spec={"volumeName": name}, status={"phase": "Bound"})
+    claim["metadata"]["annotations"] = {"pv.kubernetes.io/bind-completed": "yes"}
+    await town.home.api.create(paths.of("v1", "persistentvolumeclaims", "default"), claim)
+    await asyncio.sleep(2)
+    return {"volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": name}}]}
+
+
+def near(name: str, key: str = ZONE, **spec: Any) -> dict[str, Any]:
+    pod = live.pod(name, claim="gpus-2")
+    pod["metadata"].setdefault("labels", {})["gang"] = "near"
+    term = {"labelSelector": {"matchLabels": {"gang": "near"}}, "topologyKey": key}
+    pod["spec"] |= {"affinity": {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}, **spec}
+    return pod
+
+
+async def zones(town: towns.Town, values: str, busy: int = 0) -> list[str]:
+    """Put each node into a zone, and fill the last ones with a gang each that bears the node's name."""
+    names = sorted(node["metadata"]["name"] for node in town.of("nodes"))
+    for name, value in zip(names, values, strict=True):
+        town.patch("nodes", name, {"metadata": {"labels": {ZONE: value}}})
+    for name in names[len(names) - busy :]:
+        town.submit(Gang(name, "bare", 1, 8, node=name))
+    await asyncio.sleep(5)
+    return names
+
+
+def node_of(town: towns.Town, name: str) -> str:
+    return town.store.get("pods", "default", name)["spec"].get("nodeName", "")
+
+
+@pytest.mark.parametrize("case", ["zone", "own volume in both zones", "fellow asks for one node", "two fellows"])
+def test_the_first_pod_waits_where_all_can_follow(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, case: str) -> None:
+    async def play(town: towns.Town) -> None:
+        _, second, home = await zones(town, "cbc" if case == "fellow asks for one node" else "abc", busy=2)
+        if case == "fellow asks for one node":
+            fellows = [near("disk", levels.HOSTNAME, **await disk(town, "d", home, key=levels.HOSTNAME))]
+        else:
+            fellows = [near("disk", **await disk(town, "d", "c"))]
+        if case == "two fellows":
+            fellows.append(near("wide", **await disk(town, "w", "a", "c")))
+        own = await disk(town, "own", "a", "c") if case == "own volume in both zones" else {}
+        for pod in (*fellows, near("first", **own)):
+            town.create("pods", pod)
+            await asyncio.sleep(5)
+        for name in (second, home):
+            await asyncio.sleep(100)
+            town.end(name)
+        await asyncio.sleep(100)
+        assert {pod["spec"].get("nodeName") for pod in town.pods("near")} == {home}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+@pytest.mark.parametrize("case", ["its selector", "its gate", "own selector", "claim is lost", "taint", "is drawn"])
+def test_a_fellow_that_cannot_come_does_not_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, case: str) -> None:
+    async def play(town: towns.Town) -> None:
+        other, home = await zones(town, "bc", busy=1)
+        place = {"own selector": "d", "taint": home}.get(case, "c")
+        fellow = near("disk", **await disk(town, "d", place, key=levels.HOSTNAME if place == home else ZONE))
+        if case == "claim is lost":
+            town.patch("persistentvolumeclaims", "d", {"status": {"phase": "Lost"}}, "status")
+        if case == "taint":
+            town.taint(home, {"key": "retired", "effect": "NoSchedule"}, True)
+        if case == "is drawn":
+            [term] = fellow["spec"]["affinity"]["podAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+            term["labelSelector"] = {"matchExpressions": [{"key": "gang", "operator": "In", "values": ["near", home]}]}
+        if case == "its selector":
+            fellow["spec"]["nodeSelector"] = {"pool": "retired"}
+        if case == "its gate":
+            fellow["spec"].setdefault("schedulingGates", []).append({"name": "example.com/hold"})
+        town.create("pods", fellow)
+        await asyncio.sleep(30)
+        town.create("pods", near("first", priority=1000, nodeSelector={ZONE: "b"} if case == "own selector" else {}))
+        await asyncio.sleep(30)
+        assert node_of(town, "first") == other
+        assert town.pods(home)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+def test_the_first_pod_evicts_nobody_for_a_fellow(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        other, home = await zones(town, "bc", busy=1)
+        town.create("pods", near("disk", **await disk(town, "d", "c")))
+        await asyncio.sleep(5)
+        town.create("pods", near("first", priority=1000))
+        await asyncio.sleep(660)
+        assert node_of(town, "first") == other
+        assert town.pods(home)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+@pytest.mark.parametrize("both", [False, True])
+def test_autoscalers_see_only_the_pods_that_know_the_zone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, both: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await zones(town, "bb")
+        town.create("pods", near("disk", **await disk(town, "d", "c")))
+        await asyncio.sleep(5)
+        town.create("pods", near("first", **await disk(town, "own", "c") if both else {}))
+        await asyncio.sleep(90)
+        reasons = {pod["metadata"]["name"]: pod["status"]["conditions"][0]["reason"] for pod in town.pods("near")}
+        assert reasons == {"disk": "Unschedulable", "first": "Unschedulable" if both else "SchedulingGated"}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")

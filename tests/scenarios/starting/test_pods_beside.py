@@ -1,0 +1,85 @@
+"""Pods that wish to run beside others or away from them, and pods that a shared claim ties to one node."""
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.model import levels
+from tests.scenarios.waiting import test_later_runs
+from tests.support import live, towns
+
+
+def _wishing(pod: dict[str, Any], field: str, label: str) -> dict[str, Any]:
+    term = {"labelSelector": {"matchLabels": {"gang": "cache"}}, "topologyKey": label}
+    wishes = [{"weight": 100, "podAffinityTerm": term}]
+    pod["metadata"]["labels"] = {"gang": "reader"}
+    pod["spec"]["affinity"] = {field: {"preferredDuringSchedulingIgnoredDuringExecution": wishes}}
+    return pod
+
+
+@pytest.mark.parametrize("label", [levels.HOSTNAME, "example.com/shelf"])
+@pytest.mark.parametrize("field", ["podAffinity", "podAntiAffinity"])
+def test_a_preferred_affinity_to_other_pods_decides_where_there_is_a_choice(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, field: str, label: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        first, last = sorted(node["metadata"]["name"] for node in town.of("nodes"))
+        for node in (first, last):
+            town.patch("nodes", node, {"metadata": {"labels": {"example.com/shelf": node}}})
+        town.create("pods", _wishing(live.pod("early", claim="gpus-4"), field, label))  # its wish selects nobody yet
+        await asyncio.sleep(5)
+        town.delete("pods", "early")
+        await asyncio.sleep(60)
+        there = {"nodeName": last if field == "podAffinity" else first, "containers": [{"name": "c", "image": "c"}]}
+        town.create("pods", {"metadata": {"name": "cache", "labels": {"gang": "cache"}}, "spec": there})
+        await asyncio.sleep(5)
+        for n in range(2):
+            town.create("pods", _wishing(live.pod(f"reader-{n}", "reader", 2, "gpus-4"), field, label))
+        await asyncio.sleep(10)
+        town.create("pods", _wishing(live.pod("reader-late", claim="gpus-4"), field, label))
+        await asyncio.sleep(30)
+        placed = {pod["metadata"]["name"]: pod["spec"].get("nodeName") for pod in town.pods("reader")}
+        assert placed == {"reader-0": last, "reader-1": last, "reader-late": first}
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_a_wish_follows_the_labels_of_namespaces(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        last = max(node["metadata"]["name"] for node in town.of("nodes"))
+        there = {"nodeName": last, "containers": [{"name": "c", "image": "c"}]}
+        cache = town.create("pods", {"metadata": {"name": "cache", "labels": {"gang": "cache"}}, "spec": there})
+        for n in range(2):
+            pod = _wishing(live.pod(f"reader-{n}", "reader", 2, "gpus-4"), "podAffinity", levels.HOSTNAME)
+            [wish] = pod["spec"]["affinity"]["podAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"]
+            wish["podAffinityTerm"]["namespaceSelector"] = {"matchLabels": {"data": "warm"}}
+            pod["spec"]["nodeSelector"] = {"open": "yes"}
+            town.create("pods", pod)
+        await asyncio.sleep(10)
+        town.patch("namespaces", cache["metadata"]["namespace"], {"metadata": {"labels": {"data": "warm"}}})
+        await asyncio.sleep(10)
+        for node in town.of("nodes"):
+            town.patch("nodes", node["metadata"]["name"], {"metadata": {"labels": {"open": "yes"}}})
+        await asyncio.sleep(30)
+        assert [pod["spec"].get("nodeName") for pod in town.pods("reader")] == [last, last]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_a_refusal_says_that_pods_with_one_claim_count_as_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        claim = {"metadata": {"name": "common"}, "spec": live.template("", 1)["spec"]["spec"]}
+        town.create(towns.CLAIMS, claim)
+        for n, node in enumerate(town.of("nodes")):
+            pod = live.pod(f"pair-{n}", "pair", 2)
+            pod["spec"]["resourceClaims"] = [{"name": "devices", "resourceClaimName": "common"}]
+            pod["spec"]["nodeSelector"] = {levels.HOSTNAME: node["metadata"]["name"]}
+            pod["metadata"]["labels"] = {"gang": "pair"}
+            town.create("pods", pod)
+        await asyncio.sleep(10)
+        said = [event["message"] for event in town.of("events") if event["reason"] == "GangRejected"]
+        assert said and all("2 pods share ResourceClaim" in text and "/common and so" in text for text in said)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")

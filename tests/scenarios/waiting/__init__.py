@@ -1,0 +1,1 @@
+"""A gang waits, and its user reads why."""

@@ -1,0 +1,45 @@
+"""A gang hears of the nodes that are no part of the fleet."""
+
+import asyncio
+import copy
+
+from tests.scenarios.waiting import test_later_runs
+from tests.support import live, towns, truths
+
+
+def test_a_pod_without_suiting_devices_hears_which_nodes_are_left_out(tmp_path, monkeypatch):
+    async def play(town):
+        [name] = [node["metadata"]["name"] for node in town.of("nodes")]
+        await town.home.stop()
+        town.withdraw(name)
+        for part in town.away[name]:
+            part["spec"]["pool"]["name"] = "other"
+        town.bring_back(name)
+        await town.home.start(**town.settings)
+        await asyncio.sleep(5)
+        pod = live.pod("lone", claim="gpus-4")
+        pod["metadata"]["labels"] = {"gang": "lone"}
+        town.create("pods", pod)
+        await asyncio.sleep(10)
+        [said] = [event["message"] for event in town.of("events") if event["reason"] == "GangWaiting"]
+        assert f"left out: {name} (" in said and "a pool must be named after its node" in said
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")
+
+
+def test_a_gang_that_is_too_large_hears_of_a_node_whose_slices_can_not_be_read(tmp_path, monkeypatch):
+    """The node counts with the devices that it had before, and may have more by now."""
+
+    async def play(town):
+        await asyncio.sleep(5)
+        part = copy.deepcopy(town.of(truths.SLICES)[0])
+        part["metadata"] = {"name": "further"}
+        part["spec"]["pool"]["resourceSliceCount"] += 1
+        town.create(truths.SLICES, part)
+        await asyncio.sleep(5)
+        town.submit(towns.Gang("train", "job", 2, 8))
+        await asyncio.sleep(20)
+        said = [event["message"] for event in town.of("events") if event["reason"] == "GangRejected"]
+        assert said and all("its slices disagree on resourceSliceCount" in each for each in said)
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")

@@ -1,0 +1,427 @@
+"""Pods that would wait for good beside idle nodes, or be waited for in vain."""
+
+import asyncio
+import copy
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.common.apiserver import paths
+from scheduler.model import levels
+from scheduler.workloads import well_known
+from scheduler.workloads.operators import jobsets
+from tests.demo import jobset
+from tests.scenarios.lost_pods import test_owners_that_go, test_restarted_gangs
+from tests.scenarios.starting.test_pods_beside_others import notes, storage
+from tests.scenarios.waiting import test_joint_reasons, test_later_runs
+from tests.support import live, towns, truths
+from tests.support.towns import Gang
+
+
+def _drawn(pod: dict[str, Any], gang: str) -> dict[str, Any]:
+    """Return a pod that has to run on the node of those with its label."""
+    term = {"labelSelector": {"matchLabels": {"gang": gang}}, "topologyKey": levels.HOSTNAME}
+    pod["metadata"].setdefault("labels", {})["gang"] = gang
+    pod["spec"]["affinity"] = {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    return pod
+
+
+def _nodes(town: towns.Town, gang: str) -> list[str]:
+    return [pod["spec"].get("nodeName", "") for pod in town.pods(gang) if truths.alive(pod)]
+
+
+@pytest.mark.parametrize("case", ["replaced", "restart", "driver returns", "prepared", "no controller"])
+def test_a_pod_whose_driver_has_gone_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, case: str) -> None:
+    kubelet = towns.Town._kubelet
+
+    def hold(town: towns.Town, pod: dict[str, Any]) -> None:
+        if pod["metadata"]["name"] != "train-1" or pod["metadata"].get("deletionTimestamp"):
+            kubelet(town, pod)
+
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("train", "bare" if case == "no controller" else "job", 2, 8))
+        await asyncio.sleep(15)
+        town.withdraw(truths.seen(town)["train-1"].node)
+        await asyncio.sleep(50)
+        assert "train-1" in truths.seen(town)
+        if case == "restart":
+            await town.restart()
+        elif case == "driver returns":
+            town.publish()
+        elif case == "prepared":
+            conditions = [{"type": "PodReadyToStartContainers", "status": "True"}]
+            town.patch("pods", "train-1", {"status": {"conditions": conditions}}, "status")
+        await asyncio.sleep(100)
+        bound = {name for name, pod in truths.seen(town).items() if pod.node}
+        assert bound == {"train-0", "train-2" if case in ("replaced", "restart") else "train-1"}
+
+    monkeypatch.setattr(towns.Town, "_kubelet", hold)
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", bind_s=60)
+
+
+@pytest.mark.parametrize(
+    ("reason", "words"),
+    [
+        ("CreateContainerConfigError", 'configmap "settings" not found'),
+        ("ImagePullBackOff", "image typo can't be pulled"),
+    ],
+)
+def test_a_pod_that_can_not_start_is_named_and_its_like_evict_nobody(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, reason: str, words: str
+) -> None:
+    kubelet, broken = towns.Town._kubelet, True
+    waiting = {"reason": reason, "message": 'configmap "settings" not found'}
+
+    def stall(town: towns.Town, pod: dict[str, Any]) -> None:
+        name = pod["metadata"]["name"]
+        if not (broken and name.startswith("web")):
+            kubelet(town, pod)
+        elif pod["spec"].get("nodeName") and "containerStatuses" not in pod["status"]:
+            containers = [{"name": "main", "image": "typo", "state": {"waiting": waiting}}]
+            town.patch("pods", name, {"status": {"containerStatuses": containers}}, "status")
+
+    def said(town: towns.Town, pod: str) -> str:
+        return " ".join(event["message"] for event in town.of("events") if event["involvedObject"]["name"] == pod)
+
+    async def play(town: towns.Town) -> None:
+        nonlocal broken
+        town.submit(Gang("low", "bare", 1, 8))
+        made = town.create("configmaps", {"metadata": {"name": "web"}})
+        owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "web", "uid": made["metadata"]["uid"]}
+        for name in ("web-0", "web-1"):
+            await asyncio.sleep(10)
+            pod = live.pod(name, claim="gpus-8")
+            pod["metadata"] |= {"labels": {"gang": "web"}, "ownerReferences": [owner | {"controller": True}]}
+            pod["spec"]["priority"] = 1000
+            town.create("pods", pod)
+        await asyncio.sleep(60)
+        assert test_later_runs.running(town) == {"low", "web"}
+        assert f"1 pod is bound and can't start, web-0: {words}" in said(town, "web-0")
+        assert "nobody is evicted for it while pod web-0 can't start" in said(town, "web-1")
+        broken = False
+        town.control()
+        await asyncio.sleep(60)
+        assert all(_nodes(town, "web")) and not town.pods("low")
+
+    monkeypatch.setattr(towns.Town, "_kubelet", stall)
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+def _member(owner: dict[str, Any], job: int, index: int) -> dict[str, Any]:
+    """Return a pod of an exclusive Job; only the leader has the affinity."""
+    pod, gang = test_owners_that_go.member("a", index), "stays" if job else "train"
+    pod["metadata"] |= {"name": f"train-a-{job}-{index}", "ownerReferences": [owner]}
+    pod["metadata"]["labels"] |= {"gang": gang, well_known.JOBSET_JOB: str(job)}
+    pod["spec"] = live.pod("", claim="gpus-4")["spec"]
+    return pod if index else _drawn(pod, gang)
+
+
+@pytest.mark.parametrize(("jobs", "pause_s"), [(1, 3), (1, 60), (2, 3)])
+@pytest.mark.parametrize("room", ["now", "later"])
+def test_an_exclusive_job_moves_whole_from_a_domain_that_is_closed_to_its_next_leader(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, room: str, jobs: int, pause_s: float
+) -> None:
+    async def play(town: towns.Town) -> None:
+        await jobset.define(town.home.api)
+        await town.restart()
+        role = test_owners_that_go.replicated("a", 2) | {"replicas": jobs}
+        role["template"]["spec"]["template"]["spec"] = live.pod("", claim="gpus-4")["spec"]
+        kind = {"apiVersion": jobsets.API, "kind": "JobSet"}
+        metadata = {"name": "train", "annotations": {well_known.JOBSET_EXCLUSIVE: levels.HOSTNAME}}
+        made = town.create(
+            test_restarted_gangs.JOBSETS, kind | {"metadata": metadata, "spec": {"replicatedJobs": [role]}}
+        )
+        owner = kind | {"name": "train", "uid": made["metadata"]["uid"], "controller": True}
+        members = [_member(owner, job, index) for index in range(2) for job in range(jobs)]
+        for pod in members:
+            await test_restarted_gangs.make(town, pod)
+        leader, follower, staying = members[0], members[jobs], town.pods("stays")
+        assert len(staying) == 2 * (jobs - 1) and all(_nodes(town, "stays"))
+        [home] = set(_nodes(town, "train"))
+        if room == "later":
+            town.submit(Gang("other", "bare", 1, 4))
+        town.taint(home, towns.CORDONED, True)
+        town.delete("pods", leader["metadata"]["name"])
+        await asyncio.sleep(pause_s)
+        await test_restarted_gangs.make(town, leader, 10)
+        if room == "later":  # the leader alone would fit
+            assert sorted(_nodes(town, "train")) == ["", home]
+            town.end("other")
+            await asyncio.sleep(45)
+        [there] = _nodes(town, "train")
+        assert there not in ("", home)
+        await test_restarted_gangs.make(town, follower)
+        assert _nodes(town, "train") == [there, there] and town.pods("stays") == staying
+
+    test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={jobs + 1}")
+
+
+def test_a_gang_that_keeps_together_by_affinity_moves_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    create = towns.Town.create
+
+    def drawn(town: towns.Town, storage: str, item: dict[str, Any]) -> dict[str, Any]:
+        return create(town, storage, _drawn(item, "train") if storage == "pods" else item)
+
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("train", "job", 2, 4))
+        await asyncio.sleep(10)
+        [home] = set(_nodes(town, "train"))
+        town.taint(home, towns.CORDONED, True)
+        town.delete("pods", "train-0")
+        await asyncio.sleep(60)
+        first, second = _nodes(town, "train")
+        assert first == second not in ("", home)
+
+    monkeypatch.setattr(towns.Town, "create", drawn)
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize(("count", "running"), [(3, 3), (5, 4)])
+def test_the_first_lone_pod_goes_where_its_fellows_fit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, count: int, running: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("busy", "job", 3, 2, level="node"))
+        await asyncio.sleep(10)
+        await town.home.stop()
+        for number in range(count):
+            town.create("pods", _drawn(live.pod(f"near-{number}", claim="gpus-2"), "near"))
+        await town.home.start(**town.settings)
+        await asyncio.sleep(20)
+        assert sum(map(bool, _nodes(town, "near"))) == running
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize(("replicas", "tied"), [(3, False), (2, True)])
+def test_the_first_pod_of_a_statefulset_goes_where_those_fit_that_are_not_made_yet(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, replicas: int, tied: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        town.submit(Gang("busy", "job", 2, 2, level="node"))
+        made = town.create("statefulsets.apps", {"metadata": {"name": "web"}, "spec": {"replicas": replicas}})
+        owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "uid": made["metadata"]["uid"]}
+        await asyncio.sleep(10)
+        [idle] = {node["metadata"]["name"] for node in town.of("nodes")} - set(_nodes(town, "busy"))
+        for number in range(replicas if tied else 0):
+            claim = storage("PersistentVolumeClaim", f"data-web-{number}", status={"phase": "Bound"})
+            claim["metadata"]["annotations"] = {"pv.kubernetes.io/bind-completed": "yes"}
+            there = {"matchExpressions": [{"key": levels.HOSTNAME, "operator": "In", "values": [idle]}]}
+            spec = {"nodeAffinity": {"required": {"nodeSelectorTerms": [there]}}} if number else {}
+            disk = storage("PersistentVolume", f"disk-{number}", spec=spec)
+            await town.home.api.create(paths.of("v1", "persistentvolumes"), disk)
+            claim["spec"] = {"volumeName": f"disk-{number}"}
+            await town.home.api.create(paths.of("v1", "persistentvolumeclaims", "default"), claim)
+        for number in range(replicas):
+            await asyncio.sleep(10)
+            pod = _drawn(live.pod(f"web-{number}", claim="gpus-2"), "near")
+            pod["metadata"]["ownerReferences"] = [owner | {"controller": True}]
+            if tied:
+                pod["spec"]["volumes"] = [{"name": "d", "persistentVolumeClaim": {"claimName": f"data-web-{number}"}}]
+            town.create("pods", pod)
+        await asyncio.sleep(10)
+        assert _nodes(town, "near") == [idle] * replicas
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize("replicas", [0, 1])
+def test_the_pod_of_a_statefulset_counts_as_ending_if_no_other_follows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, replicas: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        made = town.create("statefulsets.apps", {"metadata": {"name": "web"}, "spec": {"replicas": 1}})
+        owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "uid": made["metadata"]["uid"]}
+        pod = live.pod("web-0", claim="gpus-8")
+        pod["metadata"] |= {"labels": {"gang": "web"}, "ownerReferences": [owner | {"controller": True}]}
+        town.create("pods", pod)
+        await asyncio.sleep(10)
+        town.delete("pods", "web-0")
+        await asyncio.sleep(1)
+        town.patch("statefulsets.apps", "web", {"spec": {"replicas": replicas}})
+        await asyncio.sleep(1)
+        town.submit(Gang("next", "job", 1, 8))
+        await asyncio.sleep(10)
+        assert ("pods that are being deleted" in truths.records(town)["job-next"][2]) is (replicas == 0)
+
+    monkeypatch.setattr(towns, "END_S", 28.0)
+    test_later_runs.live(tmp_path, monkeypatch, play)
+
+
+def _of_set(town: towns.Town, name: str, claim: str, nodes: list[str]) -> dict[str, Any]:
+    """Make a StatefulSet, and return its pod, which may use only some nodes."""
+    made = town.create("statefulsets.apps", {"metadata": {"name": name}, "spec": {"replicas": 1}})
+    owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": name, "uid": made["metadata"]["uid"]}
+    pod = _drawn(live.pod(f"{name}-0", claim=claim), "near")
+    pod["metadata"]["ownerReferences"] = [owner | {"controller": True}]
+    pod["spec"]["nodeSelector"] = {name: "yes"}
+    for node in nodes:
+        town.patch("nodes", node, {"metadata": {"labels": {name: "yes"}}})
+    return pod
+
+
+@pytest.mark.parametrize("closed", [True, False])
+def test_lone_pods_that_are_made_anew_meet_where_each_may_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, closed: bool
+) -> None:
+    async def play(town: towns.Town) -> None:
+        home, other, last = sorted(node["metadata"]["name"] for node in town.of("nodes"))
+        both = _of_set(town, "any", "gpus-2", [home, other, last]), _of_set(town, "picky", "gpus-4", [home, last])
+        await asyncio.sleep(5)
+        for pod in both:
+            town.create("pods", copy.deepcopy(pod))
+        await asyncio.sleep(10)
+        assert _nodes(town, "near") == [home, home]
+        town.taint(home, towns.CORDONED, closed)
+        for pod in both:
+            town.delete("pods", pod["metadata"]["name"], grace_s=0)
+        await asyncio.sleep(1)
+        for pod in both:
+            town.create("pods", copy.deepcopy(pod))
+        await asyncio.sleep(30)
+        assert _nodes(town, "near") == [last if closed else home] * 2
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+def test_a_successor_that_waits_stays_when_the_node_of_its_predecessor_goes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        home = min(node["metadata"]["name"] for node in town.of("nodes"))
+        pod = _of_set(town, "web", "gpus-2", [home])
+        town.create("pods", copy.deepcopy(pod))
+        await asyncio.sleep(10)
+        town.taint(home, towns.CORDONED, True)
+        town.delete("pods", "web-0", grace_s=0)
+        await asyncio.sleep(1)
+        uid = town.create("pods", pod)["metadata"]["uid"]
+        await asyncio.sleep(1)
+        town.remove(home)
+        await asyncio.sleep(60)
+        assert [each["metadata"]["uid"] for each in town.pods("near")] == [uid]
+        town.bring_back(home)
+        await asyncio.sleep(60)
+        assert _nodes(town, "near") == [home]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize("label", [levels.HOSTNAME, "topology.kubernetes.io/zone", "pool"])
+def test_a_pod_whose_fellow_came_first_and_runs_far_from_its_volume_hears_what_helps(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, label: str
+) -> None:
+    async def play(town: towns.Town) -> None:
+        names = sorted(node["metadata"]["name"] for node in town.of("nodes"))
+        for number, name in enumerate(names):
+            value = name if label == levels.HOSTNAME else f"part-{number}"
+            town.patch("nodes", name, {"metadata": {"labels": {label: value}}})
+        first, late = _of_set(town, "first", "gpus-2", names), _of_set(town, "late", "gpus-2", names)
+        for pod in (first, late):
+            pod["spec"]["affinity"]["podAffinity"][test_joint_reasons.REQUIRED][0]["topologyKey"] = label
+        await asyncio.sleep(5)
+        town.create("pods", copy.deepcopy(first))
+        await asyncio.sleep(10)
+        [other] = set(names) - set(_nodes(town, "near"))
+        late["spec"] |= await test_joint_reasons.volume(town.home, [], [other])
+        town.create("pods", late)
+        await asyncio.sleep(30)
+        said = (await notes(town.home, "late-0"))[-1]
+        assert all(words in said for words in ("the nodes of its volume", "its podAffinity", "delete those that run"))
+        town.delete("pods", "first-0", grace_s=0)
+        await asyncio.sleep(1)
+        town.create("pods", first)
+        await asyncio.sleep(60)
+        assert _nodes(town, "near") == [other, other]
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+@pytest.mark.parametrize("first", ["plain", "disk"])
+@pytest.mark.parametrize("then", ["room", "a node comes", "no node comes"])
+def test_a_pod_without_a_volume_keeps_to_the_zone_of_its_fellow_with_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first: str, then: str
+) -> None:
+    """Their node is deleted, and each StatefulSet makes its pod again in its own time."""
+    zone = "topology.kubernetes.io/zone"
+
+    async def play(town: towns.Town) -> None:
+        other, spare, home = names = sorted(node["metadata"]["name"] for node in town.of("nodes"))
+        own = {"metadata": {"labels": {zone: "c", "shelf": "a"}}}
+        for name in names:
+            town.patch("nodes", name, own if name == home else {"metadata": {"labels": {zone: "b"}}})
+        both = {name: _of_set(town, name, "gpus-2", names) for name in ("disk", "plain")}
+        both["disk"]["spec"] |= await test_joint_reasons.volume(town.home, [], [home])
+        for pod in both.values():
+            pod["spec"]["affinity"]["podAffinity"][test_joint_reasons.REQUIRED][0]["topologyKey"] = zone
+            await asyncio.sleep(5)
+            town.create("pods", copy.deepcopy(pod))
+        await asyncio.sleep(10)
+        assert _nodes(town, "near") == [home, home]
+        if then == "room":
+            town.patch("nodes", spare, own)
+        town.delete("nodes", home)
+        await asyncio.sleep(45)
+        for name in both:
+            town.delete("pods", f"{name}-0", grace_s=0)
+        for name in sorted(both, key=lambda name: name != first):
+            await asyncio.sleep(1)
+            town.create("pods", copy.deepcopy(both[name]))
+        await asyncio.sleep(120)
+        if then != "room":
+            assert _nodes(town, "near") == ["", ""]
+            assert any("the volume of pod disk-0" in note for note in await notes(town.home, "plain-0"))
+        if then == "a node comes":
+            town.patch("nodes", spare, own)
+        await asyncio.sleep(600 if then == "no node comes" else 40)
+        where = sorted(_nodes(town, "near"))
+        assert where in ([["", other], ["", spare]] if then == "no node comes" else [[spare, spare]])
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+def test_a_pod_that_only_an_ending_one_ties_is_told_to_wait(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def play(town: towns.Town) -> None:
+        old = _drawn(live.pod("near-0", claim="gpus-2"), "near")
+        old["metadata"]["finalizers"] = ["example.com/slow"]
+        town.create("pods", old)
+        await asyncio.sleep(5)
+        [node] = _nodes(town, "near")
+        town.patch("nodes", node, {"spec": {"unschedulable": True}})
+        town.delete("pods", "near-0", grace_s=live.LONG_S)
+        await asyncio.sleep(1)
+        town.create("pods", _drawn(live.pod("near-1", claim="gpus-2"), "near"))
+        await asyncio.sleep(5)
+        said = (await notes(town.home, "near-1"))[-1]
+        assert "are ending" in said
+        assert "delete those" not in said
+
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_a_pod_that_gets_no_sandbox_is_named_until_it_has_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The slices of a driver that is down may stay, so nothing else shows that the pod can't start."""
+    kubelet = towns.Town._kubelet
+
+    def hold(town: towns.Town, pod: dict[str, Any]) -> None:
+        if pod["metadata"]["name"] != "train-1":
+            kubelet(town, pod)
+
+    async def play(town: towns.Town) -> None:
+        async def reported(status: str, seconds: float) -> str:
+            conditions = [{"type": "PodReadyToStartContainers", "status": status}]
+            town.patch("pods", "train-1", {"status": {"conditions": conditions}}, "status")
+            await asyncio.sleep(seconds)
+            return truths.records(town)["job-train"][2]
+
+        town.submit(Gang("train", "job", 2, 8))
+        await asyncio.sleep(15)
+        node = truths.seen(town)["train-1"].node
+        assert not await reported("False", 80)
+        assert f"not started after 120 s, train-1 on {node}" in await reported("False", 500)
+        assert truths.seen(town)["train-1"].node == node
+        assert not await reported("True", 5)
+
+    monkeypatch.setattr(towns.Town, "_kubelet", hold)
+    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")

@@ -1,0 +1,139 @@
+"""Each alert rule in a real Prometheus, on made-up samples: silent while all is well, then it fires for its cause."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from http import server
+from pathlib import Path
+
+import pytest
+import yaml
+
+from tests.service.metrics import test_docs
+from tests.testbed import build
+from tests.testbed.machine import process
+from tests.testbed.parts import prometheus
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]  # the first of them compiles Prometheus
+
+GPU, POOL = '{Hostname="n",gpu="0",namespace="ml",pod="p"}', '{pool="ml/chat",tenant="research"}'
+
+
+def slow(name: str, limit: str, labels: str = "") -> dict[str, tuple[float, float]]:
+    """Return a histogram whose observations are above a limit when something is wrong."""
+    above = ("100", "+Inf")
+    return {f'{name}_bucket{{{labels}le="{limit}"}}': (10, 10)} | {
+        f'{name}_bucket{{{labels}le="{le}"}}': (10, 1000) for le in above
+    }
+
+
+def budget(tenant: str, used: float) -> dict[str, tuple[float, float]]:
+    labels = f'{{tenant="{tenant}",over="warn"}}'
+    return {
+        f"muster_gateway_budget_used_gpu_hours{labels}": (1, used),
+        f"muster_gateway_budget_gpu_hours{labels}": (10, 10),
+    }
+
+
+SAMPLES: dict[str, dict[str, tuple[float | None, float]]] = {
+    "MusterTwoLeaders": {'muster_leader{replica="a"}': (1, 1), 'muster_leader{replica="b"}': (0, 1)},
+    "MusterMirrorStale": {'muster_mirror_age_seconds{kind="pods"}': (0, 61)},
+    "MusterApiRefuses": {'muster_api_requests_total{verb="list",resource="pods",code="403"}': (0, 9)},
+    "MusterApiFails": {'muster_api_requests_total{verb="list",resource="pods",code="none"}': (0, 90)},
+    "MusterPlansFail": {"muster_failed_plans_total": (0, 9)},
+    "MusterDeviceConflict": {"muster_device_conflicts_total": (0, 1)},
+    "MusterFencedWrites": {"muster_fenced_writes_total": (0, 1)},
+    "MusterObjectsUnreadable": {'muster_mirror_unreadable_objects{kind="pods"}': (0, 1)},
+    "MusterNodesLeftOut": {"muster_rejected_nodes": (0, 1)},
+    "MusterExtenderSlow": {**slow("muster_extender_duration_seconds", "0.1", 'verb="filter",')},
+    "MusterTurnsSlow": {**slow("muster_turn_duration_seconds", "1")},
+    "MusterGangsBoundLate": {**slow("muster_gang_bound_seconds", "30", 'waited="false",')},
+    "MusterGangWaitsLong": {'muster_oldest_wait_seconds{tenant="ml"}': (86_399, 86_401)},
+    "MusterFragmented": {"muster_fragmentation_ratio": (0.2, 0.3)},
+    "MusterSpansLost": {'muster_tracing_spans_total{result="failed"}': (0, 1)},
+    "MusterGpuMemoryAbove70Percent": {
+        f"DCGM_FI_DEV_FB_USED{GPU}": (60, 80),
+        f"DCGM_FI_DEV_FB_FREE{GPU}": (40, 20),
+    },
+    "MusterKvCacheAbove70Percent": {'vllm:kv_cache_usage_perc{namespace="ml",pod="server"}': (0.6, 0.8)},
+    "MusterGpuUnhealthy": {'muster_gpu_fault{Hostname="n",gpu="0",kind="xid",severity="fatal"}': (0, 1)},
+    "MusterGpuNotRead": {'muster_gpu_reading_age_seconds{Hostname="n",gpu="0"}': (1, 61)},
+    "MusterSlicesNotPublished": {"muster_dra_slices_published": (1, 0)},
+    "MusterClaimsFailing": {'muster_dra_claims_total{method="NodePrepareResources",result="failed"}': (0, 9)},
+    "MusterDriverNotRegistered": {"muster_dra_registered": (1, 0)},
+    "MusterNodeHasTwoOwners": {"muster_dra_standing_by": (0, 1), "muster_dra_prepared_claims": (1, 1)},
+    "MusterOutsideHint": {f"muster_gateway_outside_hint_total{POOL}": (None, 1)},
+    "MusterBudgetLow": {**budget("research", 9.5)},
+    "MusterBudgetUsedUp": {**budget("sales", 11)},
+}
+"""Series by the alert that they raise, each with its value while all is well (None: there is none), and afterwards."""
+
+
+class Page(server.ThreadingHTTPServer):
+    """Serves the samples at a free port."""
+
+    text = ""
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), Answer)
+
+    def show(self, state: int) -> None:
+        """Show the first or the second value of each series."""
+        values = {name: pair[state] for series in SAMPLES.values() for name, pair in series.items()}
+        self.text = "".join(f"{name} {value}\n" for name, value in values.items() if value is not None)
+
+
+class Answer(server.BaseHTTPRequestHandler):
+    server: Page
+
+    def do_GET(self) -> None:
+        self.send_response(200)
+        self.send_header("Content-Type", "text/plain; version=0.0.4")
+        self.end_headers()
+        self.wfile.write(self.server.text.encode())
+
+    def log_message(self, *_: object) -> None:
+        """Say nothing."""
+
+
+@pytest.fixture
+def page() -> Iterator[Page]:
+    with Page() as page:
+        page.show(0)
+        thread = threading.Thread(target=page.serve_forever)
+        thread.start()
+        yield page
+        page.shutdown()
+        thread.join()
+
+
+def test_each_alert_fires_for_its_cause_and_not_before(page: Page, tmp_path: Path) -> None:
+    build.binary("prometheus")
+    groups = [group for path in test_docs.ALERTS for group in yaml.safe_load(path.read_text())["groups"]]
+    alerts = {rule["alert"]: rule for group in groups for rule in group["rules"]}
+    assert SAMPLES.keys() | {"MusterNoLeader"} == alerts.keys(), "test_prometheus.py stops the leader"
+    for rule in alerts.values():
+        rule.pop("for", None)
+    rules = tmp_path / "rules.yaml"
+    rules.write_text(yaml.safe_dump({"groups": groups}))
+    parts = process.Group(tmp_path)
+    try:
+        scrapes = [prometheus.static("all", f"127.0.0.1:{page.server_port}")]
+        running = prometheus.start(parts, tmp_path / "prometheus", scrapes, [rules])
+
+        def reach(wanted: set[str]) -> None:
+            """Wait until just these alerts fire; their texts have to be whole."""
+            firing = {}
+            for _ in process.until(30, 0.3):
+                firing = {alert["labels"]["alertname"]: str(alert["annotations"]) for alert in running.alerts()}
+                if firing.keys() == wanted and running.value("count_over_time(muster_rejected_nodes[1h]) >= 2"):
+                    break
+            assert firing.keys() == wanted
+            assert not [text for text in firing.values() if "error expanding" in text or "<no value>" in text]
+
+        reach(set())
+        page.show(1)
+        reach(set(SAMPLES))
+    finally:
+        parts.close()

@@ -1,0 +1,182 @@
+"""A real Prometheus scrapes a working scheduler: every query of the tables is understood, and the alerts fire in time."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import prometheus_client
+import pytest
+import yaml
+from prometheus_client import metrics_core, registry
+
+from dra_driver.health import model, severity
+from dra_driver.metrics import dcgm, own, rows, users
+from tests.driver import host
+from tests.driver.metrics import test_metrics
+from tests.patience import patient
+from tests.service.metrics import test_docs, test_quotas
+from tests.support import live
+from tests.testbed import build
+from tests.testbed.machine import ports, process
+from tests.testbed.parts import prometheus
+from tests.web import given
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]  # the first of them compiles Prometheus
+
+RULES = Path(__file__).parents[3] / "deploy/scheduler/alerts.yaml"
+CHART = Path(__file__).parents[3] / "deploy/chart/files"
+SLOW = ("MusterExtenderSlow", "MusterTurnsSlow", "MusterGangsBoundLate")
+DASHBOARDS = ("dashboard.yaml", "tenants-dashboard.yaml")
+
+
+@pytest.fixture(scope="module", autouse=True)
+def built() -> None:
+    build.binary("prometheus")
+
+
+@pytest.fixture
+async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
+    async with live.cluster(tmp_path) as cluster:
+        [port] = ports.free(1)
+        cluster.settings["port"] = port
+        yield cluster
+
+
+def rules(folder: Path) -> Path:
+    """Write our rules so that they do not wait until they fire, and days are seconds."""
+    rules = yaml.safe_load(RULES.read_text())
+    for group in rules["groups"]:
+        for rule in group["rules"]:
+            rule.pop("for", None)
+            rule["expr"] = rule["expr"].replace("> 86400", "> 2").replace("> 60", "> 2")
+    path = folder / "rules.yaml"
+    path.write_text(yaml.safe_dump(rules))
+    return path
+
+
+def panels() -> list[tuple[str, str]]:
+    """Return titles and queries of the dashboards, for all tenants; what is looked at every 5 minutes is so each second."""
+    rows = [row for name in DASHBOARDS for row in yaml.safe_load((CHART / name).read_text())]
+    return [
+        (panel["title"], panel["query"].replace("$tenant", ".+").replace(":5m]", ":1s]"))
+        for row in rows
+        for panel in row["panels"]
+    ]
+
+
+async def until(ask: Callable[[], Any], wait_s: float = patient(30.0)) -> Any:
+    """Return the first true answer; asked beside the loop on which the scheduler serves."""
+    async with asyncio.timeout(wait_s):
+        while not (answer := await asyncio.to_thread(ask)):
+            await asyncio.sleep(0.2)
+    return answer
+
+
+def firing(running: prometheus.Prometheus) -> dict[str, dict[str, str]]:
+    """Return the labels of the alerts that fire, by name, but for those that tell that this machine is slow."""
+    alerts = {alert["labels"]["alertname"]: alert["labels"] for alert in running.alerts() if alert["state"] == "firing"}
+    return {name: labels for name, labels in alerts.items() if name not in SLOW}
+
+
+def cluster(name: str, port: int) -> dict[str, Any]:
+    """Return the scrape of a scheduler whose series have the name of its cluster."""
+    label = {"target_label": "cluster", "replacement": name}
+    return prometheus.static(f"scheduler-{name}", f"127.0.0.1:{port}", relabel_configs=[label])
+
+
+@pytest.fixture
+def neighbour() -> Iterator[int]:
+    """The port of the scheduler of another cluster, which always has a leader."""
+    registry = prometheus_client.CollectorRegistry()
+    prometheus_client.Gauge("muster_leader", "Leads.", registry=registry).set(1)
+    [port] = ports.free(1)
+    server, thread = prometheus_client.start_http_server(port, "127.0.0.1", registry)
+    yield port
+    server.shutdown()
+    server.server_close()
+    thread.join()
+
+
+async def test_prometheus_reads_metrics_queries_and_alerts(home: live.Cluster, tmp_path: Path, neighbour: int) -> None:
+    port = home.settings["port"]
+    await home.start(port=port)
+    await home.create(*(live.pod(f"w-{i}", "g", 3) for i in range(3)))
+    await home.bound("w-0", "w-1", "w-2")
+    parts = process.Group(tmp_path / "logs")
+    try:
+        scrape = [cluster("east", port), cluster("west", neighbour)]
+        # `start` waits for the child, not for its scrapes, so the loop may stand still meanwhile
+        running = prometheus.start(parts, tmp_path / "prometheus", scrape, [rules(tmp_path)])
+        await until(lambda: running.value("sum(muster_leader)") == 2)
+        assert await asyncio.to_thread(running.value, 'sum(muster_gpus{state="used"})') == 24
+        for row in test_docs.rows():
+            await asyncio.to_thread(running.query, row.query)  # an error of syntax or of types is an HTTP 400
+        await until(lambda: not firing(running))
+        await home.create(*(live.pod(f"x-{i}", "h", 2) for i in range(2)))
+        labels = await until(lambda: firing(running).get("MusterGangWaitsLong"))
+        assert (labels["tenant"], labels["cluster"]) == ("default", "east")
+        assert (await asyncio.to_thread(firing, running)).keys() == {"MusterGangWaitsLong"}, "nothing else is wrong"
+        await home.stop()
+        await until(lambda: firing(running).get("MusterNoLeader", {}).get("cluster") == "east")
+    finally:
+        await asyncio.to_thread(parts.close)
+
+
+class Devices(registry.Collector):
+    """What the driver writes of a GPU with a fault that a tenant's pod uses."""
+
+    def collect(self) -> Iterator[metrics_core.Metric]:
+        gpu, pod = test_metrics.GPU, test_metrics.pod("train-0", "claim-1", test_metrics.MACHINE.gpus[0].name)
+        faults = {"xid": model.Fault("xid", "79", severity.Severity.FATAL, 1.0, "XID 79")}
+        readings = test_metrics.seen(
+            used=users.users(
+                test_metrics.held(test_metrics.entry(1, test_metrics.whole(0))), test_metrics.containers(pod)
+            ),
+            tenants={("ml", "train-0"): "default"},
+            health={gpu: model.Health(gpu, faults)},
+        )
+        gpu_rows = list(rows.rows(readings))
+        yield from dcgm.families(gpu_rows, "node-a", host.DRIVER, "580.65.06")
+        yield from own.families(gpu_rows, "node-a", own.Driver(1, True, ""))
+
+
+async def test_every_panel_shows_data(home: live.Cluster, tmp_path: Path) -> None:
+    port, quotas = home.settings["port"], test_quotas.give(tmp_path / "quotas.yaml", 64)
+    devices = prometheus_client.CollectorRegistry()
+    devices.register(Devices())
+    [driver_port] = ports.free(1)
+    server, thread = prometheus_client.start_http_server(driver_port, "127.0.0.1", devices)
+    parts = process.Group(tmp_path / "logs")
+    try:
+        await home.start(port=port, quotas=quotas, preempt="execute")
+        scrapes = [
+            prometheus.static("scheduler", f"127.0.0.1:{port}"),
+            prometheus.static("driver", f"127.0.0.1:{driver_port}", honor_labels=True),
+        ]
+        running = prometheus.start(parts, tmp_path / "prometheus", scrapes, [rules(tmp_path)])
+        await until(lambda: running.value("muster_leader") == 1)
+        await home.create(*(live.pod(f"w-{i}", "g", 3) for i in range(3)))
+        await home.bound("w-0", "w-1", "w-2")
+        await home.create(*(live.pod(f"x-{i}", "h", 2) for i in range(2)))
+        async with aiohttp.ClientSession() as session:
+            for verb in ("filter", "prioritize"):
+                async with session.post(
+                    f"http://127.0.0.1:{port}/{verb}", json=given.golden(f"extender-{verb}-1.37.json")
+                ):
+                    pass
+        for title, query in panels():
+
+            def has_data(query: str = query) -> bool:
+                return any(sample["value"][1] != "NaN" for sample in running.query(query))
+
+            try:
+                await until(has_data)
+            except TimeoutError:
+                raise AssertionError(f"{title} shows nothing: {query}") from None
+    finally:
+        await asyncio.to_thread(parts.close)
+        server.shutdown()
+        server.server_close()
+        thread.join()
