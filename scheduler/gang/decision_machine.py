@@ -157,7 +157,9 @@ class Machine(machine_state.MachineState):
                 self.held.confirm(name)
                 return False
             case events.BindFailed(name):
-                return self._bind_failed(name, now)
+                return self._back_off(name, now)
+            case events.EvictionRequested():
+                return self._evict_on_request(event, now)
             case events.Reconsidered(name, yielding):
                 return self._reconsider(name, yielding, now)
             case events.Adopted(holders=holders):
@@ -286,7 +288,19 @@ class Machine(machine_state.MachineState):
         # The head of a strict queue may have been the one that held the others back.
         return self.queue.remove(name) is not None
 
-    def _bind_failed(self, name: str, now: float) -> bool:
+    def _evict_on_request(self, event: events.EvictionRequested, now: float) -> bool:
+        """Evict a gang or some of its pods. A whole gang backs off, or it would get the same place again at once."""
+        name, reason, detail = event.name, event.reason, event.detail
+        if event.pods is not None:
+            self._out.append(effects.EvictPods(effects.GangName(name), event.pods, reason, self._because, detail))
+            return False
+        if name in self.held:
+            gang, placement = self.held[name].gang, self.held[name].placement
+            self._out.append(effects.Evict(gang, placement, reason, self._because, requested=True, detail=detail))
+        return self._back_off(name, now)
+
+    def _back_off(self, name: str, now: float) -> bool:
+        """Take a gang's devices away, and queue it again after a pause."""
         if name not in self.held:
             return False
         holding = self.release(name)

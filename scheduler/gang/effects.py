@@ -8,7 +8,7 @@ from scheduler.placement import placements
 
 
 class Eviction(Enum):
-    """Why a gang has to leave its devices."""
+    """Why a gang, or some of its pods, are evicted. The values are the reasons in the pods' conditions."""
 
     PREEMPTED = "PreemptedByPriority"
     RECLAIMED = "QuotaReclaimed"
@@ -17,6 +17,9 @@ class Eviction(Enum):
     NODE_REMOVED = "NodeRemoved"
     MOVED = "MovedToMakeRoom"
     MEMBER_LOST = "MemberNotReplaceable"
+    NOT_BOUND = "NotBound"
+    CLAIM_REPLACED = "ClaimReplaced"
+    STALE_SUBGROUP = "SubgroupBelowMinimum"
 
     def between(self, victim: gangs.Gang, successor: gangs.Gang) -> "Eviction":
         """Return why a gang leaves for another: a tenant reclaims nothing from itself."""
@@ -66,6 +69,8 @@ class Evict:
     and not one that would lose less, "" where none would: those are more important (``priority``), a disruption budget
     protects one (``budget``), one can't start elsewhere (``resident``), or they have no devices that would do (``place``).
     Gangs that have neither quota for the other gang nor a node that it may use are not compared.
+
+    `requested` is set in the answer to `events.EvictionRequested`, whose `detail` it repeats. That gang backs off first.
     """
 
     gang: gangs.Gang
@@ -74,6 +79,26 @@ class Evict:
     because: str
     lost_gpu_s: int = 0
     spared: str = ""
+    requested: bool = False
+    detail: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class GangName:
+    """A gang that the machine need not know: one whose bound pods have no devices can't be adopted."""
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class EvictPods:
+    """Stop some pods of a gang, given by UID. The gang keeps what it holds until `events.GangChanged` says otherwise."""
+
+    gang: GangName
+    pods: tuple[str, ...]
+    reason: Eviction
+    because: str
+    detail: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,4 +144,4 @@ class Conflict:
     because: str
 
 
-Effect = Start | Wait | Reject | Evict | Expire | Refill | Conflict
+Effect = Start | Wait | Reject | Evict | EvictPods | Expire | Refill | Conflict

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from scheduler.gang import queue_config, run_times
+from scheduler.gang import effects, queue_config, run_times
 from scheduler.model import gangs, node_admission
 from scheduler.placement import scorings
 from scheduler.snapshot import snapshots
@@ -60,6 +60,24 @@ class BindFailed:
 
     name: str
     detail: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class EvictionRequested:
+    """A gang, or some of its pods, can't go on for a cause that the machine does not model, such as a volume or a binding.
+
+    Attributes
+    ----------
+    detail : str
+        The particulars, for people.
+    pods : tuple of str or None
+        UIDs, if only these pods are affected; None for the whole gang.
+    """
+
+    name: str
+    reason: effects.Eviction
+    detail: str = ""
+    pods: tuple[str, ...] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -365,6 +383,7 @@ Event = (
     | GangFinished
     | Bound
     | BindFailed
+    | EvictionRequested
     | Reconsidered
     | Adopted
     | GangHidden
@@ -405,6 +424,8 @@ def describe(event: Event) -> str:
             return f"bound {name}"
         case BindFailed(name):
             return f"bind failed {name}"
+        case EvictionRequested(name):
+            return f"{name} can't go on"
         case Reconsidered(name):
             return f"reconsidered {name}"
         case Adopted(gang):

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.cluster import fleet, ownership
 from scheduler.common.apiserver import timestamps
-from scheduler.gang import events
+from scheduler.gang import effects, events
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.phases import driverless_pods, pending_followers, wanted_capacity
 from scheduler.lifecycle.views import refused_nodes, scheduler_signs, unattached_devices
@@ -396,18 +396,13 @@ class Bindings:
             self.refused.learn(gang, late - explained, now, faulty=faulty)
         if gated:
             self.refused.hold_back(gang, now)
+        only = None
         if len(members) - len(waiting) >= asked.minimum:
-            self.core.executor.give_up(gang, waiting, problem, alone=True)
-            return
-        if gang.under_way:
+            only = waiting
+        elif gang.under_way:
             released = {pod.uid for pod in _planned(gang, members)}
-            unplaced = [pod for pod in members if pod.uid in released and not (pod.node or pod.gone)]
-            self.core.executor.give_up(gang, unplaced, problem, alone=True)
-            return
-        self.core.drop_plan(gang)
-        gang.evicted(now)
-        self.core.decide(events.BindFailed(gang.key, problem), now)
-        self.core.executor.give_up(gang, [pod for pod in members if not pod.gone], problem)
+            only = [pod for pod in members if pod.uid in released and not (pod.node or pod.gone)]
+        self.core.request_eviction(gang, effects.Eviction.NOT_BOUND, now, problem, only)
 
     def _leave_or_delete(
         self, gang: tracked_gangs.TrackedGang, waiting: list[pods.Pod], problem: str, now: float
@@ -421,7 +416,7 @@ class Bindings:
         due = {uid: at + self.patience.bind_s for uid, at in gang.stranded_since.items() if uid not in unanswered}
         if over := [pod for pod in waiting if due.get(pod.uid, math.inf) <= now]:
             problem = gang_messages.unbound(over, now - gang.released_at, cause=self._closed(gang, over))
-            self.core.executor.give_up(gang, over, self._with_volumes(problem, over), alone=True)
+            self.core.request_eviction(gang, effects.Eviction.NOT_BOUND, now, self._with_volumes(problem, over), over)
         elif not all(pod.deleting for pod in waiting):
             bind_s = self.patience.bind_s
             follows = gang_messages.staying(waiting, bind_s if due and self._closed(gang, waiting) else None)

@@ -6,7 +6,7 @@ From then on pods that are there do not wait for missing ones: an autoscaler may
 import math
 from dataclasses import dataclass, replace
 
-from scheduler.gang import events
+from scheduler.gang import effects, events
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.phases import podless_groups
 from scheduler.lifecycle.views import partial_growths, recreated_gangs, running_parts, used_quotas
@@ -149,7 +149,7 @@ class MissingPods:
             self.core.registry.look_at(gang, due)
             return False
         problem = gang_messages.unbound(waiting, now - released_at, cause=lacks and f"they wait for {lacks}")
-        self.core.executor.give_up(gang, waiting, problem, alone=True)
+        self.core.request_eviction(gang, effects.Eviction.NOT_BOUND, now, problem, only=waiting)
         return True
 
     def held_up(self, gang: tracked_gangs.TrackedGang) -> str:

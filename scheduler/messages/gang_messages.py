@@ -22,6 +22,9 @@ EVICTIONS = {
     effects.Eviction.NODE_REMOVED: "a node of it, or a device, is no longer in the cluster",
     effects.Eviction.MOVED: "it is put elsewhere so that another gang fits, and has its devices there already",
     effects.Eviction.MEMBER_LOST: "a pod was lost and its domain has no room for another",
+    effects.Eviction.NOT_BOUND: "pods of it were not bound",
+    effects.Eviction.CLAIM_REPLACED: "a claim of it was replaced",
+    effects.Eviction.STALE_SUBGROUP: "a subgroup is below its minimum while other gangs wait",
 }
 
 SPARED = {

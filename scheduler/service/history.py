@@ -120,11 +120,19 @@ def text(effect: effects.Effect) -> str:
         case effects.Wait(_, rejection) | effects.Reject(_, rejection):
             return gang_messages.refusal_text(rejection)
         case effects.Evict(_, placement, reason, _, lost_gpu_s, spared):
-            return f"{gang_messages.why_evicted(reason, lost_gpu_s, spared)}; it held {_held(placement)}"
+            why = gang_messages.why_evicted(reason, lost_gpu_s, spared)
+            return f"{_with_detail(why, effect.detail)}; it held {_held(placement)}"
+        case effects.EvictPods(_, pods, reason, _, detail):
+            deleted = reasons.counted(len(pods), "pod is deleted", "pods are deleted")
+            return f"{deleted}: {_with_detail(gang_messages.why_evicted(reason, 0), detail)}"
         case effects.Expire(_, placement):
             return f"the pods did not come in time; it held {_held(placement)}"
         case effects.Conflict(_, detail):
             return detail
+
+
+def _with_detail(why: str, detail: str) -> str:
+    return f"{why} ({detail})" if detail else why
 
 
 def _held(placement: placements.Placement) -> str:

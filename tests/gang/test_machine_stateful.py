@@ -216,6 +216,17 @@ class Fleet(RuleBasedStateMachine):
         self.book.leave(name, "resting")
         self.tell(events.BindFailed(name))
 
+    @rule(pick=PICK, reason=strategies.sampled_from(effects.Eviction), pods=strategies.sampled_from((None, ("uid",))))
+    def request_eviction(self, pick: int, reason: effects.Eviction, pods: tuple[str, ...] | None) -> None:
+        name = self.gang(pick)
+        event = events.EvictionRequested(name, reason, pods=pods)
+        if pods is None and self.book.state.get(name) != "running":
+            assert not self.tell_nothing(event)
+            return
+        self.book.requests[name] = reason, pods
+        self.tell(event)
+        assert not self.book.requests
+
     @rule(seconds=strategies.integers(1, 70))
     def wait(self, seconds: int) -> None:
         """Let time pass, but never past a tick that is due."""

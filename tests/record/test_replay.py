@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from scheduler.gang import events, queue_config
+from scheduler.gang import effects, events, queue_config
 from scheduler.model import gangs, node_admission, requests
 from scheduler.model.machine_models import catalog
 from scheduler.placement import scorings
@@ -37,6 +37,8 @@ def run(folder: Path, seed: int, steps: int = 120, term: str = "t1") -> journals
                 events.GangChanged(gang, tuple(range(-1, gang.size - 1))),
                 events.Bound(name),
                 events.BindFailed(name),
+                events.EvictionRequested(name, effects.Eviction.NOT_BOUND, "no node", ("uid",)),
+                events.EvictionRequested(name, effects.Eviction.MEMBER_LOST),
                 events.Occupied(f"x{step % 3}", node, snapshots.Grant(0, dice.randint(1, 15), 1000, 100)),
                 events.Vacated(f"x{step % 3}"),
                 events.NodeCordoned(node),

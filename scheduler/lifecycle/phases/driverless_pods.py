@@ -3,6 +3,7 @@
 import dataclasses
 
 from scheduler.cluster import fleet
+from scheduler.gang import effects
 from scheduler.lifecycle import tracked_gangs
 from scheduler.objects import pods
 from scheduler.service.loop import decisions
@@ -20,9 +21,9 @@ def replace(core: decisions.Decisions, gang: tracked_gangs.TrackedGang, patience
         return
     gang.lacks_driver(False, now)
     if stuck:
-        core.executor.replace_driverless(gang, stuck)
+        core.request_eviction(gang, effects.Eviction.DEVICE_FAILED, now, "the driver has gone", only=stuck)
     else:
-        core.executor.replace_deviceless(gang, lost, lost_text(lost))
+        core.request_eviction(gang, effects.Eviction.CLAIM_REPLACED, now, lost_text(lost), only=lost)
 
 
 def without_devices(core: decisions.Decisions, gang: tracked_gangs.TrackedGang) -> list[pods.Pod]:

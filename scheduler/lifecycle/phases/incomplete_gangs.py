@@ -45,7 +45,8 @@ class IncompleteGangs:
         if shared_claims.GIVEN_UP in gang.workload.waiting_for:  # its node may open again, which marks no gang
             self.core.registry.look_at(gang, now + patience.SAY_S)
         for key in self.holders().leaving(gang, now):
-            self._leave_volume(self.core.registry.gangs[key], gang.key, now)
+            holder = self.core.registry.gangs[key]
+            self.core.request_eviction(holder, effects.Eviction.PREEMPTED, now, f"{gang.key} needs its volume")
         overdue = self.core.overdue.text(member.pod for member in gang.workload.members)
         queued = not gang.reserver and self.core.machine.knows(gang.key)
         late = queued and (bool(overdue) or self._has_lacked_too_long(gang, since, now))
@@ -150,13 +151,6 @@ class IncompleteGangs:
             if used_quotas.counts_in(self.core.view, other.workload, shortage.resource)
         )
         return used_quotas.advice(self.core.view, gang.workload, shortage, ", ".join(others[:NAMED]))
-
-    def _leave_volume(self, gang: tracked_gangs.TrackedGang, other: str, now: float) -> None:
-        """Evict a gang whose volume a more important one needs."""
-        self.core.drop_plan(gang)
-        gang.evicted(now)
-        self.core.decide(events.BindFailed(gang.key, f"{other} needs its volume"), now)
-        self.core.executor.evict(gang, effects.Eviction.PREEMPTED)
 
 
 def _all_gated_since(workload: observed_gangs.ObservedGang, now: float) -> float:

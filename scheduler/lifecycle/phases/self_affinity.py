@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.cluster import world
 from scheduler.common.apiserver import timestamps
-from scheduler.gang import effects, events
+from scheduler.gang import effects
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.messages import true_reasons
 from scheduler.model import gangs, names, node_admission, requests
@@ -63,11 +63,7 @@ def untie(core: decisions.Decisions, gang: tracked_gangs.TrackedGang, now: float
     stays = gang.stays(gang.uids)
     if machine.fits_without(pod_affinity.undrawn(asked), stays, [other.key for other in tying]):
         for other in tying:
-            core.note_evicted(member.pod for member in other.workload.members)
-            core.drop_plan(other)
-            other.evicted(now)
-            core.executor.evict(other, effects.Eviction.MEMBER_LOST)
-            core.decide(events.BindFailed(other.key, "its domain has no room for a lost pod"), now)
+            core.request_eviction(other, effects.Eviction.MEMBER_LOST, now)
 
 
 def _tying(

@@ -8,6 +8,7 @@ import math
 from dataclasses import dataclass, field, replace
 
 from scheduler.cluster import world
+from scheduler.gang import effects
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.phases import wanted_capacity
 from scheduler.model import gangs, node_admission, requests
@@ -54,8 +55,7 @@ class StaleSubgroups:
         self.core.registry.look_at(gang, max(min(due.values()), now + patience.SAY_S))
         for name, rest in stale.items():
             if now >= due[name] and self._is_needed(gang, rest):
-                self.core.note_evicted(rest)
-                self.core.executor.evict_subgroup(gang, name, rest)
+                self.core.request_eviction(gang, effects.Eviction.STALE_SUBGROUP, now, name, only=rest)
                 # Its devices may make another subgroup whole, so the others get their time anew.
                 self._since[identity.key] = dict.fromkeys(stale, now)
                 return

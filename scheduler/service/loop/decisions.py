@@ -209,11 +209,24 @@ class Decisions:
         for turn, effect in enumerate(follows):
             gang = self.registry.gangs.get(effect.gang.name)
             if gang is not None:
-                if isinstance(effect, effects.Start | effects.Refill | effects.Evict):
+                displaced = isinstance(effect, effects.Evict) and not effect.requested
+                if displaced or isinstance(effect, effects.Start | effects.Refill):
                     self._take_back(gang)
-                if isinstance(effect, effects.Evict) and gang.plan is not None:
+                if displaced and gang.plan is not None:
                     self._note_leaving(gang, follows[turn:])
                 self._apply(gang, effect, now)
+
+    def request_eviction(
+        self,
+        gang: tracked_gangs.TrackedGang,
+        reason: effects.Eviction,
+        now: float,
+        detail: str = "",
+        only: Iterable[pods.Pod] | None = None,
+    ) -> None:
+        """Report that a gang can't go on, or `only` some of its pods."""
+        uids = None if only is None else tuple(pod.uid for pod in only)
+        self.decide(events.EvictionRequested(gang.key, reason, detail, uids), now)
 
     def _renumber(self) -> None:
         """Take the placements as the machine has them now: nodes have other numbers in another fleet."""
@@ -422,6 +435,10 @@ class Decisions:
                 self.executor.say_rejected(gang, rejection, left_out + advice)
                 text = gang_messages.refusal_text(rejection) + advice
                 self._answer(gang, reservation_answer.Wait(text))  # another fleet may hold it
+            case effects.EvictPods():
+                self._evict_pods(gang, effect)
+            case effects.Evict(requested=True):
+                self._evict_as_requested(gang, effect, now)
             case effects.Evict() if gang.plan is None and not self._is_member_displaced(gang):
                 gang.waits()  # its pods have nothing yet, and go on waiting
                 self.registry.look_again(gang)
@@ -443,6 +460,32 @@ class Decisions:
                 self.drop_plan(gang)
                 self.known.wake.set()
                 self.executor.say_conflict(gang, detail)
+
+    def _evict_as_requested(self, gang: tracked_gangs.TrackedGang, effect: effects.Evict, now: float) -> None:
+        """Delete the pods of a gang that can't go on. Unlike a victim, it is not spared when its nodes are no longer needed."""
+        members = [member.pod for member in gang.workload.members if not member.pod.gone]
+        self.note_evicted(members)
+        self._dropped(gang.evicted(now))
+        if effect.reason is effects.Eviction.NOT_BOUND:
+            self.executor.give_up(gang, members, effect.detail)
+        else:
+            self.executor.evict(gang, effect.reason)
+
+    def _evict_pods(self, gang: tracked_gangs.TrackedGang, effect: effects.EvictPods) -> None:
+        """Delete some pods of a gang; the others run on."""
+        every = *self.known.gangs.members(gang.key), *(member.pod for member in gang.workload.members)
+        by_uid = {pod.uid: pod for pod in every}
+        some = [by_uid[uid] for uid in effect.pods]
+        match effect.reason:
+            case effects.Eviction.STALE_SUBGROUP:
+                self.note_evicted(some)  # only these have run, and count for disruption budgets
+                self.executor.evict_subgroup(gang, effect.detail, some)
+            case effects.Eviction.DEVICE_FAILED:
+                self.executor.replace_driverless(gang, some)
+            case effects.Eviction.CLAIM_REPLACED:
+                self.executor.replace_deviceless(gang, some, effect.detail)
+            case _:
+                self.executor.give_up(gang, some, effect.detail, alone=True)
 
     def _count_asking(self, gang: tracked_gangs.TrackedGang) -> int:
         """Return how many pods of a gang have or want devices; one that grows in part is read without the rest."""

@@ -473,7 +473,8 @@ class Executor(gang_reports.GangReports):
     def replace_deviceless(self, gang: tracked_gangs.TrackedGang, lost: list[pods.Pod], problem: str) -> None:
         """Have bound pods of a gang deleted whose claims have no devices; the others run on."""
         self._record(gang, kubernetes_events.Reason.PODS_REPLACED, f"{problem}; {gang_messages.given_up(gang, lost)}")
-        self._later(f"replace pods of {gang.key}", self.evictor.evict(lost, "ClaimReplaced", evictors.DEVICELESS))
+        reason = effects.Eviction.CLAIM_REPLACED.value
+        self._later(f"replace pods of {gang.key}", self.evictor.evict(lost, reason, evictors.DEVICELESS))
 
     def shrink(self, gang: tracked_gangs.TrackedGang, spare: Sequence[pods.Pod], reason: effects.Eviction) -> None:
         """Have pods deleted that a gang gives up for another one; the others run on."""
@@ -499,7 +500,8 @@ class Executor(gang_reports.GangReports):
         text = f"{problem}; {gang_messages.given_up(gang, members)}"
         why = evictors.UNBOUND if alone else evictors.WHOLE
         self._say(gang, kubernetes_events.Reason.GANG_NOT_BOUND, "NotBound", text)
-        self._keep(asyncio.create_task(self.evictor.evict(members, "NotBound", why), name=f"give up {gang.key}"))
+        reason = effects.Eviction.NOT_BOUND.value
+        self._keep(asyncio.create_task(self.evictor.evict(members, reason, why), name=f"give up {gang.key}"))
 
     def _advise(self, gang: tracked_gangs.TrackedGang) -> None:
         """Name the fields that the gang's Jobs lack to survive an eviction, and its claims to get a share of a GPU.

@@ -17,6 +17,7 @@ PODS = (1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 4096)
 OUTCOMES = {
     effects.Conflict: "conflict",
     effects.Evict: "evict",
+    effects.EvictPods: "evict",
     effects.Start: "start",
     effects.Refill: "refill",
     effects.Expire: "expire",
@@ -27,12 +28,8 @@ OUTCOMES = {
 
 NOTHING = "nothing"
 
-EVICTIONS = tuple(
-    reason
-    for reason in effects.Eviction
-    if reason not in (effects.Eviction.NODE_FAILED, effects.Eviction.DEVICE_FAILED)
-)
-"""Reasons that occur on a cluster. Pods on a failed node or device are evicted by Kubernetes, and Muster replaces them."""
+EVICTIONS = (*effects.CHOSEN, effects.Eviction.NODE_REMOVED, effects.Eviction.MEMBER_LOST, effects.Eviction.NOT_BOUND)
+"""Reasons for whole gangs on a cluster. Pods on a failed node or device are evicted by Kubernetes, and Muster replaces them."""
 
 STAGES = ("free", "record", "claims", "release", "status", "rollback", "write")
 
