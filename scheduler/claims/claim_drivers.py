@@ -12,7 +12,7 @@ from typing import cast
 from scheduler.claims import device_catalog, needs, passthrough_requests
 from scheduler.claims.other_drivers import device_shares
 from scheduler.claims.selectors import cel, cel_device
-from scheduler.model import node_admission, quantities, requests
+from scheduler.model import causes, node_admission, quantities, requests
 from scheduler.objects import claims, device_classes, node_selection
 
 Specs = Mapping[str, claims.Spec]
@@ -190,7 +190,7 @@ def _closed(nodes: set[str], name: str, tainted: bool = False) -> Iterator[node_
     """Yield that some nodes lack the devices of a class, if any do."""
     if nodes:
         why = f"{TOO_FEW}{name}{' without a taint' if tainted else ''}"
-        yield node_admission.Requirement(node_admission.NAME, "NotIn", tuple(sorted(nodes)), field=True, passing=why)
+        yield node_admission.excluding(sorted(nodes), why, causes.Source.OTHER_DEVICES)
 
 
 def supply(kind: DeviceKind, classes: Classes, catalog: device_catalog.Catalog) -> Supply:

@@ -8,7 +8,7 @@ from typing import cast
 
 from scheduler.claims import claim_drivers, device_catalog, needs, passthrough_requests
 from scheduler.cluster import gang_index, ownership_rules, world
-from scheduler.model import names, node_admission
+from scheduler.model import causes, names, node_admission
 from scheduler.model.claims import DRIVER
 from scheduler.model.resource_slices import extended_resources
 from scheduler.objects import claims, device_classes, node_selection, pods
@@ -163,7 +163,7 @@ def requirements(pod: pods.Pod, known: world.World) -> tuple[node_admission.Requ
             "nodes whose devices pods of unmanaged namespaces wait for, so that kube-scheduler goes first "
             "(the chart value ownedNodes hands nodes to Muster)"
         )
-    excluded = node_admission.Requirement(node_admission.NAME, "NotIn", tuple(sorted(nodes)), field=True, passing=why)
+    excluded = node_admission.excluding(sorted(nodes), why, causes.Source.OWNERSHIP)
     return (excluded,) if nodes else ()
 
 

@@ -16,7 +16,7 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.explain import manifest_fields
 from scheduler.lifecycle.views import gang_views
-from scheduler.model import node_admission, requests
+from scheduler.model import causes, node_admission, requests
 from scheduler.node_rules import pod_affinity, spread_counts, unpinned_pods
 from scheduler.objects import claims, pod_defaults, pods
 from scheduler.workloads import identities, observed_gangs, outlines, recognition, roles, well_known
@@ -252,7 +252,7 @@ class _Reader:
             pod = spread_counts.narrowed(pod, self.known, self.compiled)
         except outlines.NotYet as missing:
             why = f"it waits for {missing}"
-            nowhere = node_admission.Requirement(node_admission.NAME, "In", (), field=True, passing=why)
+            nowhere = node_admission.only((), why, causes.Source.NONE)
             pod = replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted((*pod.nodes.selector, nowhere)))))
         return pod_requests.of(pod, self._specs(pod), self.view.classes(), self.known.live)
 

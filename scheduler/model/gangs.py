@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
-from scheduler.model import node_admission, requests
+from scheduler.model import causes, node_admission, requests
 
 ATTRIBUTES = ("rail", "driverVersion", "cudaDriverVersion", "productName", "architecture", "nvlinkDomain")
 """Published attributes on which all devices of a gang can agree."""
@@ -109,6 +109,8 @@ class Balance:
         Domains that have to be there. While there are fewer, the emptiest one counts as one without pods.
     for_roles : tuple of str
         The roles of its own gang whose pods it counts; () for all.
+    source : Source
+        `LOCAL_DISKS` where it stands for the free disks of each node, and no pod has asked for it.
     """
 
     level: str
@@ -121,6 +123,7 @@ class Balance:
     counted: tuple[node_admission.Admission, ...] = ()
     wanted: int = 0
     for_roles: tuple[str, ...] = ()
+    source: causes.Source = causes.Source.NONE
 
     def is_for(self, role: str) -> bool:
         """Return whether it counts the pods of a role."""

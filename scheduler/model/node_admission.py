@@ -7,6 +7,8 @@ labels of the selector, fulfils one of the terms, and has no taint of effect NoS
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from scheduler.model import causes
+
 Taint = tuple[str, str, str]
 """Key, value and effect of a taint that keeps pods off."""
 
@@ -68,12 +70,14 @@ class Requirement:
     values : tuple of str
         Sorted.
     passing : str
-        Why nodes that do not fulfil it are closed, if it is for other pods, which come and go; "" for what the pod asks of
-        nodes themselves.
+        Words for why it excludes nodes, if that may change, as other pods come and go; "" for what the pod asks of nodes
+        themselves. Messages quote them; code goes by `source`.
     kept_by : tuple of tuple of str
         For each value the gangs whose pods keep others off it: without them it is open. Empty for pods of no such gang.
     volume : bool
         Whether a volume of the pod can be used on such nodes only; the pod itself does not ask for it.
+    source : Source
+        The rule that a `passing` one comes from.
     """
 
     key: str
@@ -83,6 +87,7 @@ class Requirement:
     passing: str = ""
     kept_by: tuple[tuple[str, ...], ...] = ()
     volume: bool = False
+    source: causes.Source = causes.Source.NONE
 
     def holds(self, value: str | None) -> bool:
         """Return whether a node with this value is fit, None for a node without the label."""
@@ -115,6 +120,16 @@ class Requirement:
             case "Gt" | "Lt":
                 return f"{self.key} {'>' if self.operator == 'Gt' else '<'} {', '.join(self.values)}"
         return f"{self.key} {'in' if self.operator == 'In' else 'not in'} ({', '.join(self.values)})"
+
+
+def only(nodes: Iterable[str], why: str, source: causes.Source) -> Requirement:
+    """Return the requirement of a rule that allows some nodes for now."""
+    return Requirement(NAME, "In", tuple(nodes), field=True, passing=why, source=source)
+
+
+def excluding(nodes: Iterable[str], why: str, source: causes.Source) -> Requirement:
+    """Return the requirement of a rule that excludes some nodes for now."""
+    return Requirement(NAME, "NotIn", tuple(nodes), field=True, passing=why, source=source)
 
 
 @dataclass(frozen=True, slots=True, order=True)

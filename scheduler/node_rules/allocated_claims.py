@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from scheduler.claims import claim_drivers, device_catalog
 from scheduler.cluster import fleet, ownership, shared_claims, world
-from scheduler.model import gangs, node_admission
+from scheduler.model import causes, gangs, node_admission
 from scheduler.node_rules.volumes import shared_volumes
 from scheduler.objects import claims, pods, volumes
 from scheduler.workloads import observed_gangs, roles
@@ -34,7 +34,7 @@ def narrowed(nodes: node_admission.Admission, pod: pods.Pod, known: world.World)
         if first is not None and len(set(reach.values())) > 1 and (there := reach.get(known.node_of(first))):
             near = tuple(sorted(node for node, devices in reach.items() if devices == there))
             why = f"pod {first.name} gets devices for claim {claim.name} that can't be used there"
-            several.append(((node_admission.Requirement(node_admission.NAME, "In", near, field=True, passing=why),),))
+            several.append(((node_admission.only(near, why, causes.Source.ALLOCATED_CLAIMS),),))
     return volumes.joined(nodes, several) if several else nodes
 
 
@@ -277,5 +277,8 @@ def _allocated(pod: pods.Pod, known: world.World) -> Iterator[claims.Claim]:
 def _nodes(claim: claims.Claim) -> volumes.Terms:
     why = f"the devices of claim {claim.name} can't be used there"  # until its last pod has ended
     if claim.node:
-        return ((node_admission.Requirement(node_admission.NAME, "In", (claim.node,), field=True, passing=why),),)
-    return tuple(tuple(replace(each, passing=why) for each in term) for term in claim.reach)
+        return ((node_admission.only((claim.node,), why, causes.Source.ALLOCATED_CLAIMS),),)
+    return tuple(
+        tuple(replace(each, passing=why, source=causes.Source.ALLOCATED_CLAIMS) for each in term)
+        for term in claim.reach
+    )

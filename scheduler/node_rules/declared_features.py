@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from scheduler.cluster import world
-from scheduler.model import node_admission
+from scheduler.model import causes, node_admission
 from scheduler.objects import pods
 
 
@@ -15,4 +15,4 @@ def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.R
     for feature in pod.features:
         able = tuple(sorted(node.name for node in known.store["nodes"].values() if feature in node.features))
         why = f"its kubelet does not declare {feature}"
-        yield node_admission.Requirement(node_admission.NAME, "In", able, field=True, passing=why)
+        yield node_admission.only(able, why, causes.Source.NODE_FEATURES)

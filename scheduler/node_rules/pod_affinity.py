@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from scheduler.cluster import mirror, world
 from scheduler.model import gangs, levels, node_admission
+from scheduler.model.causes import Source
 from scheduler.objects import pod_spreading, pods
 from scheduler.workloads import observed_gangs, well_known
 
@@ -44,9 +45,9 @@ def requirements(pod: pods.Pod, known: world.World) -> tuple[Requirement, ...]:
     others = known.once(("repelled", terms, gang), lambda: tuple(_of_others(terms, gang, known))) if terms else ()
     own = set(_own(pod, known))
     # A rule that both sides have closes the same nodes twice, and one reason is enough.
-    why = {(each.key, each.operator, each.values): each.passing for each in sorted(own)}
-    said = (replace(each, passing=why.get((each.key, each.operator, each.values), each.passing)) for each in others)
-    return tuple(sorted({*own, *said}))
+    alike = {(each.key, each.operator, each.values): each for each in sorted(own)}
+    pairs = ((each, alike.get((each.key, each.operator, each.values), each)) for each in others)
+    return tuple(sorted({*own, *(replace(each, passing=like.passing, source=like.source) for each, like in pairs)}))
 
 
 def is_concerned(pod: pods.Pod, known: world.World) -> bool:
@@ -124,7 +125,7 @@ def _wishes(scores: Mapping[str, Counter[str]], spreads: Iterable[Term]) -> tupl
             alike[score].append(value)
         span += max(0, *alike) - min(0, *alike)
         wishes += (
-            (abs(score), (_requirement(topology, "In" if score > 0 else "NotIn", tuple(values), ""),))
+            (abs(score), (_requirement(topology, "In" if score > 0 else "NotIn", tuple(values), "", Source.NONE),))
             for score, values in alike.items()
             if score
         )
@@ -191,7 +192,7 @@ def undrawn(gang: gangs.Gang) -> gangs.Gang:
     """Return a gang as it would be if none of the pods ran beside which its own have to run."""
 
     def free(nodes: node_admission.Admission) -> node_admission.Admission:
-        return replace(nodes, selector=tuple(each for each in nodes.selector if not each.passing.startswith(DRAWN)))
+        return replace(nodes, selector=tuple(each for each in nodes.selector if each.source is not Source.POD_AFFINITY))
 
     return gangs.with_nodes(gang, free)
 
@@ -206,7 +207,8 @@ def _own(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
         if there := _taken(term, _gang(pod, known), known):
             rule, unit = _exclusive(term, pod)
             why = f"the {rule} keeps it from the pods of any other {unit}"
-            yield _apart(term.topology, there, why if rule else f"its podAntiAffinity to pods with {_labels(term)}")
+            why = why if rule else f"its podAntiAffinity to pods with {_labels(term)}"
+            yield _apart(term.topology, there, why, Source.EXCLUSIVE_PLACEMENT if rule else Source.POD_ANTI_AFFINITY)
     if pod.drawn:
         yield from _near(pod, known)
 
@@ -238,7 +240,7 @@ def _near(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
     for term, values in zip(terms, there, strict=True):
         rule, unit = _exclusive(term, pod)
         whom = f"the pods of its {unit} by the {rule}" if rule and len(terms) == 1 else f"pods with {wanted}"
-        yield _requirement(term.topology, "In", tuple(values), f"{DRAWN} to {whom}{absent}")
+        yield _requirement(term.topology, "In", tuple(values), f"{DRAWN} to {whom}{absent}", Source.POD_AFFINITY)
 
 
 def _exclusive(term: pod_spreading.AffinityTerm, pod: pods.Pod | None) -> tuple[str, str]:
@@ -274,7 +276,7 @@ def _of_others(terms: Iterable[Term], gang: Gang, known: world.World) -> Iterato
         if there:
             where = "there" if topology == levels.HOSTNAME else f"on any node with the same {topology}"
             whose = f"the {rule} that runs" if rule else "the podAntiAffinity of pods that run"
-            yield _apart(topology, there, f"{whose} {where}")
+            yield _apart(topology, there, f"{whose} {where}", Source.EXISTING_ANTI_AFFINITY)
 
 
 def _gang(pod: pods.Pod, known: world.World) -> Gang:
@@ -335,13 +337,13 @@ def _values(topology: str, beside: Iterable[pods.Pod], known: world.World) -> Th
     return {value: () if "" in gangs else tuple(sorted(gangs)) for value, gangs in sorted(there.items())}
 
 
-def _apart(topology: str, there: There, why: str) -> Requirement:
+def _apart(topology: str, there: There, why: str, source: Source) -> Requirement:
     """Return the requirement to keep off what others have, and who they are as far as they can leave."""
-    requirement = _requirement(topology, "NotIn", tuple(there), why)
+    requirement = _requirement(topology, "NotIn", tuple(there), why, source)
     return replace(requirement, kept_by=tuple(there.values())) if any(there.values()) else requirement
 
 
-def _requirement(topology: str, operator: str, values: tuple[str, ...], why: str) -> Requirement:
+def _requirement(topology: str, operator: str, values: tuple[str, ...], why: str, source: Source) -> Requirement:
     if topology == levels.HOSTNAME:
-        return Requirement(node_admission.NAME, operator, values, field=True, passing=why)
-    return Requirement(topology, operator, values, passing=why)
+        return Requirement(node_admission.NAME, operator, values, field=True, passing=why, source=source)
+    return Requirement(topology, operator, values, passing=why, source=source)

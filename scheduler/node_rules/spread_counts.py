@@ -13,7 +13,7 @@ import numpy as np
 
 from scheduler.cluster import fleet, ownership, world
 from scheduler.gang.constraints import excluded_domains
-from scheduler.model import gangs, levels, node_admission, requests
+from scheduler.model import causes, gangs, levels, node_admission, requests
 from scheduler.objects import pod_spreading, pods
 from scheduler.workloads import assigned_domains, observed_gangs
 
@@ -172,7 +172,11 @@ def narrowed(pod: pods.Pod, known: world.World, compiled: fleet.Compiled, plain:
         if full := tuple(sorted(value for value, count in counts.items() if count + itself - least > rule.skew)):
             why, by_name = node_admission.SPREAD_OVER + rule.level, rule.level == levels.HOSTNAME
             key = node_admission.NAME if by_name else rule.level
-            closed.append(node_admission.Requirement(key, "NotIn", full, field=by_name, passing=why))
+            closed.append(
+                node_admission.Requirement(
+                    key, "NotIn", full, field=by_name, passing=why, source=causes.Source.TOPOLOGY_SPREAD
+                )
+            )
     return replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted({*pod.nodes.selector, *closed}))))
 
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.common import bad_input
-from scheduler.model import annotations, gangs, names, node_admission, reasons, requests
+from scheduler.model import annotations, causes, gangs, names, node_admission, reasons, requests
 from scheduler.objects import pod_spreading, pods
 from scheduler.workloads import observed_gangs, outlines, ranks, topology_requests, well_known
 from scheduler.workloads.operators import group_labels
@@ -419,7 +419,10 @@ def _in_same_words(asked: dict[int, requests.PodRequest]) -> dict[int, requests.
 
 def _without_words(asked: requests.PodRequest) -> requests.PodRequest:
     def wordless(nodes: node_admission.Admission) -> node_admission.Admission:
-        selector = tuple(replace(each, passing="closed") if each.passing else each for each in nodes.selector)
+        selector = tuple(
+            replace(each, passing="closed", source=causes.Source.NONE) if each.passing else each
+            for each in nodes.selector
+        )
         return replace(nodes, selector=selector)
 
     return asked.with_nodes(wordless)

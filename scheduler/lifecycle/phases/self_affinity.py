@@ -12,7 +12,7 @@ from scheduler.common.apiserver import timestamps
 from scheduler.gang import effects
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.messages import true_reasons
-from scheduler.model import gangs, names, node_admission, requests
+from scheduler.model import causes, gangs, names, node_admission, requests
 from scheduler.node_rules import allocated_claims, pod_affinity
 from scheduler.node_rules.volumes import peer_volumes
 from scheduler.objects import pods
@@ -147,7 +147,7 @@ def beside_volumes(
 def is_beside_volumes(workload: observed_gangs.ObservedGang) -> bool:
     """Return whether `beside_volumes` keeps a pod from some nodes."""
     roles = workload.gang.roles if workload.gang else ()
-    return any(each.passing.startswith(VOLUME_OF) for role in roles for each in role.request.nodes.selector)
+    return any(each.source is causes.Source.PEER_VOLUMES for role in roles for each in role.request.nodes.selector)
 
 
 def _with_volumes(core: decisions.Decisions, pod: pods.Pod) -> Iterator[pods.Pod]:
@@ -205,7 +205,8 @@ def _by_claim(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], Iter
 
 def _within(nodes: tuple[str, ...], gang: gangs.Gang, passing: str = "") -> gangs.Gang:
     """Return a gang that keeps to some nodes."""
-    there = node_admission.Requirement(node_admission.NAME, "In", nodes, field=True, passing=passing)
+    source = causes.Source.PEER_VOLUMES if passing else causes.Source.NONE
+    there = node_admission.Requirement(node_admission.NAME, "In", nodes, field=True, passing=passing, source=source)
     return gangs.with_nodes(gang, lambda own: replace(own, selector=tuple(sorted({*own.selector, there}))))
 
 

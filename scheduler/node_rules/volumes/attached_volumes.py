@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from scheduler.cluster import mirror, node_volumes, world
-from scheduler.model import fabrics, gangs, node_admission, requests
+from scheduler.model import causes, fabrics, gangs, node_admission, requests
 from scheduler.objects import pods, volumes
 from scheduler.workloads import observed_gangs
 
@@ -29,7 +29,7 @@ def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.R
     for driver, (own, shared) in _by_driver([pod], known).items():
         if shared and (closed := tuple(node for node, left in _left(pod, driver, shared, known) if left < own)):
             why = f"no more volumes of {driver} can be attached"
-            yield node_admission.Requirement(node_admission.NAME, "NotIn", closed, field=True, passing=why)
+            yield node_admission.excluding(closed, why, causes.Source.VOLUMES)
 
 
 def limited(seen: observed_gangs.ObservedGang, known: world.World) -> observed_gangs.ObservedGang:

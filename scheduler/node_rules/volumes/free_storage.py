@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 
 from scheduler.cluster import world
-from scheduler.model import node_admission
+from scheduler.model import causes, node_admission
 from scheduler.objects import pod_resources, pods, volumes
 
 MOST_PODS = 256
@@ -35,7 +35,7 @@ def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.R
             known.roomy[key] = tuple(sorted(_roomy(*key, known)))
         together = f" for its {len(each)} volumes together" if len(each) > 1 else ""
         why = f"too little free storage of class {name}{together}"
-        yield node_admission.Requirement(node_admission.NAME, "In", known.roomy[key], field=True, passing=why)
+        yield node_admission.only(known.roomy[key], why, causes.Source.VOLUMES)
 
 
 def needed(pod: pods.Pod, known: world.World) -> Counter[str]:

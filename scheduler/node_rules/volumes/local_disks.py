@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler.cluster import world
-from scheduler.model import fabrics, gangs, levels, node_admission
+from scheduler.model import causes, fabrics, gangs, levels, node_admission
 from scheduler.node_rules.volumes import free_storage
 from scheduler.objects import pods, volumes
 from scheduler.workloads import observed_gangs
@@ -96,7 +96,7 @@ def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.R
         else:
             able.append(named.get(node, node))
     why = f"too few free PersistentVolumes for its {len(wanted)} claims"
-    yield node_admission.Requirement(node_admission.NAME, "In", tuple(sorted(able)), field=True, passing=why)
+    yield node_admission.only(sorted(able), why, causes.Source.VOLUMES)
 
 
 def _by_hostname(known: world.World) -> dict[str, str]:
@@ -124,7 +124,9 @@ def _balance(storage: str, room: Mapping[str, int]) -> gangs.Balance | None:
     if not most:
         return None
     there = tuple(sorted((node, most - pods_there) for node, pods_there in room.items() if pods_there < most))
-    return gangs.Balance(fabrics.NODE_LEVEL, f"{gangs.DISKS}{storage}", most=most, there=there)
+    return gangs.Balance(
+        fabrics.NODE_LEVEL, f"{gangs.DISKS}{storage}", most=most, there=there, source=causes.Source.LOCAL_DISKS
+    )
 
 
 def _wanted(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, tuple[str, volumes.VolumeClaim]]]:

@@ -8,7 +8,7 @@ the limit would hold their devices and never start.
 from collections.abc import Iterator
 
 from scheduler.cluster import world
-from scheduler.model import node_admission
+from scheduler.model import causes, node_admission
 from scheduler.node_rules.volumes import attached_volumes
 from scheduler.objects import pods
 
@@ -20,9 +20,9 @@ def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.R
         why = f"the storage driver {driver} is not on the node"
         if storage is not None and storage.expected:
             able = sorted(name for (_, name), node in known.store["csinodes"].items() if driver in node.drivers)
-            yield node_admission.Requirement(node_admission.NAME, "In", tuple(able), field=True, passing=why)
+            yield node_admission.only(able, why, causes.Source.VOLUMES)
         elif known.live.limited(driver) and (lacking := _lacking(driver, known)):
-            yield node_admission.Requirement(node_admission.NAME, "NotIn", lacking, field=True, passing=why)
+            yield node_admission.excluding(lacking, why, causes.Source.VOLUMES)
 
 
 def _lacking(driver: str, known: world.World) -> tuple[str, ...]:

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import cast
 
 from scheduler.cluster import world
-from scheduler.model import levels, node_admission
+from scheduler.model import causes, levels, node_admission
 from scheduler.node_rules.volumes import attached_volumes, free_storage, local_disks, missing_drivers, shared_volumes
 from scheduler.objects import pod_resources, pods, volumes
 from scheduler.workloads import outlines
@@ -147,7 +147,7 @@ def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.Worl
                 f"PersistentVolumeClaim {volume.claim} is promised to node {claim.selected}, which no longer exists; "
                 f"unless its storage driver does so, remove the claim's annotation {volumes.SELECTED_NODE}"
             )
-        return ((node_admission.Requirement(node_admission.NAME, "In", (claim.selected,), field=True, passing=why),),)
+        return ((node_admission.only((claim.selected,), why, causes.Source.VOLUMES),),)
     if beside := shared_volumes.beside(pod, volume.claim, known):
         return beside
     if not storage.makes:

@@ -1,0 +1,64 @@
+"""Why a gang waits, as values. Code branches on these; `scheduler.messages` puts them into words, which no code reads."""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Any
+
+
+class Source(StrEnum):
+    """Where a constraint on the nodes of a pod comes from."""
+
+    NONE = ""
+    POD_AFFINITY = "PodAffinity"
+    POD_ANTI_AFFINITY = "PodAntiAffinity"
+    EXISTING_ANTI_AFFINITY = "ExistingPodsAntiAffinity"
+    EXCLUSIVE_PLACEMENT = "ExclusivePlacement"
+    TOPOLOGY_SPREAD = "PodTopologySpread"
+    VOLUMES = "Volumes"
+    PEER_VOLUMES = "PeerVolumes"
+    LOCAL_DISKS = "LocalDisks"
+    ALLOCATED_CLAIMS = "AllocatedClaims"
+    OTHER_DEVICES = "OtherDevices"
+    NODE_FEATURES = "NodeDeclaredFeatures"
+    OWNERSHIP = "Ownership"
+
+
+@dataclass(frozen=True, slots=True)
+class Cause:
+    """One thing that keeps a gang waiting.
+
+    Attributes
+    ----------
+    reason : str
+        A code in CamelCase, like the reason of a condition. It selects the wording.
+    source : Source
+        Of the constraint that the cause is about, if any.
+    facts : tuple of (str, object)
+        The arguments of the wording. The decision log stores them, so they are immutable values and no NumPy scalars.
+        The fact ``causes`` holds nested causes.
+    """
+
+    reason: str
+    source: Source = Source.NONE
+    facts: tuple[tuple[str, Any], ...] = ()
+
+    @classmethod
+    def of(cls, reason: str, source: Source = Source.NONE, **facts: object) -> "Cause":
+        """Return a cause with facts by name.
+
+        >>> Cause.of("Role", role="worker").fact("role")
+        'worker'
+        """
+        return cls(reason, source, tuple(facts.items()))
+
+    def fact(self, name: str, default: object = None) -> Any:
+        """Return a fact by name."""
+        return next((value for key, value in self.facts if key == name), default)
+
+
+def walk(causes: Iterable[Cause]) -> Iterator[Cause]:
+    """Yield some causes and those nested in them."""
+    for cause in causes:
+        yield cause
+        yield from walk(cause.fact("causes", ()))
