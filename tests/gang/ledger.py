@@ -48,7 +48,7 @@ class Ledger:
     failed: set[tuple[str, int]] = field(default_factory=set)
     quotas: dict[str, queue_config.Quota] = field(default_factory=dict)
     reserved_until: dict[str, float] = field(default_factory=dict)
-    requests: dict[str, tuple[effects.Eviction, tuple[str, ...] | None]] = field(default_factory=dict)
+    requested: dict[str, tuple[effects.Eviction, tuple[str, ...] | None]] = field(default_factory=dict)
     decisions: int = 0
 
     def apply(self, fleet: topologies.Topology, effect: effects.Effect, now: float, reservation: float) -> None:
@@ -76,9 +76,9 @@ class Ledger:
                 self.known[name] = gang
                 self.reserved_until.pop(name, None)
             case effects.EvictPods(_, pods, reason):
-                assert self.requests.pop(name) == (reason, pods)
+                assert self.requested.pop(name) == (reason, pods)
             case effects.Evict(reason=reason, requested=True):
-                assert self.state[name] == "running" and self.requests.pop(name) == (reason, None)
+                assert self.state[name] == "running" and self.requested.pop(name) == (reason, None)
                 self.leave(name, "resting")
             case effects.Evict(gang, _, reason, _):
                 assert self.state[name] == "running"

@@ -223,9 +223,9 @@ class Fleet(RuleBasedStateMachine):
         if pods is None and self.book.state.get(name) != "running":
             assert not self.tell_nothing(event)
             return
-        self.book.requests[name] = reason, pods
+        self.book.requested[name] = reason, pods
         self.tell(event)
-        assert not self.book.requests
+        assert not self.book.requested
 
     @rule(seconds=strategies.integers(1, 70))
     def wait(self, seconds: int) -> None:
