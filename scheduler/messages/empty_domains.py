@@ -1,5 +1,6 @@
 """Domains that a topology spread counts although its pods can't run there: they keep the pods out of all others."""
 
+from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Mapping
 
 import numpy as np
@@ -7,8 +8,8 @@ from numpy.typing import NDArray
 
 from scheduler.cluster import world
 from scheduler.gang import decision_machine
-from scheduler.gang.constraints import excluded_domains
-from scheduler.model import gangs, levels, node_admission, reasons
+from scheduler.gang.constraints import domain_counts
+from scheduler.model import gangs, levels, node_admission, reasons, topology_spread
 from scheduler.placement.feasibility import node_capacity, short_resources
 from scheduler.snapshot import admissions, topologies
 
@@ -48,15 +49,13 @@ def text(
     for rule in gang.balances:
         if rule.soft or not rule.skew or fleet.tree.level_index(rule.level) is None:
             continue
-        counts = excluded_domains.pods_by_domain(gang, rule, machine.held, fleet)
         above = fleet.tree.ancestor[fleet.tree.levels.index(rule.level)]
-        for vertex in (int(above[fleet.row[node]]) for node in _own_nodes(known, machine, gang, rule)):
-            if vertex in counts:
-                counts[vertex] += 1
-        least = min(counts.values(), default=0)
-        crowded = (vertex for vertex, pods in counts.items() if pods - least >= rule.skew)
-        if refusal.reason is not reasons.Reason.SPREAD and not may_use(fleet, gang, crowded):
+        own = Counter(int(above[fleet.row[node]]) for node in _own_nodes(known, machine, gang, rule))
+        counts = domain_counts.counter(gang, rule, machine.held, fleet).plus(own).pods
+        skewed = topology_spread.SpreadCounter(counts, rule.skew)  # the emptiest domains don't set the other limits
+        if refusal.reason is not reasons.Reason.SPREAD and not may_use(fleet, gang, skewed.full()):
             continue
+        least = skewed.minimum
         said = []
         for vertex in (vertex for vertex, pods in counts.items() if pods == least):
             causes = [next(_causes(known, machine, gang, row), "") for row in np.flatnonzero(above == vertex).tolist()]
@@ -87,7 +86,7 @@ def _too_few(known: world.World, machine: decision_machine.Machine, gang: gangs.
     for rule in (rule for rule in gang.balances if rule.skew and not rule.soft):
         wanted = of_nodes.get(rule.group, 0) if rule.most else rule.wanted
         if wanted and fleet.tree.level_index(rule.level) is not None:
-            there = len(excluded_domains.pods_by_domain(gang, rule, machine.held, fleet))
+            there = len(domain_counts.counter(gang, rule, machine.held, fleet).pods)
             if there < wanted:
                 has = f"it may use {reasons.counted(there, rule.level)}"
                 return (
@@ -124,7 +123,7 @@ def may_use(fleet: topologies.Topology, gang: gangs.Gang, domains: Iterable[int]
 def pinned_text(machine: decision_machine.Machine, gang: gangs.Gang) -> str:
     """Name the limit for each node that a pin adds to a spread with `minDomains`, if it leaves a gang too little; "" else."""
     for rule in (rule for rule in gang.balances if rule.skew and rule.most):
-        counts = excluded_domains.pods_by_domain(gang, rule, machine.held, machine.snapshot.topology)
+        counts = domain_counts.counter(gang, rule, machine.held, machine.snapshot.topology).pods
         needed = 1 if rule.for_roles else gang.minimum
         if counts and sum(max(0, rule.most - pods) for pods in counts.values()) < needed:
             return (

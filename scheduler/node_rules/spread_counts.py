@@ -4,7 +4,6 @@ The machine knows the gangs with the same rule; the other pods that it counts ar
 domain to be even, because others have filled the rest or these take nothing.
 """
 
-import heapq
 from collections import Counter
 from collections.abc import Container, Sequence
 from dataclasses import replace
@@ -12,8 +11,8 @@ from dataclasses import replace
 import numpy as np
 
 from scheduler.cluster import fleet, ownership, world
-from scheduler.gang.constraints import excluded_domains
-from scheduler.model import causes, gangs, levels, node_admission, requests
+from scheduler.gang.constraints import domain_counts
+from scheduler.model import causes, gangs, levels, node_admission, requests, topology_spread
 from scheduler.objects import pod_spreading, pods
 from scheduler.workloads import assigned_domains, observed_gangs
 
@@ -52,13 +51,9 @@ def _parts(
         placed = [rows[pod.node or pod.pinned] for pod in own if (pod.node or pod.pinned) in rows]
         above = tree.ancestor[tree.levels.index(name)]
         mine = Counter(int(above[row]) for row in placed)
-        waiting = len(own) - len(placed)
-        there = _by_domain(replace(rule, level=name), term, own[0], known, compiled, every=True) if waiting else {}
-        emptiest = sorted((count, vertex) for vertex, count in there.items())
-        for _ in range(waiting if emptiest else 0):
-            count, vertex = emptiest[0]
-            heapq.heapreplace(emptiest, (count + 1, vertex))
-            mine[vertex] += 1
+        if waiting := len(own) - len(placed):
+            before = _by_domain(replace(rule, level=name), term, own[0], known, compiled, every=True)
+            mine.update({vertex: pods - before.pods[vertex] for vertex, pods in before.filled(waiting).pods.items()})
         parts[f"{pod_spreading.BALANCED}{term.topology}"] = max(mine.values(), default=0)
     return parts
 
@@ -124,7 +119,7 @@ def _strangers(
     if not counts:
         return ()
     known.follow_terms(pod)
-    able, there = excluded_domains.counted_nodes(compiled.topology, wish, pod.nodes), Counter[str]()
+    able, there = domain_counts.eligible_nodes(compiled.topology, wish, pod.nodes), Counter[str]()
     for row, count in counts:
         if (vertex := int(tree.ancestor[level][row])) >= 0 and (able[row] or term.apart):
             there[tree.names[vertex]] += count
@@ -158,18 +153,17 @@ def narrowed(pod: pods.Pod, known: world.World, compiled: fleet.Compiled, plain:
     if not (gang or (pod.spreads_of_others and not pod.uid)) or pod.node or pod.released:  # a template is of no gang
         return pod
     terms = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}
-    rules, closed = [(rule, term, 0) for rule, term in pod.spreads_of_others], []
+    rules, closed = [(rule, term, False) for rule, term in pod.spreads_of_others], []
     for rule in pod.shared_rules if gang and gang.kind == "Pod" else ():
         if rule.skew and not (
             rule.soft or assigned_domains.is_level(rule.level, compiled.topology, compiled.spellings)
         ):
-            rules.append((rule, terms[rule.level, rule.group], 1))
+            rules.append((rule, terms[rule.level, rule.group], True))
     plain = plain or known.pod_of(pod.uid) or pod  # where its volumes are does not change which domains are compared
-    for rule, term, itself in rules:
+    for rule, term, self_match in rules:
         known.follow_terms(pod)
         counts = by_value(rule, term, plain, known, compiled, {pod.uid})
-        least = min(counts.values(), default=0) if len(counts) >= rule.wanted else 0
-        if full := tuple(sorted(value for value, count in counts.items() if count + itself - least > rule.skew)):
+        if full := tuple(sorted(topology_spread.SpreadCounter(counts, rule.skew, rule.wanted).full(self_match))):
             why, by_name = node_admission.SPREAD_OVER + rule.level, rule.level == levels.HOSTNAME
             key = node_admission.NAME if by_name else rule.level
             closed.append(
@@ -189,7 +183,7 @@ def by_value(
     own: Container[str],
 ) -> dict[str, int]:
     """Count pods by the value of a rule's label on their nodes: those that are only planned too, but not the `own` UIDs."""
-    able = excluded_domains.counted_nodes(compiled.topology, rule, _nodes(pod, rule, known))
+    able = domain_counts.eligible_nodes(compiled.topology, rule, _nodes(pod, rule, known))
     machines = (compiled.topology.nodes[row] for row in np.flatnonzero(able))
     if rule.level == levels.HOSTNAME:
         values = {node.name: node.name for node in machines}
@@ -213,7 +207,7 @@ def _filled(
     level = tree.level_index(rule.level)
     if term is None or level is None or rule.soft or not rule.skew:
         return rule
-    pods_in = _by_domain(rule, term, pod, known, compiled)
+    pods_in = _by_domain(rule, term, pod, known, compiled).pods
     there = tuple(sorted((tree.names[vertex], count) for vertex, count in pods_in.items() if count))
     return replace(rule, there=there, counted=(_nodes(pod, rule, known),))
 
@@ -225,18 +219,18 @@ def _by_domain(
     known: world.World,
     compiled: fleet.Compiled,
     every: bool = False,
-) -> dict[int, int]:
+) -> domain_counts.LevelCounter:
     """Count the pods in each domain that a rule compares: those that the machine does not know, or all."""
     tree, rows = compiled.topology.tree, compiled.topology.row
     above = tree.ancestor[tree.levels.index(rule.level)]
-    able = excluded_domains.counted_nodes(compiled.topology, rule, _nodes(pod, rule, known))
-    pods_in = {int(vertex): 0 for vertex in np.unique(above[able]) if vertex >= 0}
+    able = domain_counts.eligible_nodes(compiled.topology, rule, _nodes(pod, rule, known))
+    pods_in = Counter[int]()
     if (term, every) not in known.matching:
         known.matching[term, every] = _by_node(term, known, every)
     for node, count in known.matching[term, every].items():
-        if node in rows and able[rows[node]] and int(above[rows[node]]) in pods_in:
+        if node in rows and able[rows[node]]:
             pods_in[int(above[rows[node]])] += count
-    return pods_in
+    return domain_counts.empty(tree, rule, able).plus(pods_in)
 
 
 def _nodes(pod: pods.Pod, rule: gangs.Balance, known: world.World) -> node_admission.Admission:

@@ -1,8 +1,7 @@
-"""How many pods each domain gets when several rules bound them at once: topology spreads, segments, and the room there is.
+"""Distributes pods over domains under several constraints at once: topology spread, segments and free capacity.
 
-Domains nest. Once it is said how many pods the emptiest domain of each rule is to have in the end, every rule is an interval for
-each of its domains, and sums of intervals are intervals again. So one pass up the tree shows whether there is a way, and one
-pass down finds it.
+Domains nest. Once the final minimum of each spread is chosen, the spread is an interval for each of its domains, and sums of
+intervals are intervals again. So one pass up the tree shows whether a distribution exists, and one pass down finds it.
 """
 
 import itertools
@@ -13,36 +12,16 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
+from scheduler.gang.constraints import domain_counts
 from scheduler.snapshot import trees
 
 Ints = NDArray[np.int64]
 
+Spread = tuple[int, domain_counts.LevelCounter]
+"""The index of a level, and the counter of a constraint over it."""
+
 TRIES = 256
-"""Combinations of the least that domains are to have, of which each is tried until one holds the pods."""
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class Rule:
-    """A rule about the domains of one level.
-
-    Attributes
-    ----------
-    level : int
-    domains : ndarray of int64
-        Vertices that count, ascending.
-    pods : ndarray of int64
-        Those that are there, for each of `domains`.
-    skew : int
-        How many more pods than the emptiest domain any other may get; 0 for any number.
-    most : int
-        Pods of one domain in all; 0 for any number.
-    """
-
-    level: int
-    domains: Ints
-    pods: Ints
-    skew: int = 0
-    most: int = 0
+"""Combinations of final minimums that are tried."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,32 +47,40 @@ class _Span:
     unit: int
 
 
-def share(
-    tree: trees.CompiledTree, room: Ints, size: int, rules: Sequence[Rule], runs: Sequence[Runs]
+def distribute(
+    tree: trees.CompiledTree, capacity: Ints, size: int, spreads: Sequence[Spread], runs: Sequence[Runs]
 ) -> list[tuple[int, int]]:
-    """Return domains of the finest level that a rule names, in preorder, with the pods of each; [] if there is no way.
+    """Return domains of the finest level of any spread, in preorder, with the pods of each; [] if they do not fit.
 
     Parameters
     ----------
-    room : ndarray of int64, shape (V,)
+    capacity : ndarray of int64, shape (V,)
         Pods that each domain can take; 0 where none may go.
     runs : sequence of Runs
         Each within those before it.
     """
-    for least in _least(rules, size):
-        spans = _spans(tree, room, rules, runs, least)
+    arrays = [np.array(list(counter.pods.items()), dtype=np.int64).reshape(-1, 2).T for _, counter in spreads]
+    for minimums in _minimums([counter for _, counter in spreads], size):
+        allowed = [
+            (
+                level,
+                _Span(domains, minimum - pods if counter.max_skew else 0 * pods, counter.limit_at(minimum) - pods, 1),
+            )
+            for (level, counter), (domains, pods), minimum in zip(spreads, arrays, minimums, strict=True)
+        ]
+        spans = _spans(tree, capacity, allowed, runs)
         if spans and spans[-1].least.sum() <= size <= spans[-1].most.sum() and not size % spans[-1].unit:
             return _deal(tree, spans, size)
     return []
 
 
-def _least(rules: Sequence[Rule], size: int) -> Iterator[tuple[int, ...]]:
-    """Yield what the emptiest domain of each rule may have in the end, lowest first: then the fewest domains get pods."""
+def _minimums(counters: Sequence[domain_counts.LevelCounter], size: int) -> Iterator[tuple[int, ...]]:
+    """Yield the possible final minimums of the spreads, lowest first: then the fewest domains receive pods."""
     ranges = [
-        range(int(rule.pods.min()), (int(rule.pods.sum()) + size) // len(rule.pods) + 1)
-        if rule.skew and len(rule.pods)
+        range(counter.minimum, (sum(counter.pods.values()) + size) // len(counter.pods) + 1)
+        if counter.max_skew and counter.pods
         else range(1)
-        for rule in rules
+        for counter in counters
     ]
     if math.prod(map(len, ranges)) <= TRIES:
         yield from itertools.product(*ranges)
@@ -102,32 +89,23 @@ def _least(rules: Sequence[Rule], size: int) -> Iterator[tuple[int, ...]]:
 
 
 def _spans(
-    tree: trees.CompiledTree, room: Ints, rules: Sequence[Rule], runs: Sequence[Runs], least: Sequence[int]
+    tree: trees.CompiledTree, capacity: Ints, allowed: Sequence[tuple[int, _Span]], runs: Sequence[Runs]
 ) -> list[_Span]:
-    """Return what the domains of each level may get, finest level first; [] if some domain can't have what it must."""
-    finest = max(rule.level for rule in rules)
-    coarser = {run.level for run in runs if 0 < run.level < finest}
-    levels = sorted({rule.level for rule in rules} | coarser, reverse=True)
+    """Intersect what capacity and spreads allow on each level, the finest first; [] if that leaves a domain nothing."""
+    levels = {level for level, _ in allowed}
+    levels |= {run.level for run in runs if 0 < run.level < max(levels)}
     spans: list[_Span] = []
-    for level in levels:
+    for level in sorted(levels, reverse=True):
         domains = np.flatnonzero(tree.level == level)
         low, high = (
             (_sums(tree, domains, spans[-1], spans[-1].least), _sums(tree, domains, spans[-1], spans[-1].most))
             if spans
-            else (np.zeros(len(domains), dtype=np.int64), room[domains])
+            else (np.zeros(len(domains), dtype=np.int64), capacity[domains])
         )
-        for rule, emptiest in zip(rules, least, strict=True):
-            if rule.level != level:
-                continue
-            at = np.searchsorted(domains, rule.domains)
-            counted = np.zeros(len(domains), dtype=np.bool_)
-            counted[at] = True
-            high = np.where(counted, high, 0)
-            if rule.skew:
-                low[at] = np.maximum(low[at], emptiest - rule.pods)
-                high[at] = np.minimum(high[at], np.maximum(emptiest + rule.skew - rule.pods, 0))
-            if rule.most:
-                high[at] = np.minimum(high[at], np.maximum(rule.most - rule.pods, 0))
+        for span in (span for its_level, span in allowed if its_level == level):
+            at, most = np.searchsorted(domains, span.domains), np.zeros(len(domains), dtype=np.int64)
+            low[at], most[at] = np.maximum(low[at], span.least), np.maximum(span.most, 0)
+            high = np.minimum(high, most)
         unit = _unit(runs, level)
         low, high = -(-low // unit) * unit, high // unit * unit
         if (low > high).any():

@@ -1,18 +1,15 @@
 """Domains that are closed to a gang while others are there: gangs that may not be near each other, and nodes that drain."""
 
-import heapq
 import math
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 
-import numpy as np
-
 from scheduler.gang import holdings, queues
-from scheduler.gang.constraints import label_values
-from scheduler.model import gangs, node_admission, reasons
+from scheduler.gang.constraints import domain_counts, label_values
+from scheduler.model import gangs, reasons
 from scheduler.placement import placements, searches
 from scheduler.placement.evictions import preemption, victim_search
-from scheduler.snapshot import admissions, snapshots, topologies, trees
+from scheduler.snapshot import snapshots, topologies, trees
 
 NAMED = 4
 """Nodes that are named; the others are counted."""
@@ -60,21 +57,15 @@ def of_others(gang: gangs.Gang, held: Iterable[holdings.Holding], tree: trees.Co
 def overfull(
     gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology, soft: bool = False
 ) -> Iterator[str]:
-    """Yield the domains that have as many pods of a gang's groups as its balances allow, or more.
+    """Yield the domains that a gang's hard constraints, or its soft ones, allow no further pod.
 
-    The pods of a gang come one after the other. A domain is closed that could not take even the last of them, when the
-    others have filled up the emptiest domains.
-
-    Parameters
-    ----------
-    soft : bool
-        Ask for wishes instead of rules.
+    A domain is excluded if it could not take even the gang's last pod, after the others have filled the emptiest domains.
     """
     return (fleet.tree.names[vertex] for vertex, _ in excess(gang, held, fleet, soft))
 
 
 def closed_by_role(gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology) -> gangs.Gang:
-    """Return a gang whose roles keep out of the domains that are overfull by rules which only some roles have."""
+    """Return a gang whose roles exclude the domains that are full by constraints which only some roles have."""
     for rule in (rule for rule in gang.balances if rule.for_roles and not rule.soft):
         if roles := tuple(gangs.Role(r.name, r.count, r.request) for r in gang.roles if rule.is_for(r.name)):
             full = set(overfull(gangs.Gang(gang.name, roles, balances=(replace(rule, for_roles=()),)), held, fleet))
@@ -86,70 +77,12 @@ def closed_by_role(gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: to
 def excess(
     gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology, soft: bool
 ) -> Iterator[tuple[int, int]]:
-    """Yield, balance by balance, each overfull domain and by how many pods one more would break the balance there."""
-    for rule in (rule for rule in gang.balances if rule.soft is soft and not rule.for_roles):
-        if fleet.tree.level_index(rule.level) is None:
-            continue
-        counts = pods_by_domain(gang, rule, held, fleet)
-        least, most = _level_after(counts.values(), gang.size - 1), most_in_one(rule, len(counts))
-        for vertex, pods in counts.items():
-            above = max(most and pods + 1 - most, rule.skew and pods + 1 - least - rule.skew)
-            if above > 0 and vertex >= 0:
-                yield vertex, above
-
-
-def pods_by_domain(
-    gang: gangs.Gang, rule: gangs.Balance, held: Iterable[holdings.Holding], fleet: topologies.Topology
-) -> dict[int, int]:
-    """Count the pods of others that a rule counts, in each domain that the gang's pods may use."""
-    above = fleet.tree.ancestor[fleet.tree.levels.index(rule.level)]
-    first = next((role for role in gang.roles if rule.is_for(role.name)), gang.roles[0])
-    [wanted] = rule.counted or (replace(first.request.nodes, closed=()),)
-    able = counted_nodes(fleet, rule, wanted)
-    counts = {int(vertex): 0 for vertex in np.unique(above[able]) if vertex >= 0}
-    for name, pods in rule.there:
-        vertex = trees.vertices(fleet.tree).get(name, -1)
-        if vertex in counts:
-            counts[vertex] += pods
-    for holding in held:
-        if holding.gang.name != gang.name and (its := _shared(holding.gang, rule)):
-            # Topology spread does not see the pods on other nodes of a domain; anti-affinity does.
-            nodes = (node for node in nodes_under(its, holding.gang, holding.placement) if able[node] or not rule.skew)
-            for vertex in (int(above[node]) for node in nodes):
-                if vertex in counts:
-                    counts[vertex] += 1
-    return counts
-
-
-def most_in_one(rule: gangs.Balance, domains: int) -> int:
-    """Return how many pods a rule allows in one of so many domains; 0 for any number."""
-    return rule.skew if domains < rule.wanted else rule.most
-
-
-def _shared(gang: gangs.Gang, rule: gangs.Balance) -> gangs.Balance | None:
-    return next((other for other in gang.balances if (other.level, other.group) == (rule.level, rule.group)), None)
-
-
-def nodes_under(rule: gangs.Balance, gang: gangs.Gang, answer: placements.Placement) -> list[int]:
-    """Return the node of each pod that a rule of its gang counts."""
-    if not rule.for_roles:
-        return [grant.node for grant in answer.grants]
-    placed = zip(gang.ranks(), answer.grants, strict=False)
-    return [grant.node for (_, role, _), grant in placed if rule.is_for(role.name)]
-
-
-def counted_nodes(fleet: topologies.Topology, rule: gangs.Balance, wanted: node_admission.Admission) -> admissions.Mask:
-    """Return the nodes whose domains a rule compares, of those that its pods ask for."""
-    nodes = admissions.admitted(fleet, wanted)
-    return nodes.selected if rule.tainted else nodes.both
-
-
-def _level_after(counts: Iterable[int], pods: int) -> int:
-    """Return what the emptiest domain has when so many pods have each gone to the emptiest one."""
-    heap = sorted(counts) or [0]
-    for _ in range(pods):
-        heapq.heapreplace(heap, heap[0] + 1)
-    return heap[0]
+    """Yield for each constraint its full domains, and how far one more pod would take each above the limit."""
+    for rule in gang.balances:
+        if rule.soft is soft and not rule.for_roles and fleet.tree.level_index(rule.level) is not None:
+            counter = domain_counts.counter(gang, rule, held, fleet)
+            limit = counter.filled(gang.size - 1).limit
+            yield from ((vertex, pods + 1 - limit) for vertex, pods in counter.pods.items() if pods >= limit)
 
 
 def drain(

@@ -1,17 +1,16 @@
-"""Gangs whose pods keep apart, together or even over a node label that is no level.
+"""Gangs whose pods have anti-affinity, affinity or topology spread over a node label that is no level.
 
 The engine knows only the tree of domains. Where its answer breaks such a rule, it is asked again with fewer nodes, or with
-room for fewer pods on them. Every placement that is returned keeps the rules; a refusal is no proof that none exists.
+capacity for fewer pods on them. Every placement that is returned keeps the rules; a refusal is no proof that none exists.
 """
 
-import heapq
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from scheduler.model import gangs, reasons, requests
+from scheduler.model import gangs, reasons, requests, topology_spread
 from scheduler.placement import engine, placements, searches
 from scheduler.snapshot import admissions, snapshots, topologies
 
@@ -100,24 +99,24 @@ class _Way:
 
     Attributes
     ----------
-    room : mapping of roles to mapping of node to int
+    capacity : mapping of roles to mapping of node to int
         How many pods some roles may have together on some nodes.
     settled : frozenset of str
         Roles that keep to one domain of the level that they require.
     """
 
     gang: gangs.Gang
-    room: Mapping[tuple[str, ...], Mapping[int, int]] = field(default_factory=dict)
+    capacity: Mapping[tuple[str, ...], Mapping[int, int]] = field(default_factory=dict)
     settled: frozenset[str] = frozenset()
 
     def place(self, search: searches.Search, ask: Ask) -> Answer:
-        """Ask for places; the room on the nodes is a resource that exists only during the question."""
-        if not self.room:
+        """Ask for places; the capacity on the nodes is a resource that exists only during the question."""
+        if not self.capacity:
             return ask(search, self.gang)
         gang, free, size = self.gang, search.snapshot.copy(), self.gang.size
-        names = {roles: f"places for {' and '.join(roles)}{requests.ALIKE}{size}" for roles in self.room}
+        names = {roles: f"places for {' and '.join(roles)}{requests.ALIKE}{size}" for roles in self.capacity}
         for roles, name in names.items():
-            for node, pods in self.room[roles].items():
+            for node, pods in self.capacity[roles].items():
                 free.hold(snapshots.Grant(node, pods=0, resources=((name, size - pods),)))
             parts = (replace(r, request=_needing(r.request, name)) if r.name in roles else r for r in gang.roles)
             gang = replace(gang, roles=tuple(parts))
@@ -138,7 +137,7 @@ def _needing(request: requests.PodRequest, resource: str) -> requests.PodRequest
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Rules:
-    """Judges placements of a gang, and says what to ask for instead.
+    """Evaluates placements of a gang, and says what to ask for instead.
 
     With `by_role`, each role in turn gives way on a value that has too many pods; else the last pods do.
     """
@@ -162,7 +161,7 @@ class _Rules:
             yield from domains
         elif rule.kind == "together":
             for value in self._shared_values(rule, new, free):
-                yield self._closed(way, ~self._having(rule, {value}), rule.roles)
+                yield self._excluding(way, ~self._having(rule, {value}), rule.roles)
         elif rule.kind == "apart" and len(rule.roles) > 1:
             yield from self._parted(way, new, rule)
         elif self.by_role:
@@ -180,22 +179,25 @@ class _Rules:
         values = (column.values[column.code[node]] for role, node in pods if role in (roles or rule.roles))
         return Counter(value for value in values if value is not None)
 
+    def _counter(self, rule: gangs.LabelRule, used: Collection[str]) -> topology_spread.SpreadCounter[str]:
+        """Return the counter of a spread, or of an anti-affinity over the values that new pods use, without the new pods."""
+        before = self._counts(rule, self.running)
+        if rule.kind == "apart":
+            return topology_spread.SpreadCounter({value: before[value] for value in used}, max_pods=1)
+        return topology_spread.SpreadCounter(dict(rule.there), rule.skew, rule.wanted).plus(before)
+
     def _wrong(self, rule: gangs.LabelRule, new: Pods) -> list[str]:
         """Return the values on which new pods break a rule."""
         added, before = self._counts(rule, new), self._counts(rule, self.running)
         if rule.kind == "together":
             return [value for value in added if value not in (before or list(added)[:1])]
-        if rule.kind == "even":
-            after = {value: pods + before[value] + added[value] for value, pods in rule.there}
-            least = min(after.values(), default=0) if len(after) >= rule.wanted else 0
-            return [value for value in added if value in after and after[value] - least > rule.skew]
-        if len(rule.roles) == 1:
-            return [value for value in added if before[value] + added[value] > 1]
+        if rule.kind == "even" or len(rule.roles) == 1:
+            return self._counter(rule, added).plus(added).over_limit(added)
         first, second = (self._counts(rule, (*self.running, *new), (role,)) for role in rule.roles)
         return [value for value in added if first[value] and second[value]]
 
     def _in_or_out(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> list[_Way]:
-        """Return the gang inside a required domain that it has got, and outside: room kept in one is no use in another."""
+        """Return the gang inside a required domain that it has got, and outside: capacity in one is of no use in another."""
         tree, nodes = self.fleet.tree, dict(new)
         parts = [(self.gang.constraint.required, [role.name for role in self.gang.roles], "")]
         parts += [(role.constraint.required, [role.name], role.name) for role in self.gang.roles]
@@ -204,7 +206,7 @@ class _Rules:
             if level and name not in way.settled and roles[0] in nodes and not set(roles).isdisjoint(rule.roles):
                 inside = tree.ancestor[level] == tree.ancestor[level][nodes[roles[0]]]
                 settled = replace(way, settled=way.settled | {name})
-                return [self._closed(settled, ~inside, roles), self._closed(way, inside, roles)]
+                return [self._excluding(settled, ~inside, roles), self._excluding(way, inside, roles)]
         return []
 
     def _shared_values(self, rule: gangs.LabelRule, new: Pods, free: snapshots.Snapshot) -> list[str]:
@@ -216,29 +218,31 @@ class _Rules:
         least = gangs.first(self.gang, self.gang.minimum).roles
         fixed = (role for role in least if role.name in rule.roles and not role.request.alternatives)
         need = sum(role.count * role.request.total_gpu_milli for role in fixed)
-        roomy = ((code, value) for code, value in enumerate(column.values) if value is not None and milli[code] >= need)
-        return [value for *_, value in sorted((-liked[value], -milli[code], value) for code, value in roomy)]
+        enough = (
+            (code, value) for code, value in enumerate(column.values) if value is not None and milli[code] >= need
+        )
+        return [value for *_, value in sorted((-liked[value], -milli[code], value) for code, value in enough)]
 
     def _parted(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> Iterator[_Way]:
         """Yield ways to part two roles: one stays where it is, or one leaves a value that they share."""
         for stays, leaves in (rule.roles, rule.roles[::-1]):
             its = self._having(rule, self._counts(rule, (*self.running, *new), (stays,)))
             labelled = ~self._having(rule, {None})
-            yield self._closed(self._closed(way, its, (leaves,)), labelled & ~its, (stays,))
+            yield self._excluding(self._excluding(way, its, (leaves,)), labelled & ~its, (stays,))
         shared = self._having(rule, self._wrong(rule, new)[:1])
         placed = {role for role, node in new if shared[node]}
-        yield from (self._closed(way, shared, (role,)) for role in rule.roles if role in placed)
+        yield from (self._excluding(way, shared, (role,)) for role in rule.roles if role in placed)
 
     def _limited(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> _Way:
-        """Return a way in which values with too many pods have room only for the first of these, where they are."""
-        room = dict(way.room.get(rule.roles, {}))
+        """Return a way in which values with too many pods have capacity only for the first of these, where they are."""
+        capacity = dict(way.capacity.get(rule.roles, {}))
         for value, most in self._most(rule, new).items():
             having = self._having(rule, {value})
-            kept = Counter([node for role, node in new if role in rule.roles and having[node]][: max(0, most)])
-            having[list(kept)] = False
-            room |= kept
-            way = self._closed(way, having, rule.roles)
-        return replace(way, room={**way.room, rule.roles: room})
+            staying = Counter([node for role, node in new if role in rule.roles and having[node]][: max(0, most)])
+            having[list(staying)] = False
+            capacity |= staying
+            way = self._excluding(way, having, rule.roles)
+        return replace(way, capacity={**way.capacity, rule.roles: capacity})
 
     def _limited_by_role(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> Iterator[_Way]:
         """Yield ways in which one role has fewer pods on a value that has too many; the others may move within it."""
@@ -247,32 +251,28 @@ class _Rules:
         for role in rule.roles:
             own = [node for name, node in new if name == role and having[node]]
             for fewer in dict.fromkeys((min(above, len(own)), 1)) if own else ():
-                kept, others = Counter(own[: len(own) - fewer]), having.copy()
-                others[list(kept)] = False
-                room = {**way.room, (role,): {**way.room.get((role,), {}), **kept}}
-                yield replace(self._closed(way, others, (role,)), room=room)
+                staying, others = Counter(own[: len(own) - fewer]), having.copy()
+                others[list(staying)] = False
+                capacity = {**way.capacity, (role,): {**way.capacity.get((role,), {}), **staying}}
+                yield replace(self._excluding(way, others, (role,)), capacity=capacity)
 
     def _most(self, rule: gangs.LabelRule, new: Pods) -> dict[str, int]:
         """Return how many new pods to try next on values that have too many."""
-        added, before, wrong = self._counts(rule, new), self._counts(rule, self.running), self._wrong(rule, new)
-        if rule.kind == "apart":
-            return {value: 1 - before[value] for value in wrong}
-        there = {value: pods + before[value] for value, pods in rule.there}
-        filled = sorted(there.values())
-        for _ in range(added.total()):
-            heapq.heapreplace(filled, filled[0] + 1)
-        ceiling = rule.skew + (filled[0] if len(there) >= rule.wanted else 0)
-        if len(new) < self.gang.size:  # the emptiest value has no more room
-            ceiling = min(ceiling, rule.skew + min(pods + added[value] for value, pods in there.items()))
-        above = {value: ceiling - there[value] for value in wrong if there[value] + added[value] > ceiling}
-        fullest = max(wrong, key=lambda value: there[value] + added[value])
+        added = self._counts(rule, new)
+        before = self._counter(rule, added)
+        after, limit = before.plus(added), before.filled(added.total()).limit
+        if len(new) < self.gang.size:  # the emptiest value has no more capacity
+            limit = min(limit, after.limit)
+        wrong = after.over_limit(added)
+        above = {value: limit - before.pods[value] for value in wrong if after.pods[value] > limit}
+        fullest = max(wrong, key=after.pods.__getitem__)
         return above or {fullest: added[fullest] - 1}
 
     def _having(self, rule: gangs.LabelRule, values: Collection[str | None]) -> admissions.Mask:
         column = admissions.compared(self.fleet, rule.label)
         return np.array([value in values for value in column.values], dtype=np.bool_)[column.code]
 
-    def _closed(self, way: _Way, nodes: admissions.Mask, roles: Collection[str]) -> _Way:
+    def _excluding(self, way: _Way, nodes: admissions.Mask, roles: Collection[str]) -> _Way:
         gang, machines = way.gang, self.fleet.nodes
         names = [machines[row].name for row in np.flatnonzero(nodes)]
         for role in roles:

@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.gang import holdings
-from scheduler.gang.constraints import even_domains, excluded_domains, separate_roles
+from scheduler.gang.constraints import domain_counts, even_domains, excluded_domains, separate_roles
 from scheduler.model import gangs, node_admission, requests
 from scheduler.placement import placements, searches
 from scheduler.placement.feasibility import node_capacity
@@ -127,8 +127,8 @@ def _crowding(
     """Return for each wish, the coarsest first, how many of their like the pods find in their domains one by one."""
     tree, crowding = fleet.tree, []
     for level, wish in sorted((tree.level_index(rule.level) or 0, rule) for rule in gang.balances if rule.soft):
-        there = excluded_domains.pods_by_domain(gang, wish, held, fleet) if level else {}
-        new = Counter(int(tree.ancestor[level][node]) for node in excluded_domains.nodes_under(wish, gang, answer))
+        there = domain_counts.counter(gang, wish, held, fleet).pods if level else {}
+        new = Counter(int(tree.ancestor[level][node]) for node in domain_counts.matching_nodes(wish, gang, answer))
         pairs = sum(pods * there.get(vertex, 0) + math.comb(pods, 2) for vertex, pods in new.items())
         crowding.append(math.inf if wish.skew and -1 in new else pairs)
     return crowding
@@ -167,7 +167,7 @@ def parted(
         return gang, answer
     others = list(held)
     for wish in sorted(wishes, key=lambda rule: tree.levels.index(rule.level)):
-        there = excluded_domains.pods_by_domain(gang, wish, others, fleet)
+        there = domain_counts.counter(gang, wish, others, fleet).pods
         slack, low, high, best = 0, 0, len(answer.grants) + max(there.values(), default=0), gang
         while low < high:
             # Even shares are counted out in one domain of the required level: a large fleet has hundreds.

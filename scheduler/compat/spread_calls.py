@@ -1,0 +1,44 @@
+"""Calls by which release f5088670 counted topology spread, served by `topology_spread.SpreadCounter`."""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from scheduler.gang import holdings
+from scheduler.gang.constraints import domain_counts, even_shares
+from scheduler.model import gangs, topology_spread
+from scheduler.snapshot import topologies, trees
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Rule:
+    """A constraint over one level, with its eligible domains and their pods as arrays."""
+
+    level: int
+    domains: even_shares.Ints
+    pods: even_shares.Ints
+    skew: int = 0
+    most: int = 0
+
+
+def share(
+    tree: trees.CompiledTree, room: even_shares.Ints, size: int, rules: Sequence[Rule], runs: Sequence[even_shares.Runs]
+) -> list[tuple[int, int]]:
+    """Do as `even_shares.distribute`."""
+    spreads = []
+    for rule in rules:
+        pods = dict(zip(rule.domains.tolist(), rule.pods.tolist(), strict=True))
+        spreads.append((rule.level, topology_spread.SpreadCounter(pods, rule.skew, max_pods=rule.most)))
+    return even_shares.distribute(tree, room, size, spreads, runs)
+
+
+def pods_by_domain(
+    gang: gangs.Gang, rule: gangs.Balance, held: Iterable[holdings.Holding], fleet: topologies.Topology
+) -> dict[int, int]:
+    """Return the counts of `domain_counts.counter`."""
+    return dict(domain_counts.counter(gang, rule, held, fleet).pods)
+
+
+def most_in_one(rule: gangs.Balance, domains: int) -> int:
+    """Return the fixed limit of a constraint with so many eligible domains; 0 for none."""
+    counter = topology_spread.SpreadCounter(dict.fromkeys(range(domains), 0), rule.skew, rule.wanted, rule.most)
+    return 0 if counter.fixed_limit == topology_spread.UNLIMITED else counter.fixed_limit

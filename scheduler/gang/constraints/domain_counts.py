@@ -1,0 +1,74 @@
+"""Counts the pods that a gang's spread and anti-affinity constraints match, in each domain of their levels."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from scheduler.gang import holdings
+from scheduler.model import gangs, node_admission, topology_spread
+from scheduler.placement import placements
+from scheduler.snapshot import admissions, topologies, trees
+
+LevelCounter = topology_spread.SpreadCounter[int]
+"""Its domains are vertices of the topology tree, in ascending order."""
+
+
+def counter(
+    gang: gangs.Gang, rule: gangs.Balance, held: Iterable[holdings.Holding], fleet: topologies.Topology
+) -> LevelCounter:
+    """Count the pods of other gangs, and of no gang, in each domain that is eligible for a constraint of a gang."""
+    above = fleet.tree.ancestor[fleet.tree.levels.index(rule.level)]
+    first = next((role for role in gang.roles if rule.is_for(role.name)), gang.roles[0])
+    [wanted] = rule.counted or (replace(first.request.nodes, closed=()),)
+    eligible, pods = eligible_nodes(fleet, rule, wanted), Counter[int]()
+    for name, count in rule.there:
+        pods[trees.vertices(fleet.tree).get(name, -1)] += count
+    for holding in held:
+        if holding.gang.name != gang.name and (its := _shared(holding.gang, rule)):
+            # Topology spread does not see the pods on other nodes of a domain; anti-affinity does.
+            nodes = matching_nodes(its, holding.gang, holding.placement)
+            pods.update(int(above[node]) for node in nodes if eligible[node] or not rule.skew)
+    return empty(fleet.tree, rule, eligible).plus(pods)
+
+
+def empty(tree: trees.CompiledTree, rule: gangs.Balance, eligible: admissions.Mask) -> LevelCounter:
+    """Return the counter of a constraint without pods. A domain is eligible if one of its nodes is."""
+    vertices = np.unique(tree.ancestor[tree.levels.index(rule.level)][eligible])
+    pods = dict.fromkeys(vertices[vertices >= 0].tolist(), 0)
+    return topology_spread.SpreadCounter(pods, rule.skew, rule.wanted, rule.most)
+
+
+def hard_rules(gang: gangs.Gang) -> list[gangs.Balance]:
+    """Return the constraints of a gang that may keep a pod out of a domain."""
+    return [rule for rule in gang.balances if (rule.skew or rule.most) and not rule.soft]
+
+
+def counters(
+    gang: gangs.Gang, held: Sequence[holdings.Holding], fleet: topologies.Topology
+) -> Iterator[tuple[gangs.Balance, int, LevelCounter]]:
+    """Yield each hard constraint over a level that the cluster has, with the index of the level and its counter."""
+    for rule in hard_rules(gang):
+        if (level := fleet.tree.level_index(rule.level)) is not None:
+            yield rule, level, counter(gang, rule, held, fleet)
+
+
+def matching_nodes(rule: gangs.Balance, gang: gangs.Gang, answer: placements.Placement) -> list[int]:
+    """Return the node of each pod of a gang that one of its constraints matches."""
+    if not rule.for_roles:
+        return [grant.node for grant in answer.grants]
+    placed = zip(gang.ranks(), answer.grants, strict=False)
+    return [grant.node for (_, role, _), grant in placed if rule.is_for(role.name)]
+
+
+def eligible_nodes(
+    fleet: topologies.Topology, rule: gangs.Balance, wanted: node_admission.Admission
+) -> admissions.Mask:
+    """Return the nodes that a constraint compares: those that its pods select, subject to its ``nodeTaintsPolicy``."""
+    nodes = admissions.admitted(fleet, wanted)
+    return nodes.selected if rule.tainted else nodes.both
+
+
+def _shared(gang: gangs.Gang, rule: gangs.Balance) -> gangs.Balance | None:
+    return next((other for other in gang.balances if (other.level, other.group) == (rule.level, rule.group)), None)

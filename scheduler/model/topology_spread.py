@@ -1,0 +1,83 @@
+"""The arithmetic of a topology spread constraint, as in kube-scheduler's PodTopologySpread filter.
+
+kube-scheduler binds one pod at a time, and lets a domain take it if that leaves the domain at most ``maxSkew`` pods above the
+global minimum. The minimum never falls as pods are bound. So it can bind several pods, in some order, exactly if no domain that
+receives one ends above the limit that holds once all are bound.
+"""
+
+import heapq
+import sys
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from typing import Generic, Self, TypeVar
+
+Domain = TypeVar("Domain", int, str)
+"""A vertex of the topology tree, or a value of a node label."""
+
+UNLIMITED = sys.maxsize // 2  # leaves space for sums in 64-bit arrays
+
+
+@dataclass(frozen=True, slots=True)
+class SpreadCounter(Generic[Domain]):
+    """The matching pods in each eligible domain of one constraint.
+
+    Attributes
+    ----------
+    max_skew, min_domains : int
+        As in a ``topologySpreadConstraint``; 0 where not set.
+    max_pods : int
+        A limit for each domain that does not depend on the others, as anti-affinity sets one; 0 for none.
+    """
+
+    pods: Mapping[Domain, int]
+    max_skew: int = 0
+    min_domains: int = 0
+    max_pods: int = 0
+
+    @property
+    def minimum(self) -> int:
+        """The number of pods in the emptiest domain."""
+        return min(self.pods.values(), default=0)
+
+    @property
+    def fixed_limit(self) -> int:
+        """The limit that holds however full the other domains are. Below ``minDomains``, the global minimum stays 0."""
+        skew = self.max_skew if len(self.pods) < self.min_domains else 0
+        return min(skew or UNLIMITED, self.max_pods or UNLIMITED)
+
+    @property
+    def limit(self) -> int:
+        """The most pods that a domain may have after it has received one."""
+        return self.limit_at(self.minimum)
+
+    def limit_at(self, minimum: int) -> int:
+        """Return the limit once the emptiest domain has so many pods."""
+        return min(minimum + self.max_skew, self.fixed_limit) if self.max_skew else self.fixed_limit
+
+    def full(self, self_match: bool = True) -> list[Domain]:
+        """Return the domains that the filter refuses to the next pod, which counts only if it matches its own selector."""
+        limit = self.limit
+        return [domain for domain, pods in self.pods.items() if pods + self_match > limit]
+
+    def over_limit(self, domains: Iterable[Domain]) -> list[Domain]:
+        """Return those of some domains that are above the limit. Only the ones that received pods violate the constraint."""
+        limit = self.limit
+        return [domain for domain in domains if domain in self.pods and self.pods[domain] > limit]
+
+    def plus(self, added: Mapping[Domain, int]) -> Self:
+        """Return the counter with more pods. Those outside the eligible domains do not count."""
+        return replace(self, pods={domain: pods + added.get(domain, 0) for domain, pods in self.pods.items()})
+
+    def including(self, domains: Iterable[Domain]) -> Self:
+        """Return the counter that also compares some other domains, which do not count towards ``minDomains``."""
+        pods = {**dict.fromkeys(domains, 0), **self.pods}
+        return replace(self, pods=pods, min_domains=self.min_domains + len(pods) - len(self.pods))
+
+    def filled(self, pods: int) -> Self:
+        """Return the counter after each of so many pods has gone to the emptiest domain, which raises the limit most."""
+        if not (pods and self.pods):
+            return self
+        heap = sorted((count, domain) for domain, count in self.pods.items())
+        for _ in range(pods):
+            heapq.heapreplace(heap, (heap[0][0] + 1, heap[0][1]))
+        return replace(self, pods={**self.pods, **{domain: count for count, domain in heap}})
