@@ -11,7 +11,7 @@ from scheduler.model import claims, names
 from tests import patience
 from tests.chart import manifests
 from tests.chart.releases import SPACE, helm
-from tests.cluster.test_ownership import TOLERATIONS
+from tests.support.tolerations import TOLERATIONS
 from tests.testbed import clusters, fixtures
 
 NVIDIA = "gpu.nvidia.com"

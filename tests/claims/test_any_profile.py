@@ -8,12 +8,11 @@ from scheduler.claims import device_assignment, needs
 from scheduler.model import claims, devices
 from scheduler.placement import device_choice
 from scheduler.snapshot import demands, snapshots
-from tests.claims import test_filled_devices
-from tests.claims.test_mixed_partitions import EVERY, MIXED, ONE_GPU, partitioned
-from tests.claims.test_pod_requests import MIG, OURS, asks, cut
-from tests.cluster.test_fleet import MUSTER
-from tests.model import test_slices
-from tests.support import clocks, fleets, live
+from tests.claims import nvidia_nodes
+from tests.claims.partitioned_nodes import EVERY, MIXED, ONE_GPU, partitioned
+from tests.claims.pod_requests import MIG, OURS, asks, cut
+from tests.support import clocks, fleets, live, nvidia_devices
+from tests.support.fleets import MUSTER
 
 
 def test_a_request_for_any_profile_gets_that_of_another_request() -> None:
@@ -63,9 +62,9 @@ def test_requests_for_any_profile_on_one_gpu_reach_all_that_it_can_hold() -> Non
 @clocks.virtual
 async def test_a_profile_at_other_slices_of_each_gpu_is_given_out_on_all(tmp_path: Path) -> None:
     places = [(0, "1g.5gb", 19, 0, 1), (0, "2g.10gb", 14, 2, 2), (1, "2g.10gb", 14, 0, 2), (1, "2g.10gb", 14, 4, 2)]
-    parts = [test_slices.nvidia_mig(*place) for place in places]
+    parts = [nvidia_devices.nvidia_mig(*place) for place in places]
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        await test_filled_devices.publish(home, "mig.nvidia.com", *parts)
+        await nvidia_nodes.publish(home, "mig.nvidia.com", *parts)
         that = {"cel": {"expression": "device.attributes['gpu.nvidia.com'].profile == '2g.10gb'"}}
         await home.create(live.template("part", 1, "mig.nvidia.com", selectors=[that]))
         await home.start()

@@ -2,30 +2,11 @@
 
 import asyncio
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from tests.scenarios.waiting import test_later_runs
-from tests.support import live, towns, truths
-
-Item = dict[str, Any]
-
-
-def _pod(name: str, claims: str, gang: str = "", size: int = 1, own: int = 2) -> Item:
-    """Return a pod with a claim for each letter: ``o`` is its own, and others are shared."""
-    pod = live.pod(name, gang, size)
-    pod["metadata"]["labels"] = {"gang": gang or name}
-    pod["spec"]["resourceClaims"] = [
-        {"name": each} | ({"resourceClaimTemplateName": f"gpus-{own}"} if each == "o" else {"resourceClaimName": each})
-        for each in claims
-    ]
-    return pod
-
-
-def _share(town: towns.Town, gpus: int = 1) -> None:
-    for name in "xy":
-        town.create(towns.CLAIMS, {"metadata": {"name": name}, "spec": live.template(name, gpus)["spec"]["spec"]})
+from tests.claims.shared_claims import Item, pod_with_claims, share_claim
+from tests.support import scenarios, towns, truths
 
 
 def _places(town: towns.Town) -> dict[str, str]:
@@ -44,7 +25,7 @@ def _places(town: towns.Town) -> dict[str, str]:
         assert not spec.get("schedulingGates") and all(devices[claim] for claim in claims), (name, _said(town))
         [places[name]] = {node for claim in claims for node, _ in devices[claim]}
         assert spec.get("nodeName", places[name]) == places[name]
-    free = test_later_runs.machine(town).snapshot.free_mask.tolist()
+    free = scenarios.machine(town).snapshot.free_mask.tolist()
     assert sum(mask.bit_count() for mask in free) == 24 - len(given)
     return places
 
@@ -75,11 +56,13 @@ def test_pods_run_where_their_shared_claims_are(tmp_path: Path, monkeypatch: pyt
 
     async def play(town: towns.Town) -> None:
         await town.home.manage()  # a pod whose shared claim loses its devices has no gate any more
-        _share(town)
+        share_claim(town)
         for turn, step in enumerate(story.split(", ")):
             several = step.strip("[]").split()
             for rank, claims in enumerate(several):
-                town.create("pods", _pod(f"p{turn}-{rank}", claims, f"g{turn}" * ("[" in step), len(several)))
+                town.create(
+                    "pods", pod_with_claims(f"p{turn}-{rank}", claims, f"g{turn}" * ("[" in step), len(several))
+                )
             await asyncio.sleep(5)
         places = _places(town)
         await town.restart()
@@ -93,35 +76,35 @@ def test_pods_run_where_their_shared_claims_are(tmp_path: Path, monkeypatch: pyt
             assert places.items() - _places(town).items() == {("p0-0", places["p0-0"])}
         assert not [text for text in _said(town) if text.startswith(("GangInvalid", "DeviceConflict", "GangRolled"))]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 @pytest.mark.parametrize("lost", ["p-0", "p-1"])
 def test_a_successor_runs_beside_the_shared_claim(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lost: str) -> None:
     async def play(town: towns.Town) -> None:
-        _share(town)
+        share_claim(town)
         for name in ("p-0", "p-1"):
-            town.create("pods", _pod(name, "xo", "g", 2))
+            town.create("pods", pod_with_claims(name, "xo", "g", 2))
         await asyncio.sleep(5)
         [node] = set(_places(town).values())
         town.delete("pods", lost, 0)
         await asyncio.sleep(2)
-        town.create("pods", _pod("p-2", "xo", "g", 2))
+        town.create("pods", pod_with_claims("p-2", "xo", "g", 2))
         await asyncio.sleep(5)
         assert list(_places(town).values()) == [node, node]
         assert not [text for text in _said(town) if text.startswith(("DeviceConflict", "GangEvicted", "GangRolled"))]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_a_gang_waits_whole_for_room_beside_a_shared_claim(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def play(town: towns.Town) -> None:
-        _share(town)
-        town.create("pods", _pod("first", "x"))
-        town.create("pods", _pod("filler", "xo", own=4))
+        share_claim(town)
+        town.create("pods", pod_with_claims("first", "x"))
+        town.create("pods", pod_with_claims("filler", "xo", own=4))
         await asyncio.sleep(5)
         for name, claims in (("p-0", "x"), ("p-1", "xo")):
-            town.create("pods", _pod(name, claims, "g", 2, own=4))
+            town.create("pods", pod_with_claims(name, claims, "g", 2, own=4))
         await asyncio.sleep(20)
         assert all(pod["spec"].get("schedulingGates") for pod in town.pods("g"))
         assert "the devices of claim x can't be used there" in truths.records(town)["gang-g"][2]
@@ -129,7 +112,7 @@ def test_a_gang_waits_whole_for_room_beside_a_shared_claim(tmp_path: Path, monke
         await asyncio.sleep(20)
         assert len(set(_places(town).values())) == 1
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 @pytest.mark.parametrize(("size", "staying"), [(3, {"first"}), (4, set())])
@@ -137,15 +120,15 @@ def test_a_pod_that_borrows_a_claim_leaves_alone_or_with_the_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int, staying: set[str]
 ) -> None:
     async def play(town: towns.Town) -> None:
-        _share(town)
-        for pod in (_pod("first", "x"), _pod("second", "xo", own=4)):
+        share_claim(town)
+        for pod in (pod_with_claims("first", "x"), pod_with_claims("second", "xo", own=4)):
             town.create("pods", pod)
             await asyncio.sleep(5)
         town.submit(towns.Gang("high", "bare", size, 2, 1000))
         await asyncio.sleep(60)
-        assert test_later_runs.running(town) == {"high", *staying}
+        assert scenarios.running(town) == {"high", *staying}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
 def test_the_pods_of_a_job_share_a_claim_beside_their_own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -153,11 +136,11 @@ def test_the_pods_of_a_job_share_a_claim_beside_their_own(tmp_path: Path, monkey
 
     def sharing(town: towns.Town, storage: str, item: Item) -> Item:
         if storage == "pods":
-            item["spec"]["resourceClaims"] = _pod("", "xo")["spec"]["resourceClaims"]
+            item["spec"]["resourceClaims"] = pod_with_claims("", "xo")["spec"]["resourceClaims"]
         return create(town, storage, item)
 
     async def play(town: towns.Town) -> None:
-        _share(town)
+        share_claim(town)
         town.submit(towns.Gang("train", "job", 3, 2))
         for lost in ("train-0", "train-1", ""):
             await asyncio.sleep(30)
@@ -167,7 +150,7 @@ def test_the_pods_of_a_job_share_a_claim_beside_their_own(tmp_path: Path, monkey
         assert town.made["train"] == 5
 
     monkeypatch.setattr(towns.Town, "create", sharing)
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_a_pod_that_shares_the_devices_of_its_gang_gets_its_events(
@@ -176,13 +159,13 @@ def test_a_pod_that_shares_the_devices_of_its_gang_gets_its_events(
     async def play(town: towns.Town) -> None:
         town.submit(towns.Gang("full", "bare", 1, 8))
         await asyncio.sleep(5)
-        _share(town)
+        share_claim(town)
         for rank in range(2):
-            town.create("pods", _pod(f"p{rank}", "x", "pair", 2))
+            town.create("pods", pod_with_claims(f"p{rank}", "x", "pair", 2))
         await asyncio.sleep(5)
         town.end("full")
         await asyncio.sleep(30)
         events = {event["reason"] for event in town.of("events") if event["involvedObject"]["name"] == "p1"}
         assert events == {"GangWaiting", "GangPlanned"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)

@@ -5,7 +5,6 @@ import itertools
 import random
 import time
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from hypothesis import given, strategies
@@ -14,6 +13,7 @@ from scheduler.claims.selectors import cel, cel_device, cel_macros, cel_methods
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
 from scheduler.objects import resource_slices
+from tests.claims.cel_cases import CASES, DRIVER, SAMPLE
 
 ENTRY = next(
     e for e in node_slices.encode(catalog.build("hgx-h100", "n"))[0]["spec"]["devices"] if e["name"] == "gpu-2"
@@ -87,27 +87,6 @@ def test_true(text: str) -> None:
     program = cel.compile_expression(text)
     assert program.holds(cel_device.device("gpu.muster.dev", ENTRY)) is True
     assert cel.compile_expression(f"!({text})").holds(cel_device.device("gpu.muster.dev", ENTRY)) is False
-
-
-DRIVER = "sample.example.com"
-SAMPLE = {
-    "name": "sample",
-    "attributes": {
-        "name": {"string": "NVIDIA H100 80GB HBM3"},
-        "index": {"int": 2},
-        "version": {"version": "580.65.6"},
-        "built": {"string": "2026-03-01T01:30:00.25+01:00"},
-    },
-    "capacity": {"memory": {"value": "80Gi"}},
-}
-CASES = {
-    line.removeprefix("fails ")
-    .replace("OWN", f"device.attributes['{DRIVER}']")
-    .replace("MEMORY", f"device.capacity['{DRIVER}'].memory"): "fails" if line.startswith("fails ") else "true"
-    for line in Path(__file__).with_name("cel_cases.txt").read_text(encoding="utf-8").splitlines()
-    if line and not line.startswith("#")
-}
-"""What kube-scheduler says of `SAMPLE`, by selector; `test_cel_live` asks it."""
 
 
 @pytest.mark.parametrize("text", CASES, ids=range(len(CASES)))

@@ -10,12 +10,12 @@ from scheduler.cluster import fleet
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.model.claims import held
 from scheduler.objects import claims, device_classes
-from tests.claims import test_cel
-from tests.cluster import test_fleet_live
+from tests.claims import cel_cases
 from tests.patience import patient
+from tests.support import real_fleets
 from tests.testbed import bodies, clusters, fixtures
 
-RESOURCE = test_fleet_live.RESOURCE
+RESOURCE = real_fleets.RESOURCE
 OURS = "device.attributes['gpu.muster.dev']"
 WAIT_S = patient(40.0)
 
@@ -46,9 +46,9 @@ PARTLY = {"fails": f"{OURS}.nothing == 1 || {OURS}.architecture == 'Ampere'"}
 
 async def test_kube_scheduler_allocates_devices_that_suit(fleet_500: clusters.Cluster, space: fixtures.Space) -> None:
     async with await client.Client.connect(fleet_500.kubeconfig) as api:
-        live = await test_fleet_live.seen(api, "f500")
+        live = await real_fleets.seen(api, "f500")
         live.refresh()
-        known = await test_fleet_live.made_class(api, f"gpu-{space.name}")
+        known = await real_fleets.made_class(api, f"gpu-{space.name}")
         (gpu_class,) = known
         try:
             for name, text in (SELECTORS | NOBODY | FAILING | PARTLY).items():
@@ -72,22 +72,22 @@ async def test_kube_scheduler_says_what_the_cases_expect(cluster: clusters.Clust
     if cluster.kubernetes.minor < 37:
         pytest.skip("the cases are those of the environment of Kubernetes 1.37")
     name, room = space.name, {"pods": "10", "cpu": "1", "memory": "1Gi"}
-    published = bodies.resource_slice(name, test_cel.DRIVER, name, ())
-    published["spec"]["devices"] = [test_cel.SAMPLE]
+    published = bodies.resource_slice(name, cel_cases.DRIVER, name, ())
+    published["spec"]["devices"] = [cel_cases.SAMPLE]
     shared = {
         paths.of("v1", "nodes"): {"metadata": {"name": name}, "status": {"allocatable": room, "capacity": room}},
-        paths.of(RESOURCE, "deviceclasses"): bodies.device_class(name, test_cel.DRIVER),
+        paths.of(RESOURCE, "deviceclasses"): bodies.device_class(name, cel_cases.DRIVER),
         paths.of(RESOURCE, "resourceslices"): published,
     }
     async with await client.Client.connect(cluster.kubeconfig) as api:
         for path, item in shared.items():
             await api.create(path, item)
         try:
-            said = {text: await verdict(api, name, f"case-{turn}", text) for turn, text in enumerate(test_cel.CASES)}
+            said = {text: await verdict(api, name, f"case-{turn}", text) for turn, text in enumerate(cel_cases.CASES)}
         finally:
             for path in shared:
                 await api.delete(f"{path}/{name}")
-    assert {text: word for text, word in said.items() if word != test_cel.CASES[text]} == {}
+    assert {text: word for text, word in said.items() if word != cel_cases.CASES[text]} == {}
 
 
 async def verdict(api: client.Client, namespace: str, name: str, text: str) -> str:

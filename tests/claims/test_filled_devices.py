@@ -8,18 +8,16 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from tests.claims import test_gpu_layouts
-from tests.claims.test_published_fields import BY_MEMORY, NVIDIA, divided, published
-from tests.model import test_slices
-from tests.scenarios.starting import test_pods_beside_others
-from tests.service import test_verifier
-from tests.support import clocks, fleets, live
+from tests.claims import gpu_shares
+from tests.claims.nvidia_nodes import publish
+from tests.claims.shared_gpus import BY_MEMORY, NVIDIA, divided
+from tests.support import clocks, cluster_nodes, fleets, live, nvidia_devices, statuses
 
 MIG = "mig.nvidia.com"
 
 
 def partition(start: int) -> dict[str, Any]:
-    entry = test_slices.nvidia_mig(0, "3g.20gb", 9, start, 4) | {"allowMultipleAllocations": True}
+    entry = nvidia_devices.nvidia_mig(0, "3g.20gb", 9, start, 4) | {"allowMultipleAllocations": True}
     entry["capacity"]["memory"] = {"value": "20Gi", "requestPolicy": {"default": "9Gi", "validRange": {"min": "1Gi"}}}
     entry["capacity"] |= {
         name: {"value": "1", "requestPolicy": {"default": "0", "validValues": ["0"]}}
@@ -29,21 +27,9 @@ def partition(start: int) -> dict[str, Any]:
     return entry
 
 
-async def publish(home: live.Cluster, kind: str, *devices: dict[str, Any]) -> None:
-    """Let NVIDIA's driver publish the only node, and make the template ``small`` for one of its devices."""
-    slices = test_pods_beside_others.SLICES
-    [node] = await test_pods_beside_others.nodes(home)
-    for item in (await home.api.list(slices))[0]:
-        await home.api.delete(f"{slices}/{item['metadata']['name']}")
-    await home.api.create(slices, published(node, *devices))
-    theirs = live.device_class(kind) | {"spec": {"selectors": [{"cel": {"expression": fleets.CLASSES[kind]}}]}}
-    await home.api.create(paths.of(paths.RESOURCE, "deviceclasses"), theirs)
-    await home.create(live.template("small", 1, kind, capacity={"requests": {"memory": "9Gi"}}))
-
-
 async def fill(home: live.Cluster, name: str, kind: str, memory: str, *devices: str) -> None:
     """Make a pod that runs with memory of some devices, as kube-scheduler allocates it."""
-    [node] = await test_pods_beside_others.nodes(home)
+    [node] = await cluster_nodes.nodes(home)
     asked = {"capacity": {"requests": {"memory": memory}}, "tolerations": [{"operator": "Exists"}]}
     spec = {"devices": {"requests": [fleets.exactly("r", kind, len(devices), **asked)]}}
     await home.create({"apiVersion": paths.RESOURCE, "kind": "ResourceClaim", "metadata": {"name": name}, "spec": spec})
@@ -60,7 +46,7 @@ async def check_peace(home: live.Cluster, *ours: str) -> None:
     """Check that Muster's pods are followed and nobody is warned, under this leader and the next."""
     for restarts in (True, False):
         await asyncio.sleep(10)
-        assert not [event["note"] for event in await test_verifier.told(home, "DeviceConflict")]
+        assert not [event["note"] for event in await statuses.events_with_reason(home, "DeviceConflict")]
         assert home.scheduler and home.scheduler.loop
         machine = home.scheduler.loop.machine
         machine.check_invariants()
@@ -75,12 +61,12 @@ async def check_peace(home: live.Cluster, *ours: str) -> None:
 async def test_the_rest_of_a_gpu_beside_the_smaller_share_of_a_pod(tmp_path: Path, other: str) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         await home.start()
-        shares = test_gpu_layouts.share("small", 100), test_gpu_layouts.share("large", 950)
-        await home.create(test_gpu_layouts.template("unequal", *shares), live.pod("m", claim="unequal"))
+        shares = gpu_shares.share("small", 100), gpu_shares.share("large", 950)
+        await home.create(gpu_shares.template("unequal", *shares), live.pod("m", claim="unequal"))
         await home.bound("m")
         [claim], _ = await home.api.list(paths.of(paths.RESOURCE, "resourceclaims", "default"))
         [row] = (row for row in claim["status"]["allocation"]["devices"]["results"] if row["request"] == "small")
-        await test_gpu_layouts.by_kube_scheduler(home, other, (int(row["device"][-1]), 900))
+        await gpu_shares.by_kube_scheduler(home, other, (int(row["device"][-1]), 900))
         await check_peace(home, "m")
 
 
@@ -119,5 +105,5 @@ async def test_more_than_the_rest_is_a_conflict(tmp_path: Path) -> None:
         await home.create(live.pod("m", claim="small"))
         await home.bound("m")
         await fill(home, "a", NVIDIA, "32Gi", "gpu-0")
-        [event, *_] = await home.until(lambda: test_verifier.told(home, "DeviceConflict", "ResourceClaim"))
+        [event, *_] = await home.until(lambda: statuses.events_with_reason(home, "DeviceConflict", "ResourceClaim"))
         assert f"shares take {42 << 30} of {40 << 30} memory" in event["note"]

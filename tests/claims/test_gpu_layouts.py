@@ -2,7 +2,6 @@
 
 import asyncio
 import itertools
-import uuid
 from collections import Counter
 from dataclasses import replace
 from pathlib import Path
@@ -13,28 +12,23 @@ from hypothesis import given, settings, strategies
 
 from scheduler.claims import constraints, device_assignment, pod_requests
 from scheduler.cluster import fleet
-from scheduler.common.apiserver import paths
 from scheduler.model import claims, gangs, reasons, requests
 from scheduler.model.machine_models import catalog
 from scheduler.objects.claims import Spec
 from scheduler.placement import engine, placements
 from scheduler.snapshot import snapshots
 from scheduler.writer import devices_free
-from tests.claims.test_pod_requests import GPU, MIG, MODEL, OURS, asks, cut, named
-from tests.cluster.test_fleet import MUSTER
+from tests.claims.gpu_shares import by_kube_scheduler, share, template
+from tests.claims.pod_requests import GPU, MIG, MODEL, OURS, asks, cut, named
 from tests.placement.fleets import compiled
-from tests.scenarios.starting.test_pods_beside_others import notes
 from tests.support import clocks, fleets, live
-from tests.support.fleets import exactly, spec
+from tests.support.fleets import MUSTER, exactly, spec
+from tests.support.statuses import notes
 from tests.testbed.fleet import nodes, presets
 
 NODE = fleets.told(named("hgx-h100", "h0"))
 NUMA = "resource.kubernetes.io/numaNode"
 LOW, HIGH = (f"device.attributes['resource.kubernetes.io'].numaNode == {numa}" for numa in (0, 1))
-
-
-def share(name: str, milli: int, count: int = 1, *selectors: str) -> dict[str, Any]:
-    return exactly(name, GPU, count, *selectors, capacity={"requests": {"milli": str(milli)}})
 
 
 def ways(*wanted: Spec) -> list[tuple[int, int]]:
@@ -177,10 +171,6 @@ def test_claims_are_in_each_others_way_by_what_they_have_of_each_gpu() -> None:
     assert not devices_free.overlap(held((0, 200), (1, 800)), held((0, 500)))
 
 
-def template(name: str, *wanted: dict[str, Any]) -> dict[str, Any]:
-    return live.template(name, 1) | {"spec": {"spec": {"devices": {"requests": list(wanted)}}}}
-
-
 @clocks.virtual
 async def test_such_pods_run_and_keep_their_gpus_from_others_after_a_restart(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
@@ -226,27 +216,6 @@ async def test_a_pod_that_waits_gets_the_gpus_that_suit_it_of_a_new_node(tmp_pat
         await home.bound("late")
         assert [int(name[-1]) // 4 for name in (await home.claims())["late"]] == [0, 1]
         assert not [note for note in await notes(home, "late") if "GangRolledBack" in note]
-
-
-async def by_kube_scheduler(home: live.Cluster, name: str, *shares: tuple[int, int]) -> None:
-    """Make a pod that runs with shares, each a GPU and its milli, which Muster has not planned."""
-    [node], _ = await home.api.list(nodes.NODES)
-    node, anything = node["metadata"]["name"], [{"operator": "Exists"}]
-    wanted = [share(f"r{number}", milli) for number, (_, milli) in enumerate(shares)]
-    wanted = [each | {"exactly": each["exactly"] | {"tolerations": anything}} for each in wanted]
-    claim = {"apiVersion": paths.RESOURCE, "kind": "ResourceClaim", "metadata": {"name": name}}
-    await home.create(claim | {"spec": {"devices": {"requests": wanted}}})
-    rows = [
-        {"request": f"r{number}", "driver": GPU, "pool": node, "device": f"gpu-{gpu}", "shareID": str(uuid.uuid4())}
-        | {"consumedCapacity": {"milli": str(milli)}}
-        for number, (gpu, milli) in enumerate(shares)
-    ]
-    path = paths.of(paths.RESOURCE, "resourceclaims", "default", name, "status")
-    await home.api.patch(path, {"status": {"allocation": {"devices": {"results": rows}}}})
-    pod = live.pod(name, gated=False)
-    pod["spec"] |= {"nodeName": node, "resourceClaims": [{"name": "devices", "resourceClaimName": name}]}
-    await home.create(pod)
-    await asyncio.sleep(2)
 
 
 @clocks.virtual

@@ -9,27 +9,24 @@ from typing import Any
 import pytest
 
 from scheduler.model import names
-from tests.claims import test_borrowed_claims
-from tests.scenarios.operators import test_kinds_live
-from tests.scenarios.preemption import test_disruption_budgets
-from tests.scenarios.preemption.test_standalone_claims import delete, run
-from tests.scenarios.starting.test_not_ours import share, sharing
-from tests.scenarios.starting.test_pods_beside_others import notes
-from tests.scenarios.waiting import test_later_runs
-from tests.support import days, live, towns
+from tests.claims import shared_claims
+from tests.support import custom_resources, days, disruption_budgets, live, scenarios, towns
+from tests.support.cluster_pods import delete, run
+from tests.support.shared_claim_pods import share, sharing
+from tests.support.statuses import notes
 
 QUOTA = 8
 
 
 def _create(town: towns.Town, name: str, claims: str, priority: int = 0, gang: str = "", tenant: str = "a") -> None:
-    pod = test_borrowed_claims._pod(name, claims, gang, 2 if gang else 1)
+    pod = shared_claims.pod_with_claims(name, claims, gang, 2 if gang else 1)
     pod["metadata"]["labels"][names.TENANT] = tenant
     pod["spec"]["priority"] = priority
     town.create("pods", pod)
 
 
 def _share(town: towns.Town) -> None:
-    test_borrowed_claims._share(town, gpus=2)
+    shared_claims.share_claim(town, gpus=2)
 
 
 def _bind(town: towns.Town) -> None:
@@ -58,7 +55,7 @@ def _allocated(town: towns.Town) -> int:
 
 
 def _held(town: towns.Town) -> dict[str, int]:
-    machine = test_later_runs.machine(town)
+    machine = scenarios.machine(town)
     assert not machine.hidden
     return {each.gang.name: sum(len(grant.gpus) for grant in each.placement.grants) for each in machine.held}
 
@@ -91,7 +88,7 @@ def test_a_tenant_keeps_within_its_quota(tmp_path: Path, monkeypatch: pytest.Mon
                 await asyncio.sleep(5)
                 assert _held(town) == held, story
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", quotas=True)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", quotas=True)
 
 
 @pytest.mark.parametrize("lost", ["p-0", "p-1"])
@@ -109,7 +106,7 @@ def test_a_gang_keeps_the_claim_of_a_lost_pod(tmp_path: Path, monkeypatch: pytes
         await asyncio.sleep(200)
         assert _held(town) == {"default/gang-g": 6, "default/pod-runs": 2} and _allocated(town) == QUOTA
 
-    test_later_runs.live(tmp_path, monkeypatch, play, quotas=True)
+    scenarios.run(tmp_path, monkeypatch, play, quotas=True)
 
 
 @pytest.mark.parametrize(
@@ -129,9 +126,9 @@ def test_the_pods_of_a_claim_leave_unless_one_is_more_important(
             await asyncio.sleep(5)
         town.submit(towns.Gang("high", "bare", 3 if priority else 4, 2, 1000))
         await asyncio.sleep(60)
-        assert test_later_runs.running(town) == running
+        assert scenarios.running(town) == running
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
 @pytest.mark.parametrize("guarded", "xy")
@@ -139,20 +136,20 @@ def test_the_budget_of_a_later_pod_protects_the_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, guarded: str
 ) -> None:
     async def play(town: towns.Town) -> None:
-        await test_kinds_live.install(town.home, "policy/v1", "PodDisruptionBudget")
+        await custom_resources.install(town.home, "policy/v1", "PodDisruptionBudget")
         await town.restart()
         _share(town)
         for name, claims in (("x-first", "x"), ("y-first", "y"), ("x-later", "xo"), ("y-later", "yo")):
             _create(town, name, claims)
             await asyncio.sleep(5)
         town.patch("pods", f"{guarded}-later", {"metadata": {"labels": {"app": "guarded"}}})
-        town.create("poddisruptionbudgets.policy", test_disruption_budgets.budget("guarded", 0))
+        town.create("poddisruptionbudgets.policy", disruption_budgets.budget("guarded", 0))
         await asyncio.sleep(5)
         town.submit(towns.Gang("high", "bare", 1, 4, 1000))
         await asyncio.sleep(60)
-        assert test_later_runs.running(town) == {"high", f"{guarded}-first", f"{guarded}-later"}
+        assert scenarios.running(town) == {"high", f"{guarded}-first", f"{guarded}-later"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
 def test_a_pod_that_waits_for_a_newer_one_keeps_no_quota(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -161,12 +158,12 @@ def test_a_pod_that_waits_for_a_newer_one_keeps_no_quota(tmp_path: Path, monkeyp
         for name, claims, priority in (("a", "xo", 0), ("b", "o", 0), ("old", "yo", 0), ("new", "yo", 100)):
             _create(town, name, claims, priority)
             await asyncio.sleep(5)
-        assert not test_later_runs.machine(town).knows("default/pod-old")
+        assert not scenarios.machine(town).knows("default/pod-old")
         town.delete("pods", "a")
         await asyncio.sleep(10)
-        assert test_later_runs.running(town) == {"b", "old", "new"}
+        assert scenarios.running(town) == {"b", "old", "new"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, quotas=True)
+    scenarios.run(tmp_path, monkeypatch, play, quotas=True)
 
 
 @pytest.mark.parametrize("leads", [True, False], ids=["watched", "between-leaders"])
@@ -186,7 +183,7 @@ def test_an_heir_counts_for_its_tenant_and_is_told_if_that_exceeds_the_quota(
             await asyncio.sleep(5)
             _bind(town)
         await asyncio.sleep(5)
-        assert test_later_runs.running(town) == {"first", "heir"}
+        assert scenarios.running(town) == {"first", "heir"}
         if not leads:
             await town.home.stop()
         town.delete("pods", "first")
@@ -194,7 +191,7 @@ def test_an_heir_counts_for_its_tenant_and_is_told_if_that_exceeds_the_quota(
         if not leads:
             await town.home.start(**town.settings)
         await asyncio.sleep(100)
-        used = test_later_runs.machine(town).ledger.used
+        used = scenarios.machine(town).ledger.used
         assert {name: milli for name, milli in used.items() if milli} == {tenant: uses * 1000}
         warnings = [each for each in town.of("events") if each["reason"] == "QuotaExceeded"]
         assert [each["involvedObject"]["name"] for each in warnings] == ["heir"] * (uses > quota)
@@ -203,7 +200,7 @@ def test_an_heir_counts_for_its_tenant_and_is_told_if_that_exceeds_the_quota(
             assert f"uses {uses} of {quota}+0 GPUs" in each["message"] and not each.get("series")
 
     monkeypatch.setattr(days, "QUOTAS", {"a": 4, "b": quota})
-    test_later_runs.live(tmp_path, monkeypatch, play, quotas=True)
+    scenarios.run(tmp_path, monkeypatch, play, quotas=True)
 
 
 @pytest.mark.parametrize("mark", [names.TENANT, names.KAI_QUEUE, names.VOLCANO_QUEUE])

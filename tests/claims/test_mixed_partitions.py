@@ -2,24 +2,20 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any
 
 import pytest
 
 from scheduler.claims import device_assignment, pod_requests
-from scheduler.cluster.fleet import Fleet
 from scheduler.gang import quotas
 from scheduler.model import claims, gangs
-from scheduler.objects import nodes, resource_slices
 from scheduler.objects.claims import Spec
 from scheduler.placement import device_choice, scoring_policies
 from scheduler.placement.feasibility import device_capacity
 from scheduler.snapshot import demands, snapshots
-from tests.claims.test_pod_requests import MIG, OURS, asks, cut
-from tests.cluster.test_fleet import MUSTER
+from tests.claims.partitioned_nodes import EVERY, MIXED, ONE_GPU, partitioned
+from tests.claims.pod_requests import MIG, OURS, asks, cut
 from tests.support import fleets
-
-ONE_GPU = [{"matchAttribute": "gpu.muster.dev/parentUUID"}]
+from tests.support.fleets import MUSTER
 
 
 def claim(profiles: Sequence[str], together: bool = True) -> Spec:
@@ -86,40 +82,6 @@ def test_a_request_that_names_no_profile_gets_the_smallest_that_suits_or_another
         granted = device_assignment.Granted(grant, [])
         rows = device_assignment.assign(specs, fleets.device_classes(), fleet.catalog(), own, granted)["c"]
         assert claims.held(own.topology, rows).partitions == grant.partitions
-
-
-MIXED = (("2g.20gb", 14, 0, 2), ("1g.10gb", 19, 2, 1), ("1g.10gb", 19, 3, 1), ("3g.40gb", 9, 4, 4))
-"""Profile, its id, first memory slice and number of slices."""
-
-
-def partitioned(**layouts: Sequence[Sequence[tuple[str, int, int, int]]]) -> Fleet:
-    """Return nodes of which NVIDIA's driver publishes fixed partitions, GPU by GPU; one without any is whole."""
-
-    def device(gpu: int, node: str, profile: str, number: int, start: int, size: int) -> dict[str, Any]:
-        texts = {"type": "mig", "profile": profile, "parentUUID": f"GPU-{node}-{gpu}"}
-        attributes = {key: {"string": text} for key, text in (texts | {"productName": "NVIDIA A100 80GB PCIe"}).items()}
-        slices = {f"memorySlice{each}": {"value": "1"} for each in range(start, start + size)}
-        capacity = {"memory": {"value": f"{9728 * size}Mi"}, **slices}
-        return {"name": f"gpu-{gpu}-mig-{number}-{start}-{size}", "attributes": attributes, "capacity": capacity}
-
-    def whole(gpu: int, node: str) -> dict[str, Any]:
-        texts = {"type": "gpu", "uuid": f"GPU-{node}-{gpu}", "productName": "NVIDIA A100 80GB PCIe"}
-        attributes = {key: {"string": text} for key, text in texts.items()}
-        return {"name": f"gpu-{gpu}", "attributes": attributes, "capacity": {"memory": {"value": "81000Mi"}}}
-
-    made = Fleet()
-    for name, gpus in layouts.items():
-        listed = [device(gpu, name, *part) for gpu, parts in enumerate(gpus) for part in parts]
-        listed += [whole(gpu, name) for gpu, parts in enumerate(gpus) if not parts]
-        pool = {"name": name, "generation": 1, "resourceSliceCount": 1}
-        body = {"driver": "gpu.nvidia.com", "nodeName": name, "pool": pool, "devices": listed}
-        made.update(nodes.read(fleets.node_object(name)))
-        made.update(resource_slices.read({"metadata": {"name": name}, "spec": body}))
-    made.refresh()
-    return made
-
-
-EVERY = fleets.spec(fleets.exactly("m", "mig.nvidia.com", allocationMode="All"))
 
 
 def test_all_partitions_of_a_node_are_those_of_each_profile() -> None:

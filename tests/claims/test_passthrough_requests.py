@@ -13,9 +13,10 @@ from scheduler.cluster import ownership
 from scheduler.common.apiserver import paths
 from scheduler.model import names
 from scheduler.objects import claims, device_classes
-from tests.cluster.test_unpublished_partitions import DRIVER, whole
-from tests.scenarios.starting.test_pods_beside_others import SLICES, nodes, notes
 from tests.support import live
+from tests.support.cluster_nodes import SLICES, nodes
+from tests.support.nvidia_devices import DRIVER, whole
+from tests.support.statuses import notes
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 

@@ -10,46 +10,23 @@ from hypothesis import given, strategies
 from scheduler.claims import constraints, device_assignment, pod_requests
 from scheduler.claims.selectors import cel
 from scheduler.cluster import fleet
-from scheduler.model import claims, devices, levels, node_admission, requests
+from scheduler.model import claims, levels, node_admission, requests
 from scheduler.model.machine_models import catalog
-from scheduler.model.nodes import NodeTopology
 from scheduler.model.resource_slices import node_slices
 from scheduler.objects import device_classes, nodes, resource_slices
 from scheduler.objects.claims import Claim, Spec
 from scheduler.snapshot import snapshots
+from tests.claims.pod_requests import FLEET, FPGA, GPU, MIG, MODEL, NIC, OURS, asks, named
 from tests.support import fleets
 from tests.support.fleets import exactly, spec
 
-GPU, MIG, NIC, FPGA = "gpu.muster.dev", "mig.muster.dev", "nic.muster.dev", "accelerator.muster.dev"
-OURS = "device.attributes['gpu.muster.dev']"
-MODEL = f"{OURS}.productName"
 PCIE_ROOT = "resource.kubernetes.io/pcieRoot"
 PAIR = {"requests": ["a", "n"], "matchAttribute": PCIE_ROOT}
 
 
-def cut(name: str) -> NodeTopology:
-    """Return a DGX A100 with its first two GPUs in MIG mode and two FPGAs."""
-    made = catalog.build("dgx-a100", name)
-    gpus = tuple(replace(g, mig_enabled=g.index < 2, uuid=f"GPU-{name}-{g.index}") for g in made.gpus)
-    fpgas = tuple(devices.Accelerator(i, "fpga", "U250") for i in range(2))
-    return replace(made, gpus=gpus, accelerators=fpgas)
-
-
-def named(kind: str, name: str, fabric: str = "") -> NodeTopology:
-    made = catalog.build(kind, name)
-    gpus = tuple(replace(g, uuid=f"GPU-{name}-{g.index}", fabric_id=fabric or g.fabric_id) for g in made.gpus)
-    return replace(made, gpus=gpus)
-
-
-FLEET = fleets.told(named("hgx-h100", "h0"), named("hgx-h100", "h1"), cut("a0"), named("dgx-1v", "v0"))
 RACK = fleets.told(*(named("gb200-nvl72", f"t{i}", "11111111-0000-0000-0000-000000000000.3") for i in range(3)))
 H100, A100, V100 = "H100-SXM5-80GB", "A100-SXM4-80GB", "V100-SXM2-32GB"
 MODELS = {gpu.model.name for machine in FLEET.machines() for gpu in machine.topology.gpus}
-
-
-def asks(*wanted: Spec, of: fleet.Fleet = FLEET, pod: Any = None, **extended: str) -> requests.PodRequest:
-    specs = {f"c{i}": want for i, want in enumerate(wanted)}
-    return pod_requests.of(pod or fleets.pod(), specs, fleets.device_classes(**extended), of)
 
 
 def expected(**fields: Any) -> requests.PodRequest:

@@ -10,24 +10,10 @@ from scheduler.cluster import fleet
 from scheduler.common.apiserver import paths
 from scheduler.model import claims
 from scheduler.objects import device_classes, nodes, pod_resources, resource_slices
-from tests.model import test_slices
-from tests.scenarios.starting import test_pods_beside_others
-from tests.support import clocks, fleets, live
+from tests.claims.shared_gpus import BY_MEMORY, NVIDIA, divided, published
+from tests.support import clocks, cluster_nodes, fleets, live, nvidia_devices, statuses
 
-NVIDIA = "gpu.nvidia.com"
-BY_MEMORY = {"default": "40Gi", "validRange": {"min": "2Gi", "max": "40Gi", "step": "2Gi"}}
 SIZES = {"default": "10Gi", "validValues": ["10Gi", "20Gi"]}
-
-
-def divided(policy: dict[str, Any], minor: int = 0) -> dict[str, Any]:
-    capacity = {"memory": {"value": "40Gi", "requestPolicy": policy}}
-    return test_slices.nvidia_gpu(minor) | {"allowMultipleAllocations": True, "capacity": capacity}
-
-
-def published(node: str, *devices: dict[str, Any], **more: Any) -> dict[str, Any]:
-    pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
-    spec = {"driver": NVIDIA, "nodeName": node, "pool": pool, "devices": list(devices), **more}
-    return {"apiVersion": paths.RESOURCE, "kind": "ResourceSlice", "metadata": {"name": node}, "spec": spec}
 
 
 def told(*devices: dict[str, Any], **more: Any) -> fleet.Fleet:
@@ -69,9 +55,9 @@ def test_a_gpu_does_not_suit_whose_policy_has_no_such_amount() -> None:
 
 @clocks.virtual
 async def test_pods_that_ask_for_memory_share_a_gpu_that_is_published_for_that(tmp_path: Path) -> None:
-    slices = test_pods_beside_others.SLICES
+    slices = cluster_nodes.SLICES
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        [node] = await test_pods_beside_others.nodes(home)
+        [node] = await cluster_nodes.nodes(home)
         for item in (await home.api.list(slices))[0]:
             await home.api.delete(f"{slices}/{item['metadata']['name']}")
         await home.api.create(slices, published(node, divided(BY_MEMORY)))
@@ -83,14 +69,14 @@ async def test_pods_that_ask_for_memory_share_a_gpu_that_is_published_for_that(t
         await home.create(*(live.pod(name, claim="small") for name in "abcd"))
         await home.bound(*"abcd")
         await home.create(live.pod("more", claim="small"))
-        assert "GangWaiting" in " ".join(await home.until(lambda: test_pods_beside_others.notes(home, "more")))
+        assert "GangWaiting" in " ".join(await home.until(lambda: statuses.notes(home, "more")))
         listed, _ = await home.api.list(paths.of(paths.RESOURCE, "resourceclaims", "default"))
         given = [item["status"]["allocation"] for item in listed if item.get("status", {}).get("allocation")]
         assert [each["devices"]["results"][0]["consumedCapacity"]["memory"] for each in given] == [str(10 << 30)] * 4
 
 
 def test_results_repeat_the_calls_that_the_kubelet_skips() -> None:
-    node = told(test_slices.nvidia_gpu(0), skipNodeOperations=["*"])
+    node = told(nvidia_devices.nvidia_gpu(0), skipNodeOperations=["*"])
     assert node.machine("n") is None and resource_slices.CAN_SKIP in node._problems["n"]
     item = fleets.node_object("n")
     item["status"]["declaredFeatures"] = ["DRAOptionalNodeOperations"]
@@ -106,8 +92,8 @@ def test_partitions_that_exclude_each_other_are_refused(groups: tuple[list[str],
     def using(own: list[str]) -> dict[str, Any]:
         return {"consumesCounters": [{"counterSet": "gpu-0", "compatibilityGroups": own}]}
 
-    parts = [test_slices.nvidia_mig(0, "1g.5gb", 19, start, 1) | using(own) for start, own in enumerate(groups)]
-    node = told(test_slices.nvidia_gpu(0) | using(["whole"]), *parts)
+    parts = [nvidia_devices.nvidia_mig(0, "1g.5gb", 19, start, 1) | using(own) for start, own in enumerate(groups)]
+    node = told(nvidia_devices.nvidia_gpu(0) | using(["whole"]), *parts)
     assert (node.machine("n") is not None) == planned
     assert planned or "compatibilityGroups" in node._problems["n"]
 

@@ -5,8 +5,9 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import paths
-from tests.scenarios.starting.test_pods_beside_others import nodes, notes
 from tests.support import live
+from tests.support.cluster_nodes import nodes
+from tests.support.statuses import notes
 
 
 @pytest.mark.parametrize("domain", ["gpu.muster.dev", "gpu.nvidia.com"])

@@ -12,10 +12,9 @@ from scheduler.model import claims
 from scheduler.model.machine_models import catalog
 from scheduler.model.nodes import NodeTopology
 from scheduler.model.resource_slices import node_slices
-from tests.cluster import test_later_devices
-from tests.model import test_media_counters
-from tests.scenarios.starting.test_pods_beside_others import SLICES, nodes, notes
-from tests.support import clocks, live
+from tests.support import clocks, cluster_nodes, live, media_profiles
+from tests.support.cluster_nodes import SLICES, nodes
+from tests.support.statuses import notes
 
 BROKEN = {"key": "example.com/broken", "effect": "NoSchedule"}
 PROFILES = ("1g.10gb", "2g.20gb", "3g.40gb")
@@ -86,7 +85,7 @@ async def test_a_gpu_of_twelve_memory_slices_is_filled_without_overlap(tmp_path:
         for item in (await home.api.list(SLICES))[0]:
             await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
         whole = catalog.build("l40s-8", node)
-        table = test_media_counters.profiles("+me", "+gfx", "+me.all", "-me")
+        table = media_profiles.profiles("+me", "+gfx", "+me.all", "-me")
         model = replace(whole.gpus[0].model, name="RTX-PRO-6000", compute_slices=4, mig=table)
         machine = replace(whole, gpus=(replace(whole.gpus[0], model=model, mig_enabled=True),), nics=(), nvlinks=())
         faults = {} if broken is None else {f"{machine.gpus[0].uuid} {broken}+3": [BROKEN]}
@@ -110,7 +109,7 @@ async def test_a_gpu_of_twelve_memory_slices_is_filled_without_overlap(tmp_path:
 async def test_a_pod_for_a_partition_is_told_that_the_driver_of_its_node_is_down(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         await start(home, lambda _: {})
-        other = await test_later_devices.add(home, "hgx-b200")
+        other = await cluster_nodes.add_node(home, "hgx-b200")
         await home.create(live.pod("first"))
         await home.bound("first")
         for item in (await home.api.list(SLICES))[0]:

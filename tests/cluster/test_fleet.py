@@ -5,7 +5,6 @@ from typing import Any
 
 import pytest
 
-from scheduler import policies
 from scheduler.claims.selectors import cel_device
 from scheduler.cluster import fleet, node_domains
 from scheduler.messages import gang_messages
@@ -15,9 +14,8 @@ from scheduler.model.nodes import NodeTopology
 from scheduler.model.resource_slices import node_slices
 from scheduler.objects import device_classes, nodes, resource_slices, taint_rules
 from tests.support import fleets
-from tests.support.fleets import node_object, told
+from tests.support.fleets import MUSTER, node_object, told
 
-MUSTER = policies.load("muster")
 ZONE, RACK = "topology.kubernetes.io/zone", "muster.dev/rack"
 
 

@@ -6,39 +6,20 @@ from typing import Any
 
 import orjson
 
-import scheduler.objects.nodes
 from scheduler import policies
 from scheduler.claims import device_assignment, pod_requests
 from scheduler.cluster import double_allocation, fleet
 from scheduler.common.apiserver import client, paths
 from scheduler.model import names
-from scheduler.model.claims import DRIVER, Allocation, held
-from scheduler.objects import claims, device_classes, resource_slices
+from scheduler.model.claims import Allocation, held
+from scheduler.objects import claims
 from scheduler.snapshot import snapshots
 from tests.support import fleets
+from tests.support.real_fleets import RESOURCE, made_class, seen
 from tests.testbed import bodies, clusters, fixtures
 from tests.testbed.fleet import create, nodes, presets
 
-RESOURCE = "resource.k8s.io/v1"
 SIXTY_FOUR = presets.Fleet("live", presets.blocks(3, 2, "hgx-h100", 8) + presets.blocks(1, 1, "gb200-nvl72", 16))
-
-
-async def seen(api: client.Client, name: str) -> fleet.Fleet:
-    """Read a fleet as the scheduler does: lists through the projections."""
-    live = fleet.Fleet()
-    selector = {"labelSelector": f"{nodes.FLEET_LABEL}={name}"}
-    for path, read in ((nodes.NODES, scheduler.objects.nodes.read), (nodes.SLICES, resource_slices.read)):
-        items, _ = await api.list(path, **selector)
-        for item in items:
-            live.update(read(item))
-    return live
-
-
-async def made_class(api: client.Client, name: str) -> dict[str, device_classes.DeviceClass]:
-    """Return our class of whole GPUs under a name of this test."""
-    selectors = [{"cel": {"expression": fleets.CLASSES["gpu.muster.dev"]}}]
-    body = bodies.device_class(name, DRIVER) | {"spec": {"selectors": selectors}}
-    return {name: device_classes.read(await api.create(paths.of(RESOURCE, "deviceclasses"), body))}
 
 
 async def test_64_nodes_of_a_real_server_and_a_claim_allocated_there(

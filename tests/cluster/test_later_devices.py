@@ -7,10 +7,9 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from tests.scenarios.starting.test_pods_beside_others import nodes, notes
 from tests.support import live
-from tests.testbed.fleet import nodes as bodies
-from tests.testbed.fleet import presets
+from tests.support.cluster_nodes import add_node, nodes
+from tests.support.statuses import notes
 
 LARGE = "device.capacity['gpu.muster.dev'].memory.compareTo(quantity('60Gi')) >= 0"
 
@@ -20,14 +19,6 @@ async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
     async with live.cluster(tmp_path, "hgx-h100=1") as cluster:
         await cluster.create(live.template("large", 1, selectors=[{"cel": {"expression": LARGE}}]))
         yield cluster
-
-
-async def add(home: live.Cluster, kind: str) -> str:
-    """Add a node of a kind and return its name."""
-    before = set(await nodes(home))
-    fleet = presets.Fleet(kind.split("-")[0], presets.blocks(1, 1, kind, 1))
-    await live.furnish(home.api, bodies.bodies(fleet))
-    return (set(await nodes(home)) - before).pop()
 
 
 async def fill(home: live.Cluster) -> None:
@@ -48,9 +39,9 @@ async def test_a_new_kind_of_machine_is_used_where_it_suits(home: live.Cluster) 
     await home.start()
     await fill(home)
     await waiting(home, "large")
-    await add(home, "l40s-8")  # 48 GB
+    await add_node(home, "l40s-8")  # 48 GB
     assert "nodeName" not in (await home.pods())["large"]["spec"]
-    suiting = await add(home, "hgx-b200")
+    suiting = await add_node(home, "hgx-b200")
     assert await home.bound("large") == {"large": suiting}
 
 
@@ -71,7 +62,7 @@ async def test_a_node_is_used_when_another_driver_publishes_its_devices_there(ho
     await publish_channel(home, first)
     await home.start()
     await fill(home)
-    second = await add(home, "hgx-h100")
+    second = await add_node(home, "hgx-h100")
     claims = [{"name": name, "resourceClaimTemplateName": name} for name in ("large", "channel")]
     await waiting(home, "both", resourceClaims=claims)
     await publish_channel(home, second)
@@ -99,7 +90,7 @@ async def test_a_gpu_that_turns_out_to_be_smaller_is_not_planned_for(home: live.
         return any("no device of the cluster suits" in note for note in await notes(home, "large"))
 
     await home.until(refused)
-    suiting = await add(home, "hgx-b200")
+    suiting = await add_node(home, "hgx-b200")
     assert await home.bound("large") == {"large": suiting}
 
 
@@ -109,7 +100,7 @@ async def test_devices_that_are_published_again_stay_with_their_pods(home: live.
     await home.start()
     await home.create(live.pod("runs", claim="two"))
     [node] = (await home.bound("runs")).values()
-    await add(home, "hgx-h100")
+    await add_node(home, "hgx-h100")
     await fill(home)
     await home.stop()
     collection = paths.of(paths.RESOURCE, "resourceslices")

@@ -15,25 +15,15 @@ from scheduler.cluster import fleet, webhook_lookup
 from scheduler.common.apiserver import client, paths
 from scheduler.model import names
 from scheduler.web import admission
-from tests.installation import test_existing_manifests
-from tests.scenarios.starting.test_not_ours import bare, refused, settled, told
-from tests.support import fleets, live
+from tests.support import existing_workloads, fleets, live
+from tests.support.cluster_pods import bare, settled
+from tests.support.statuses import event_counts, refused
+from tests.support.tolerations import TOLERATION, TOLERATIONS
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 
 NVIDIA = "gpu.nvidia.com"
 RULES = paths.of(paths.RESOURCE, "devicetaintrules")
-TOLERATION = {"key": names.OWNED, "operator": "Exists"}
-TOLERATIONS = [
-    (TOLERATION, True),
-    ({"key": names.OWNED}, True),
-    ({"operator": "Exists"}, True),
-    ({"key": names.OWNED, "operator": "Equal", "effect": "NoSchedule"}, True),
-    ({"key": names.OWNED, "value": "yes"}, False),
-    ({"operator": "Exists", "effect": "NoExecute"}, False),
-    ({"key": "example.org/other", "operator": "Exists"}, False),
-]
-"""Whether each lets kube-scheduler allocate owned devices."""
 
 
 @pytest.fixture
@@ -46,7 +36,7 @@ async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
         }
         await cluster.api.create(paths.of(paths.RESOURCE, "deviceclasses"), live.device_class(NVIDIA) | {"spec": spec})
         for name in ("nv-0", "nv-1"):
-            await test_existing_manifests.publish(cluster, name, NVIDIA)
+            await existing_workloads.publish(cluster, name, NVIDIA)
             await cluster.api.patch(paths.of("v1", "nodes", name=name), {"metadata": {"labels": {"name": name}}})
         await cluster.create(live.template("nvidia", 8, NVIDIA))
         await cluster.own()
@@ -82,7 +72,7 @@ async def untouched(home, *bodies):
     pods, claims = await home.pods(), await home.claims()
     for body in bodies:
         name = body["metadata"]["name"]
-        assert name not in claims and not await told(home, name)
+        assert name not in claims and not await event_counts(home, name)
         assert not pods[name]["metadata"].get("labels")
         assert (pods[name]["metadata"].get("annotations") or {}) == body["metadata"]["annotations"]
 
@@ -130,7 +120,7 @@ async def test_a_managed_namespace_is_planned_on_untainted_devices(home):
 async def test_a_managed_pod_keeps_off_untainted_devices_while_kube_scheduler_has_a_pod_for_them(home, by_limit):
     bystander = bare("bystander", gated=False, **{"nvidia.com/gpu": "1"}) if by_limit else theirs("bystander")
     await home.create(bystander, live.pod("ours", claim="nvidia"))
-    [text] = await home.until(lambda: told(home, "ours"))
+    [text] = await home.until(lambda: event_counts(home, "ours"))
     assert "pods of unmanaged namespaces wait for" in text and "ownedNodes" in text and not await home.claims()
     await home.api.delete(paths.of("v1", "pods", "default", "bystander"), grace_s=0)
     await home.bound("ours")
@@ -158,7 +148,7 @@ async def test_a_node_that_was_handed_over_serves_the_pods_that_kube_scheduler_c
     await home.refuse("a")
     assert await allocated(home, "a") == [owned]
     await home.refuse("b")
-    await home.until(lambda: told(home, "b"))
+    await home.until(lambda: event_counts(home, "b"))
     await settled(home)
     assert "b" not in await home.claims(), "the other node is idle, and kube-scheduler's"
 
@@ -169,7 +159,7 @@ async def test_a_gang_is_not_adopted_while_kube_scheduler_may_place_one_of_its_p
     await home.create(*(theirs(name, "half", "g", 2) for name in "ab"))
     await home.refuse("a")
     await refused(home, "a", "GangInvalid")
-    assert any("does not manage namespace default" in text for text in await told(home, "a"))
+    assert any("does not manage namespace default" in text for text in await event_counts(home, "a"))
     assert not await home.claims()
     await home.refuse("b")
     assert await allocated(home, "a", "b") == ["nv-1", "nv-1"]
@@ -191,7 +181,7 @@ async def test_pods_that_run_on_a_node_stay_untouched_when_it_is_handed_over(hom
     await home.own(NVIDIA)
     await home.create(theirs("next"))
     assert await allocated(home, "next") == ["nv-1"]
-    assert not (await home.pods())["running"]["metadata"].get("annotations") and not await told(home, "running")
+    assert not (await home.pods())["running"]["metadata"].get("annotations") and not await event_counts(home, "running")
     assert [holding.gang.name for holding in home.scheduler.loop.machine.held] == ["default/pod-next"]
 
 
@@ -204,7 +194,7 @@ async def test_a_pod_of_a_scheduler_that_ignores_taints_hears_what_keeps_it_off(
     if tolerates:
         await untouched(home, pod)
         return
-    [text] = await home.until(lambda: told(home, "volcano"))
+    [text] = await home.until(lambda: event_counts(home, "volcano"))
     assert "volcano places pods itself and may ignore the taint" in text
     assert "ValidatingAdmissionPolicy muster-owned refuses" in text and "write schedulerName: default-scheduler" in text
 
@@ -249,7 +239,7 @@ async def test_muster_s_slices_of_a_node_that_another_serves_are_not_planned(hom
         spec = {"driver": other, "nodeName": node, "pool": {"name": node, "generation": 1, "resourceSliceCount": 1}}
         await home.api.create(slices, {"metadata": {"name": "other"}, "spec": spec | {"devices": []}})
     await home.create(live.pod("waits", claim="one"))
-    await home.until(lambda: told(home, "waits"))
+    await home.until(lambda: event_counts(home, "waits"))
     assert {each for _, _, each in home.scheduler.loop.compiled.tainted} == {taint} and not await home.claims()
     if taint is fleet.PLUGGED:
         await home.api.patch(status, {"status": {"allocatable": {other: "0"}}}, client.MERGE)

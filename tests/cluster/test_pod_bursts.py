@@ -15,8 +15,7 @@ from scheduler.cluster import mirror
 from scheduler.common.apiserver import bursts, client, errors, watch
 from scheduler.objects import pods
 from scheduler.web import server
-from tests.service import test_app
-from tests.support import live
+from tests.support import cluster_pods, live
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 
@@ -202,7 +201,7 @@ async def test_the_extender_knows_of_the_room_that_a_pod_of_a_burst_has_left(
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         node = await filled(home, "first")
         await home.start()
-        template, pod = test_app.left_to_kube_scheduler("p")
+        template, pod = cluster_pods.left_to_kube_scheduler("p")
         await home.create(template, pod | {"spec": pod["spec"] | {"schedulerName": "away"}})
         await asyncio.sleep(5)
         pod = (await home.pods())["p"]

@@ -8,12 +8,13 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.model import names
-from tests.scenarios.starting.test_pods_beside_others import SLICES, nodes, notes
 from tests.support import live
+from tests.support.cluster_nodes import SLICES, nodes
+from tests.support.nvidia_devices import DRIVER, whole
+from tests.support.statuses import notes
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 
-DRIVER = "gpu.nvidia.com"
 PROFILES = {"1g.10gb": (19, 1), "2g.20gb": (14, 2)}
 
 
@@ -24,12 +25,6 @@ def partition(gpu: int, profile: str, start: int) -> dict[str, Any]:
     entry = whole(gpu, type="mig", profile=profile, parentUUID=f"GPU-{gpu}", uuid=f"MIG-{name}")
     slices = {f"memorySlice{index}": {"value": "1"} for index in range(start, start + width)}
     return entry | {"name": name, "capacity": {"memory": {"value": "9728Mi"}, **slices}}
-
-
-def whole(gpu: int, **texts: str) -> dict[str, Any]:
-    texts = {"type": "gpu", "uuid": f"GPU-{gpu}", "productName": "NVIDIA H100 80GB HBM3", "profile": "", **texts}
-    attributes = {key: {"string": value} for key, value in texts.items()}
-    return {"name": f"gpu-{gpu}", "attributes": attributes, "capacity": {"memory": {"value": "80Gi"}}}
 
 
 async def bare_node(home: live.Cluster) -> str:

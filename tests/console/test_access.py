@@ -14,12 +14,12 @@ from scheduler.kubectl import consoles
 from scheduler.service.replica import readers
 from scheduler.web import server
 from tests.console import browser, large_fleets
-from tests.service.replica import test_readers
+from tests.support import token_reviews
 from tests.web import given
 
 
 async def test_the_page_asks_for_a_token_and_shows_nothing_without(page: browser.Page) -> None:
-    api_server, core = test_readers.ApiServer(), large_fleets.machine("fleet_16")
+    api_server, core = token_reviews.ApiServer(), large_fleets.machine("fleet_16")
     async with (
         given.listening(server.Routes(given.decided, also=(api_server.route(),))) as home,
         client.Client(access.Access(home)) as api,

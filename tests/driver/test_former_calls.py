@@ -13,8 +13,8 @@ from dra_driver.metrics import own, scrape, tenants, users
 from dra_driver.probe import probes
 from tests.driver import host
 from tests.driver.conftest import Node
-from tests.driver.health import test_watcher
-from tests.driver.publish.test_publisher import Api
+from tests.driver.health import fake_probes
+from tests.driver.publish.slice_api import Api
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 
@@ -23,9 +23,9 @@ async def test_a_scrape_has_the_gpus_of_a_watcher(tmp_path: Path) -> None:
     from dra_driver.health.watcher import Watcher
     from dra_driver.metrics.scrape import Scrape
 
-    machine, listed = test_watcher.MACHINE, source.Source("node-a")
+    machine, listed = fake_probes.MACHINE, source.Source("node-a")
     faults, times = kept.Faults(tmp_path / "faults.json", "one"), taints.Times(tmp_path / "taints.json")
-    watching = Watcher(test_watcher.Probe(), machine, listed, times, faults, 0.02, requests=None)
+    watching = Watcher(fake_probes.Probe(), machine, listed, times, faults, 0.02, requests=None)
     await watching.start()
     scraped = Scrape(
         scrape.Devices("node-a", host.DRIVER),

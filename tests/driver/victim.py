@@ -37,6 +37,7 @@ CLAIMS = {
 UP_S = patient(15)
 
 _boots = itertools.count(1)
+MADE = {(GPU, 6, True), (GPU, 4, True)}
 
 
 @dataclass

@@ -20,6 +20,7 @@ from scheduler.objects.pods import Owner, read
 from scheduler.service import app, config, history
 from scheduler.workloads import identities, observed_gangs
 from tests.explain import questions
+from tests.explain.jobs import job
 from tests.support import live
 
 XID = {"key": "gpu.muster.dev/xid", "effect": "NoSchedule"}
@@ -280,13 +281,6 @@ def test_a_follower_is_told_of_its_own_stage() -> None:
     )
     explainer = explain_gangs.Explain(loop, "test", history.History(), lambda _: explain_gangs.NodeVerdicts((), {}))
     assert explainer._gang_of(pod) is registry.gangs[stage.key]
-
-
-def job(name: str, pods: int, claim: str = "eight") -> dict[str, Any]:
-    spec = {"containers": [{"name": "main", "image": "test"}], "restartPolicy": "Never"}
-    spec["resourceClaims"] = [{"name": "devices", "resourceClaimTemplateName": claim}]
-    body = {"parallelism": pods, "completions": pods, "completionMode": "Indexed", "template": {"spec": spec}}
-    return {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name}, "spec": body}
 
 
 async def test_copies_of_a_manifest_are_counted(home: live.Cluster, asker: questions.Asker) -> None:

@@ -1,7 +1,7 @@
 """Who may read some namespaces only learns no name of another: neither in lists, nor in reasons, history or what-if answers."""
 
 import itertools
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -14,27 +14,11 @@ from hypothesis import given, strategies
 from scheduler.common.apiserver import paths, readable_namespaces
 from scheduler.service.replica import readers
 from tests.explain import questions
+from tests.explain.access_rights import Rights
 from tests.support import live
 
 SPACES = ("amber", "birch", "cobalt")
 """Every object has the name of its namespace in its own."""
-
-
-class Rights:
-    """Knows users by tokens that name what they may read, as `amber+birch`, and asks the API server for all else."""
-
-    def __init__(self, home: live.Cluster) -> None:
-        self.create = home.api.create
-        self.reviewed: set[str] = set()
-
-    async def answer(self, path: str, item: Mapping[str, Any], **params: str) -> Any:
-        if path == readers.REVIEWS:
-            return {"status": {"authenticated": True, "user": {"username": item["spec"]["token"]}}}
-        if path == readers.ACCESS:
-            wanted = item["spec"].get("resourceAttributes") or {}
-            self.reviewed.add(wanted.get("namespace", ""))
-            return {"status": {"allowed": wanted.get("namespace") in item["spec"]["user"].split("+")}}
-        return await self.create(path, item, **params)
 
 
 def gang(space: str, name: str, size: int, priority: int = 0, **notes: str) -> list[dict[str, Any]]:

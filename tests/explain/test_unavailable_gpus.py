@@ -8,7 +8,7 @@ from dra_driver import offers
 from scheduler.cluster import fleet
 from scheduler.explain import unavailable_gpus
 from scheduler.objects import resource_slices
-from tests.service.metrics import test_gauges
+from tests.support import catalog_core
 
 XID = resource_slices.DeviceTaint("gpu.muster.dev/xid", "79", "NoSchedule")
 FOREIGN_MIG = resource_slices.DeviceTaint(value="", **offers.FOREIGN_MIG)
@@ -29,7 +29,7 @@ FOREIGN_MIG = resource_slices.DeviceTaint(value="", **offers.FOREIGN_MIG)
     ],
 )
 def test_a_gpu_counts_under_its_first_cause(taints, expected):
-    snapshot = test_gauges.core(["hgx-h100"]).snapshot
+    snapshot = catalog_core.core(["hgx-h100"]).snapshot
     tainted = [("n0", "gpu-2", taint) for taint in taints] + [("n0", "nic-0", XID), ("left-out", "gpu-0", XID)]
     found = unavailable_gpus.of(SimpleNamespace(tainted=tainted), snapshot)
     assert (found.failed[0], found.held_by_plugin[0], found.held_by_driver[0]) == expected

@@ -13,13 +13,14 @@ from scheduler.model import names
 from scheduler.service import history
 from scheduler.workloads import well_known
 from tests.explain import questions
-from tests.explain.test_explain import job
-from tests.explain.test_readable_namespaces import Rights
-from tests.kueue.test_foreseen_rules import apart, labelled, running
-from tests.node_rules.test_refusals_foreseen import HOSTNAME, disks, label, spread, with_disk
+from tests.explain.access_rights import Rights
+from tests.explain.jobs import job
 from tests.patience import until
-from tests.scenarios.starting.test_pods_beside_others import nodes, notes, storage
 from tests.support import live
+from tests.support.affinities import apart, labelled, running, spread
+from tests.support.cluster_nodes import HOSTNAME, label, nodes
+from tests.support.statuses import notes
+from tests.support.volumes import local_disks, storage, with_disk
 
 Item = dict[str, Any]
 RACK = "muster.dev/rack"
@@ -58,7 +59,7 @@ async def tried(asker: questions.Asker, *items: Item) -> list[str]:
 
 
 async def templates(home: live.Cluster) -> dict[str, Item]:
-    await disks(home, 2)
+    await local_disks(home, 2)
     runtime = {"metadata": {"name": "kata"}, "scheduling": {"nodeSelector": {"pool": "b"}}}
     await home.api.create(paths.of("node.k8s.io/v1", "runtimeclasses"), runtime)
     ranged = {"metadata": {"name": "l"}, "spec": {"limits": [{"type": "Container", "default": {"cpu": "9999"}}]}}

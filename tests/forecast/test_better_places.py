@@ -8,8 +8,8 @@ import pytest
 from scheduler.gang import deadlines, decision_machine, effects, events, queue_config, run_times
 from scheduler.model import gangs, reasons
 from scheduler.placement import bandwidths, scorings
-from tests.gang.test_machine_live import NAMES, core, gang
 from tests.placement import fleets
+from tests.support.small_core import NAMES, core, gang
 
 LASTS_S = 1000.0
 PAIR = gang("pair", 2, expected_s=LASTS_S)

@@ -13,7 +13,7 @@ from scheduler.gang import decision_machine, effects, events, queue_config
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import engine
 from scheduler.placement.evictions import victim_search
-from tests.gang.test_machine_live import NAMES, core, gang
+from tests.support.small_core import NAMES, core, gang
 
 SIZES = strategies.tuples(strategies.integers(1, 3), strategies.sampled_from((1, 2, 4)))
 LEVELS = strategies.sampled_from(("", "", "rack"))

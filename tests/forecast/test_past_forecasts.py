@@ -8,7 +8,7 @@ import pytest
 
 from scheduler.forecast import past_forecasts, start_times
 from scheduler.gang import events
-from tests.gang.test_machine_live import core, gang
+from tests.support.small_core import core, gang
 
 STARTS = 4000
 

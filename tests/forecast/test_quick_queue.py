@@ -9,7 +9,7 @@ from hypothesis import example, given, settings, strategies
 from scheduler.forecast import futures
 from scheduler.gang import deadlines, decision_machine, effects, events, queue_config
 from scheduler.model import gangs, reasons
-from tests.gang.test_machine_live import NAMES, core, gang, nodes_of
+from tests.support.small_core import NAMES, core, gang, nodes_of
 
 HOUR = 3600.0
 

@@ -7,7 +7,7 @@ from hypothesis import given, strategies
 
 from scheduler.gang import events, run_times
 from scheduler.model import gangs
-from tests.gang.test_machine_live import core, gang
+from tests.support.small_core import core, gang
 
 
 def training(number: int = 0, size: int = 1, **fields: object) -> gangs.Gang:

@@ -8,7 +8,7 @@ import pytest
 from scheduler.forecast import past_gangs, start_times
 from scheduler.gang import decision_machine, events
 from scheduler.model import gangs
-from tests.gang.test_machine_live import core, gang
+from tests.support.small_core import core, gang
 
 HOUR = 3600.0
 

@@ -9,8 +9,8 @@ from hypothesis import given, settings, strategies
 
 from scheduler.gang import decision_machine, effects, events
 from scheduler.model import gangs, node_admission, reasons, requests
-from tests.gang.test_machine_live import NAMES, core, gang
 from tests.placement import fleets
+from tests.support.small_core import NAMES, core, gang
 
 ALONE = gangs.Apart("rack", "replicas")
 

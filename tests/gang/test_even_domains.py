@@ -7,35 +7,10 @@ from dataclasses import replace
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.gang import decision_machine, effects, events
+from scheduler.gang import effects, events
 from scheduler.model import gangs
-from tests.gang.test_machine_live import NAMES, core, gang
-
-GPUS = 4
-
-
-def binds(there: Counter[str], pods: Counter[str], rule: gangs.Balance) -> bool:
-    """Do what kube-scheduler does: bind each pod once its domain, with it, has no more than the skew above the emptiest."""
-    there, waiting = Counter(there), Counter(pods)
-    while sum(waiting.values()):
-        least = 0 if len(there) < rule.wanted else min(there.values())
-        able = [domain for domain in waiting if waiting[domain] and there[domain] + 1 - least <= rule.skew]
-        if not able:
-            return False
-        for domain in able[:1]:
-            there[domain] += 1
-            waiting[domain] -= 1
-    return True
-
-
-def where(machine: decision_machine.Machine, name: str, level: str) -> Counter[str]:
-    nodes = machine.scoring.topology.nodes
-    names = (nodes[grant.node].name for grant in machine.held[name].placement.grants)
-    return Counter(node[:2] if level == "rack" else node for node in names)
-
-
-def domain(node: str, level: str) -> str:
-    return node[:2] if level == "rack" else node
+from tests.gang.spread_checks import GPUS, binds, domain, where
+from tests.support.small_core import NAMES, core, gang
 
 
 def is_held(rule: gangs.Balance, there: Counter[str], pods: Counter[str]) -> bool:

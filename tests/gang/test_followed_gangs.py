@@ -7,8 +7,8 @@ import pytest
 from scheduler.gang import effects, events, queue_config, serving
 from scheduler.messages import true_reasons
 from scheduler.model import gangs, node_admission
-from tests.gang.test_even_domains import where
-from tests.gang.test_machine_live import NAMES, core, gang, gpus
+from tests.gang.spread_checks import where
+from tests.support.small_core import NAMES, core, gang, gpus
 
 
 def led(name: str, jobs: int, priority: int = 0) -> gangs.Gang:

@@ -1,6 +1,5 @@
 """What only a live cluster tells the machine: gangs found running, strangers, replacements and resizing."""
 
-from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -10,45 +9,11 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from scheduler.gang import decision_machine, effects, events, queue_config
 from scheduler.model import gangs, node_admission, nodes, reasons, requests
-from scheduler.placement import placements, scoring_policies, scorings
 from scheduler.snapshot import snapshots
 from tests.placement import fleets
+from tests.support.small_core import FULL, NAMES, compiled, core, elastic, gang, gpus, nodes_of, only
 
-NAMES = tuple(f"r{r}n{i}" for r in range(2) for i in range(3))
-FULL = snapshots.FULL
 LOST_1 = (0, -1, 2)
-
-
-def compiled(names: Sequence[str] = NAMES) -> scorings.Scoring:
-    """Two racks of three nodes with four GPUs, or some of these nodes."""
-    paths = {name: ("b0", name[:2]) for name in names}
-    built = fleets.fleet(paths, {name: fleets.machine(name, 4, 16) for name in names})
-    chosen = scoring_policies.ScoringPolicy(
-        metadata=scoring_policies.Metadata(name="test"), spec=scoring_policies.Spec()
-    )
-    return scorings.compile_scoring(chosen, built)
-
-
-def core(**fields: Any) -> decision_machine.Machine:
-    return decision_machine.Machine(compiled(), queue_config.QueueConfig(**fields))
-
-
-def gang(name: str, pods: int, gpus: int = 4, required: str = "", cpu: int = 1000, **fields: Any) -> gangs.Gang:
-    role = gangs.Role("worker", pods, requests.PodRequest(gpus=gpus, cpu_milli=cpu))
-    return gangs.Gang(name, (role,), constraint=gangs.TopologyConstraint(required), **fields)
-
-
-def gpus(mask: int, **fields: Any) -> snapshots.Grant:
-    return snapshots.Grant(0, mask, FULL, **fields)
-
-
-def only(answer: list[effects.Effect], kind: type) -> Any:
-    assert [type(effect) for effect in answer] == [kind], answer
-    return answer[0]
-
-
-def nodes_of(placement: placements.Placement, machine: decision_machine.Machine) -> list[str]:
-    return [machine.scoring.topology.nodes[grant.node].name for grant in placement.grants]
 
 
 def test_a_stranger_takes_room_and_gives_it_back() -> None:
@@ -425,10 +390,6 @@ def test_a_gang_that_runs_grows_only_within_the_quota_of_its_tenant() -> None:
     machine.handle(events.QuotasChanged((replace(quota, nominal=12),)), 5)
     only(machine.handle(replace(larger, stays=(0, 1, -1)), 6), effects.Refill)
     machine.check_invariants()
-
-
-def elastic(name: str, pods: int, least: int = 1, tenant: str = "ml", **fields: Any) -> gangs.Gang:
-    return gang(name, pods, min_member=least, tenant=tenant, **fields)
 
 
 def test_an_elastic_gang_starts_with_as_many_pods_as_its_quota_allows_and_counts_with_these() -> None:

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from scheduler.gang import effects, events
-from tests.gang.test_machine_live import NAMES, core, gang, only
+from tests.support.small_core import NAMES, core, gang, only
 
 
 @pytest.mark.parametrize(("priority", "leaves"), [(0, True), (9, False)])

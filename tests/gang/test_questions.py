@@ -9,7 +9,7 @@ import pytest
 from scheduler.gang import events, queue_config
 from scheduler.model import reasons
 from scheduler.snapshot import snapshots
-from tests.gang import test_machine_live
+from tests.support import small_core
 
 MODES = [
     queue_config.QueueConfig(offers=("preempt", "defragment")),
@@ -29,12 +29,12 @@ def story(seed: int) -> Iterator[events.Event]:
     dice = random.Random(seed)
     many = seed % 2
     for step in range(80):
-        name, node = f"g{dice.randrange(14)}", dice.choice(test_machine_live.NAMES)
+        name, node = f"g{dice.randrange(14)}", dice.choice(small_core.NAMES)
         expected = dice.choice((0.0, 5.0, 50.0))
-        made = test_machine_live.gang(name, dice.randint(1, 4), dice.choice((1, 2, 4)), dice.choice(("", "", "rack")))
+        made = small_core.gang(name, dice.randint(1, 4), dice.choice((1, 2, 4)), dice.choice(("", "", "rack")))
         made = replace(made, priority=dice.randrange(3), expected_s=expected)
         if not many:  # one refusal speaks for several gangs then
-            made = replace(test_machine_live.gang(name, 4, dice.choice((2, 4))), expected_s=5.0)
+            made = replace(small_core.gang(name, 4, dice.choice((2, 4))), expected_s=5.0)
         yield dice.choice(
             (
                 *[events.GangSubmitted(made)] * 4,
@@ -60,7 +60,7 @@ def story(seed: int) -> Iterator[events.Event]:
 )
 def test_questions_change_no_decision(settings: queue_config.QueueConfig) -> None:
     for seed in range(8):
-        asked, alone = test_machine_live.core(), test_machine_live.core()
+        asked, alone = small_core.core(), small_core.core()
         asked.config = alone.config = settings
         for number, event in enumerate(story(seed)):
             now = number * 0.7
@@ -71,10 +71,10 @@ def test_questions_change_no_decision(settings: queue_config.QueueConfig) -> Non
 
 
 def test_nodes_that_were_kept_for_a_gang_are_no_reason_any_more_once_it_has_started() -> None:
-    machine = test_machine_live.core(mode="fifo", patience_s=1.0)
+    machine = small_core.core(mode="fifo", patience_s=1.0)
     machine.handle(events.NodeCordoned("r0n0"), 0.0)
-    machine.handle(events.GangSubmitted(test_machine_live.gang("all", len(test_machine_live.NAMES))), 0.0)
-    machine.handle(events.GangSubmitted(test_machine_live.gang("next", 1)), 0.0)
+    machine.handle(events.GangSubmitted(small_core.gang("all", len(small_core.NAMES))), 0.0)
+    machine.handle(events.GangSubmitted(small_core.gang("next", 1)), 0.0)
     machine.handle(events.NodeUncordoned("r0n0"), 5.0)
     assert "all" in machine.held
     refusal = machine.why("next")
@@ -84,14 +84,14 @@ def test_nodes_that_were_kept_for_a_gang_are_no_reason_any_more_once_it_has_star
 def test_microseconds_decide_nothing() -> None:
     """Events of one moment come one after the other: who ends in time for another gang does so a moment later too."""
     for later_s in (0.0, 1e-6, 1e-4):
-        machine = test_machine_live.core(mode="quick", patience_s=0.2)
+        machine = small_core.core(mode="quick", patience_s=0.2)
         for name, pods, now in (
             ("runs", 5, 0.0),
             ("is-due", 6, 0.1),
             ("waits", 6, 0.5),
             ("is-short", 1, 0.5 + later_s),
         ):
-            brief = replace(test_machine_live.gang(name, pods), expected_s=1.0)
+            brief = replace(small_core.gang(name, pods), expected_s=1.0)
             machine.handle(events.GangSubmitted(brief), now)
         assert machine.drain and machine.drain.gang == "is-due"
         assert "is-short" in machine.held, f"{later_s} s later"

@@ -14,9 +14,9 @@ from scheduler.gang.constraints import separate_roles
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import engine, searches
 from scheduler.snapshot import snapshots
-from tests.gang.test_even_domains import GPUS, domain
-from tests.gang.test_machine_live import NAMES, core, only
+from tests.gang.spread_checks import GPUS, domain
 from tests.placement import fleets
+from tests.support.small_core import NAMES, core, only
 
 
 def can_start(asked: gangs.Gang, free: dict[str, int]) -> bool:

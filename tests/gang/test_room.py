@@ -8,25 +8,26 @@ from hypothesis import given, settings, strategies
 
 from scheduler.gang import capacity_search, decision_machine, effects, events, queue_config
 from scheduler.placement.evictions import victim_search
-from tests.gang import test_machine_live
+from scheduler.snapshot import snapshots
 from tests.placement import fleets
+from tests.support import small_core
 
 OFFERS = ("preempt", "defragment")
 
 
 def spread(**fields: Any) -> decision_machine.Machine:
     """Hold every second node of both racks: full gangs went, and those of one GPU stayed on their nodes."""
-    core = test_machine_live.core(**fields)
-    for node in test_machine_live.NAMES:
+    core = small_core.core(**fields)
+    for node in small_core.NAMES:
         row = core.scoring.topology.row[node]
-        gang = test_machine_live.gang(f"s-{node}", 1, 1)
-        core.handle(events.Adopted(gang, (test_machine_live.snapshots.Grant(row, 1, test_machine_live.FULL, 1000),)), 0)
+        gang = small_core.gang(f"s-{node}", 1, 1)
+        core.handle(events.Adopted(gang, (snapshots.Grant(row, 1, small_core.FULL, 1000),)), 0)
     return core
 
 
 def test_gangs_move_together_so_that_one_of_whole_nodes_fits() -> None:
     core = spread(defragment=True)
-    answer = core.handle(events.GangSubmitted(test_machine_live.gang("big", 2)), 1)
+    answer = core.handle(events.GangSubmitted(small_core.gang("big", 2)), 1)
     evicted = [effect for effect in answer if isinstance(effect, effects.Evict)]
     started = [effect for effect in answer if isinstance(effect, effects.Start)]
     assert len(evicted) == 2 and {effect.reason for effect in evicted} == {effects.Eviction.MOVED}
@@ -38,23 +39,23 @@ def test_gangs_move_together_so_that_one_of_whole_nodes_fits() -> None:
 
 @pytest.mark.parametrize("fields", [{"preemptible": False}, {"movable": False}, {"priority": 1}])
 def test_some_gangs_never_move(fields: dict[str, Any]) -> None:
-    core = test_machine_live.core(defragment=True)
-    for node in test_machine_live.NAMES:
+    core = small_core.core(defragment=True)
+    for node in small_core.NAMES:
         row = core.scoring.topology.row[node]
-        grant = test_machine_live.snapshots.Grant(row, 1, test_machine_live.FULL, 1000)
-        core.handle(events.Adopted(test_machine_live.gang(f"s-{node}", 1, 1, **fields), (grant,)), 0)
-    answer = core.handle(events.GangSubmitted(test_machine_live.gang("big", 2)), 1)
+        grant = snapshots.Grant(row, 1, small_core.FULL, 1000)
+        core.handle(events.Adopted(small_core.gang(f"s-{node}", 1, 1, **fields), (grant,)), 0)
+    answer = core.handle(events.GangSubmitted(small_core.gang("big", 2)), 1)
     assert [type(effect) for effect in answer] == [effects.Wait]
 
 
 def test_a_gang_that_a_disruption_budget_protects_does_not_move() -> None:
     core = spread(defragment=True)
-    for node in test_machine_live.NAMES:
+    for node in small_core.NAMES:
         core.handle(events.BudgetsChanged(f"s-{node}", 1), 0)
-    assert [type(effect) for effect in core.handle(events.GangSubmitted(test_machine_live.gang("big", 2)), 1)] == [
+    assert [type(effect) for effect in core.handle(events.GangSubmitted(small_core.gang("big", 2)), 1)] == [
         effects.Wait
     ]
-    for node in test_machine_live.NAMES:
+    for node in small_core.NAMES:
         core.handle(events.BudgetsChanged(f"s-{node}", 0), 2)
     answer = core.handle(events.Tick(), core.next_tick())
     assert {effect.reason for effect in answer if isinstance(effect, effects.Evict)} == {effects.Eviction.MOVED}
@@ -62,7 +63,7 @@ def test_a_gang_that_a_disruption_budget_protects_does_not_move() -> None:
 
 def test_a_gang_that_has_just_started_stays_and_moves_when_it_has_run_for_a_while() -> None:
     core = spread(defragment=True, move_after_s=100.0)
-    core.handle(events.GangSubmitted(test_machine_live.gang("big", 2)), 1)
+    core.handle(events.GangSubmitted(small_core.gang("big", 2)), 1)
     assert core.next_tick() == 1 + capacity_search.SEARCH_REST_S
     now = 1.0
     while now < 90:
@@ -74,15 +75,15 @@ def test_a_gang_that_has_just_started_stays_and_moves_when_it_has_run_for_a_whil
 
 def test_nothing_moves_where_strangers_wait_for_what_others_hold() -> None:
     core = spread(defragment=True)
-    core.handle(events.Occupied("x", test_machine_live.NAMES[0], test_machine_live.gpus(0b1)), 1)
-    answer = core.handle(events.GangSubmitted(test_machine_live.gang("big", 2)), 2)
+    core.handle(events.Occupied("x", small_core.NAMES[0], small_core.gpus(0b1)), 1)
+    answer = core.handle(events.GangSubmitted(small_core.gang("big", 2)), 2)
     assert [type(effect) for effect in answer] == [effects.Wait]
 
 
 def test_a_search_for_victims_that_may_not_ask_offers_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(capacity_search, "OFFER_TRIALS", 0)
     core = spread(offers=("preempt",))
-    core.handle(events.GangSubmitted(test_machine_live.gang("high", 2, priority=5)), 1)
+    core.handle(events.GangSubmitted(small_core.gang("high", 2, priority=5)), 1)
     assert core.offer("high", 2) is None
     monkeypatch.setattr(capacity_search, "OFFER_TRIALS", 60)
     assert core.offer("high", 2) is not None
@@ -90,16 +91,16 @@ def test_a_search_for_victims_that_may_not_ask_offers_nothing(monkeypatch: pytes
 
 def test_an_offer_names_the_weaker_first_and_changes_nothing() -> None:
     core = spread(offers=OFFERS)
-    core.handle(events.GangSubmitted(test_machine_live.gang("high", 2, priority=5)), 1)
-    core.handle(events.GangSubmitted(test_machine_live.gang("equal", 2)), 1)
+    core.handle(events.GangSubmitted(small_core.gang("high", 2, priority=5)), 1)
+    core.handle(events.GangSubmitted(small_core.gang("equal", 2)), 1)
     version = core.snapshot.version
     high, other = core.offer("high", 2), core.offer("equal", 2)
     assert high is not None and high.way == "preempt" and len(high.gone) == 2 and not high.moves
     assert other is not None and other.way == "defragment" and len(other.moves) == len(other.gone) == 2
     assert core.snapshot.version == version and core.offer("nobody", 2) is None
-    assert test_machine_live.core().offer("high", 2) is None
+    assert small_core.core().offer("high", 2) is None
     none = spread()
-    none.handle(events.GangSubmitted(test_machine_live.gang("high", 2, priority=5)), 1)
+    none.handle(events.GangSubmitted(small_core.gang("high", 2, priority=5)), 1)
     assert none.offer("high", 2) is None
 
 
@@ -115,7 +116,7 @@ def test_settings_that_make_no_sense_are_refused(fields: dict[str, Any], problem
 def test_a_search_ends_when_it_has_asked_often_enough(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(capacity_search, "TRIALS", 1)
     core = spread(defragment=True)
-    answer = core.handle(events.GangSubmitted(test_machine_live.gang("big", 2)), 1)
+    answer = core.handle(events.GangSubmitted(small_core.gang("big", 2)), 1)
     assert [type(effect) for effect in answer] == [effects.Wait]
     monkeypatch.setattr(capacity_search, "TRIALS", 400)
     monkeypatch.setattr(capacity_search, "MOST_MOVED", 1)
@@ -156,21 +157,17 @@ def test_whoever_moves_runs_on_and_offers_can_be_carried_out(script: list[Any], 
 
 
 def play(script: list[Any], preempts: bool) -> None:
-    core = test_machine_live.core(defragment=True, preempt=preempts, offers=OFFERS)
+    core = small_core.core(defragment=True, preempt=preempts, offers=OFFERS)
     for turn, (word, pods, gpus, priority, required, free, pick) in enumerate(script):
         running = sorted(holder.gang.name for holder in core.held)
         match word:
             case "submit":
                 fields = {"priority": priority, "preemptible": free or pick % 2 == 0, "movable": free}
-                event: events.Event = events.GangSubmitted(
-                    test_machine_live.gang(f"g{turn}", pods, gpus, required, **fields)
-                )
+                event: events.Event = events.GangSubmitted(small_core.gang(f"g{turn}", pods, gpus, required, **fields))
             case "finish":
                 event = events.GangFinished(running[pick % len(running)] if running else "")
             case "occupy":
-                event = events.Occupied(
-                    f"x{pick % 3}", test_machine_live.NAMES[pick % 6], test_machine_live.gpus(1 << pick % 4)
-                )
+                event = events.Occupied(f"x{pick % 3}", small_core.NAMES[pick % 6], small_core.gpus(1 << pick % 4))
             case _:
                 event = events.Vacated(f"x{pick % 3}")
         contested = isinstance(event, events.Occupied) or bool(core.foreign.short)  # what victims leave is a stranger's
@@ -196,8 +193,8 @@ def play(script: list[Any], preempts: bool) -> None:
 
 @pytest.mark.parametrize(("own", "others", "moves"), [(8, 100, True), (4, 100, False), (4, 0, True)])
 def test_work_within_its_quota_does_not_move_for_a_borrower(own: int, others: int, moves: bool) -> None:
-    shares = {"guest": own, test_machine_live.gang("any", 1).tenant: others, "idle": 100}
+    shares = {"guest": own, small_core.gang("any", 1).tenant: others, "idle": 100}
     quotas = tuple(queue_config.Quota(tenant, nominal, 100) for tenant, nominal in shares.items())
     core = spread(defragment=True, quotas=quotas)
-    answer = core.handle(events.GangSubmitted(test_machine_live.gang("big", 2, tenant="guest")), 1)
+    answer = core.handle(events.GangSubmitted(small_core.gang("big", 2, tenant="guest")), 1)
     assert any(isinstance(effect, effects.Evict) for effect in answer) == moves

@@ -12,8 +12,9 @@ from scheduler.cluster import foreign_usage
 from scheduler.gang import decision_machine, effects, events, queue_config, serving
 from scheduler.messages import reservation_answer, true_reasons
 from scheduler.model import gangs, node_admission, requests
-from tests.gang import test_machine_live
-from tests.gang.test_machine_live import NAMES, core, gang, nodes_of, only
+from scheduler.snapshot import snapshots
+from tests.support import small_core
+from tests.support.small_core import NAMES, core, gang, nodes_of, only
 
 QUOTAS = (queue_config.Quota("ours", 24), queue_config.Quota("theirs", 0, 24))
 
@@ -105,7 +106,7 @@ def test_a_gang_is_told_of_deleted_pods_only_if_they_leave_enough(
 ) -> None:
     machine = core()
     for kind, node in itertools.zip_longest(kinds, NAMES):
-        machine.handle(events.Occupied(f"{kind}/{node}", node, test_machine_live.gpus(0b1111, pods=0)), 0)
+        machine.handle(events.Occupied(f"{kind}/{node}", node, small_core.gpus(0b1111, pods=0)), 0)
         if kind:
             machine.handle(events.Ending(f"{kind}/{node}"), 0)
     [waits] = machine.handle(events.GangSubmitted(gang("late", pods)), 1)
@@ -119,9 +120,9 @@ def test_a_gang_is_told_of_deleted_pods_only_if_they_leave_enough(
 
 def test_nobody_has_to_leave_for_a_gang_that_fits_when_pods_are_gone_that_end_now() -> None:
     machine = core(preempt=True)
-    for number, node in enumerate(test_machine_live.NAMES):
+    for number, node in enumerate(small_core.NAMES):
         if number < 2:
-            machine.handle(events.Occupied(f"claim/{node}", node, test_machine_live.gpus(0b1111, pods=0)), 0)
+            machine.handle(events.Occupied(f"claim/{node}", node, small_core.gpus(0b1111, pods=0)), 0)
         else:
             machine.handle(events.GangSubmitted(gang(f"b{number}", 1)), 0)
     machine.handle(events.Ending("claim/r0n0"), 1)
@@ -137,7 +138,7 @@ def test_a_less_important_gang_does_not_start_on_room_that_gets_free_bit_by_bit(
     """As for a new leader, which does not know for whom the pods were evicted."""
     machine = core(preempt=True)
     for node in NAMES:
-        machine.handle(events.Occupied(f"claim/{node}", node, test_machine_live.gpus(0b1111, pods=0)), 0)
+        machine.handle(events.Occupied(f"claim/{node}", node, small_core.gpus(0b1111, pods=0)), 0)
     for node in NAMES[:2]:
         machine.handle(events.Ending(f"claim/{node}"), 0)
     follow: list[events.Event] = [
@@ -157,7 +158,7 @@ def test_a_gang_that_waits_for_its_victims_gives_their_devices_to_a_more_importa
     answer = machine.handle(events.GangSubmitted(gang("middle", 1, priority=5)), 1)
     assert evicted(answer) == ["b0"]
     [node] = nodes_of(machine.held["middle"].placement, machine)
-    machine.handle(events.Occupied("claim/b0", node, test_machine_live.gpus(0b1111, pods=0)), 2)
+    machine.handle(events.Occupied("claim/b0", node, small_core.gpus(0b1111, pods=0)), 2)
     machine.handle(events.Ending("claim/b0"), 2)
     answer = machine.handle(events.GangSubmitted(gang("high", 1, priority=9)), 3)
     machine.check_invariants()
@@ -181,8 +182,8 @@ def test_a_victim_that_a_budget_protects_leaves_only_where_the_others_do_not_suf
 def test_nobody_leaves_or_moves_for_a_gang_that_does_not_preempt(fields: dict[str, object]) -> None:
     for preempts in (True, False):
         machine = core(**fields)
-        for row, node in enumerate(test_machine_live.NAMES):
-            grant = test_machine_live.snapshots.Grant(row, 1, test_machine_live.FULL, 1000)
+        for row, node in enumerate(small_core.NAMES):
+            grant = snapshots.Grant(row, 1, small_core.FULL, 1000)
             machine.handle(events.Adopted(gang(f"s-{node}", 1, 1), (grant,)), 0)
         answer = machine.handle(events.GangSubmitted(gang("high", 1, priority=5, preempts=preempts)), 1)
         assert bool(evicted(answer) or machine.offer("high", 1)) == preempts

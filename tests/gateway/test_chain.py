@@ -18,7 +18,7 @@ import pytest
 
 from muster_gateway.audit import logs
 from tests.gateway import chains
-from tests.gateway.principals import test_replays
+from tests.gateway.principals import dpop_proofs
 from tests.patience import patient, until
 from tests.testbed.machine import process
 
@@ -108,8 +108,8 @@ def test_what_a_body_asks_for_is_known_or_the_refusal_says_how(chain: chains.Cha
 
 def test_a_copy_of_a_signed_request_is_refused(chain: chains.Chain) -> None:
     """The token is bound to a key, by which the client signs each request (DPoP)."""
-    token = chain.token(cnf={"jkt": test_replays.thumbprint(test_replays.CLIENT)})
-    proof = test_replays.proof(token, iat=time.time(), htu=f"http://127.0.0.1:{chain.port}/v1/chat")
+    token = chain.token(cnf={"jkt": dpop_proofs.thumbprint(dpop_proofs.CLIENT)})
+    proof = dpop_proofs.proof(token, iat=time.time(), htu=f"http://127.0.0.1:{chain.port}/v1/chat")
     first, second = (chain.ask(body=BODY, authorization=f"DPoP {token}", dpop=proof) for _ in range(2))
     assert first.status == 200
     assert not {"authorization", "dpop"} & first.content()["headers"].keys()

@@ -12,7 +12,8 @@ from cryptography.hazmat.primitives import serialization
 
 from muster_gateway.endpoints.envoy_configs import ClientCertificates
 from tests.gateway import chains
-from tests.gateway.principals import authorities, test_envoy_identities
+from tests.gateway.principals import authorities, certificate_files
+from tests.gateway.principals.setups import GATEWAY
 from tests.patience import patient
 
 pytestmark = pytest.mark.testbed
@@ -25,8 +26,8 @@ def test_an_agent_is_known_by_its_certificate(tmp_path: Path, over_http: bool) -
     domain = authorities.Domain("example.org", now=time.time())
     (tmp_path / "roots.pem").write_bytes(domain.root.public_bytes(serialization.Encoding.PEM))
     own, agent, strange = (
-        test_envoy_identities.write(tmp_path, name, domain, uris)
-        for name, uris in (("own", [test_envoy_identities.GATEWAY]), ("agent", [SALES]), ("two", [SALES, SALES + "2"]))
+        certificate_files.write(tmp_path, name, domain, uris)
+        for name, uris in (("own", [GATEWAY]), ("agent", [SALES]), ("two", [SALES, SALES + "2"]))
     )
     files = ClientCertificates(str(own[0]), str(own[1]), str(tmp_path / "roots.pem"))
 

@@ -11,9 +11,15 @@ from typing import Any
 from dra_driver.claim_lifecycle import claim_owner
 from scheduler.model import claims
 from tests.driver import host, objects
-from tests.driver.probe.test_branches import EVERY, KINDS, Rig, host_files, rig  # noqa: F401
 from tests.hardware import sysfs
-from tests.hardware.test_placements import made
+from tests.hardware.capability_files import made
+from tests.support.probe_rigs import (
+    EVERY,
+    KINDS,
+    Rig,
+    host_files,  # noqa: F401  a fixture
+    rig,  # noqa: F401  a fixture
+)
 
 SLICES = {"strategy": "TimeSlicing", "timeSlicingConfig": {"interval": "Short"}}
 MPS = {"strategy": "MPS"}

@@ -8,8 +8,12 @@ from collections.abc import Callable
 import pynvml
 import pytest
 
-from tests.driver.probe.test_branches import Rig, host_files, rig  # noqa: F401
 from tests.hardware import library, machine
+from tests.support.probe_rigs import (
+    Rig,
+    host_files,  # noqa: F401  a fixture
+    rig,  # noqa: F401  a fixture
+)
 
 GPU = 1
 PASSTHROUGH = 1

@@ -24,6 +24,7 @@ from scheduler.model.resource_slices import node_slices
 from tests.driver import host, objects
 from tests.driver.publish import first_fit
 from tests.hardware import library, machine, state, sysfs
+from tests.hardware.capability_files import made
 
 KINDS = ("dgx-a100", "hgx-h100", "hgx-h200", "hgx-b200", "a100-pcie-pairs")
 GPUS = (0, 1)
@@ -104,13 +105,6 @@ class Placements(RuleBasedStateMachine):
         taken = [(gpu, start + offset) for gpu, start, size in rows for offset in range(size)]
         assert len(taken) == len(set(taken))
         assert len(rows) == sum(len(entries) for _, entries in self.held.values())
-
-
-def made(root: Path, index: int, number: int) -> Path:
-    """Make the folder of a GPU instance's capabilities."""
-    folder = root / f"proc/driver/nvidia/capabilities/gpu{index}/mig/gi{number}"
-    (folder / "ci0").mkdir(parents=True, exist_ok=True)
-    return folder
 
 
 Placements.TestCase.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)

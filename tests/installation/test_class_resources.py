@@ -7,10 +7,9 @@ import pytest
 
 from scheduler.common.apiserver import client, paths
 from scheduler.objects import device_classes
-from tests.installation.test_existing_manifests import create, pod, running
-from tests.scenarios.starting.test_not_ours import settled
-from tests.service import test_verifier
-from tests.support import live
+from tests.support import live, statuses
+from tests.support.cluster_pods import settled
+from tests.support.existing_workloads import create, pod, running
 
 CLASSES = paths.of(paths.RESOURCE, "deviceclasses")
 OURS = "device.driver == 'gpu.muster.dev' && device.attributes['gpu.muster.dev'].type == 'gpu'"
@@ -75,5 +74,5 @@ async def test_a_quota_of_the_implicit_name_is_warned_where_it_counts_no_claims(
         quota = {"metadata": {"name": "team", "uid": "q"}, "spec": {"hard": {f"requests.{resource}": "4"}}}
         home.scheduler.loop.known.store["resourcequotas"]["default", "team"] = quota  # the server has no such kind
         await create(home, asking("w", resource))
-        [event] = await home.until(lambda: test_verifier.told(home, "QuotaNotApplied", "ResourceQuota"))
+        [event] = await home.until(lambda: statuses.events_with_reason(home, "QuotaNotApplied", "ResourceQuota"))
         assert f"limit own{device_classes.DEVICES}" in event["note"]

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
-import tomllib
 from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
-PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-EXTRAS = PROJECT["optional-dependencies"]
+from tests.installation.project_extras import EXTRAS, ROOT, uv
+
 OTHERS = ["google-cloud-monitoring", "kubernetes", "opentelemetry-exporter-otlp", "opentelemetry-sdk"]
 FORMER = [
     "google-cloud-monitoring<2.22",
@@ -22,24 +18,6 @@ FORMER = [
     "starlette<0.42",
 ]
 """Versions of 2024."""
-
-NO_INDEX = (
-    "error sending request",
-    "Failed to fetch",
-    "dns error",
-    "Connection refused",
-    "timed out",
-    "Could not connect",
-)
-
-
-def uv(*words: str) -> str:
-    """Run uv, and return what it says against its task; skip where no package index answers."""
-    program = str(Path(sys.executable).with_name("uv"))
-    done = subprocess.run([program, *words], capture_output=True, text=True, timeout=300, check=False)
-    if done.returncode and any(sign in done.stderr for sign in NO_INDEX):
-        pytest.skip(f"needs a package index, and none answers: {done.stderr.strip().splitlines()[-1]}")
-    return done.stderr if done.returncode else ""
 
 
 def resolved(extra: str, others: list[str], folder: Path) -> str:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.installation import test_extras
+from tests.installation import project_extras
 
 ROOT = Path(__file__).parents[2]
 EXTRAS = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
@@ -105,4 +105,4 @@ def test_every_locked_package_has_a_wheel_for_arm64(lock: str, tmp_path: Path) -
     options = "--dry-run --quiet --no-deps --require-hashes --only-binary :all: --python-version 3.13"
     platform = ("--python-platform", "aarch64-manylinux_2_36", "--target", str(tmp_path))
     locked = ("--requirement", str(ROOT / f"requirements/{lock}.txt"))
-    assert test_extras.uv("pip", "install", *options.split(), *platform, *locked) == ""
+    assert project_extras.uv("pip", "install", *options.split(), *platform, *locked) == ""

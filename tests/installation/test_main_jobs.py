@@ -24,8 +24,8 @@ from scheduler.common.apiserver import client, paths
 from scheduler.model.machine_models import catalog
 from tests.explain import questions
 from tests.hardware import library, machine, sysfs
-from tests.installation import test_extras
-from tests.installation.test_wheel import ROOT, uv
+from tests.installation import project_extras
+from tests.installation.wheels import ROOT, uv
 from tests.patience import patient
 from tests.support import fleets, live
 from tests.testbed import embedded
@@ -33,7 +33,7 @@ from tests.testbed.machine import ports
 
 pytestmark = pytest.mark.slow
 
-EVERYTHING = f"muster-scheduler[{','.join(test_extras.EXTRAS)}]"
+EVERYTHING = f"muster-scheduler[{','.join(project_extras.EXTRAS)}]"
 OTHER = "google-cloud-monitoring"
 OTHER_WORKS = "from google.cloud import monitoring_v3; monitoring_v3.TimeSeries()"
 NODE = "node-a"

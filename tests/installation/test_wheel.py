@@ -11,14 +11,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.installation import manifests
-
-ROOT = Path(__file__).parents[2]
-UV = str(Path(sys.executable).with_name("uv"))
-
-
-def uv(*words: str | Path) -> None:
-    done = subprocess.run([UV, *map(str, words)], cwd=ROOT, capture_output=True, text=True, timeout=300, check=False)
-    assert done.returncode == 0, done.stderr
+from tests.installation.wheels import ROOT, uv
 
 
 @pytest.fixture(scope="module")

@@ -14,8 +14,9 @@ from scheduler.model import names
 from scheduler.objects import kueue
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import leader_worker_sets
-from tests.kueue.test_kept_promises import admitted, check_time
-from tests.kueue.test_kueue_whole import (
+from tests.kueue.deadlines import admitted, check_time
+from tests.support import live
+from tests.support.fake_kueue import (
     CHECK,
     VERSION,
     admit,
@@ -29,10 +30,8 @@ from tests.kueue.test_kueue_whole import (
     template,
     workload_path,
 )
-from tests.scenarios.lost_pods.test_kept_devices import created, define_sets, member
-from tests.scenarios.operators.test_unranked_pods import indexed
-from tests.scenarios.starting.test_members_and_bindings import status
-from tests.support import live
+from tests.support.owner_objects import created, define_sets, indexed, member
+from tests.support.statuses import status
 
 __all__ = ["check_time", "home"]
 

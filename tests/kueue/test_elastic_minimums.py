@@ -4,10 +4,10 @@ import pytest
 
 from scheduler.common.apiserver import client, paths
 from scheduler.model import names
-from tests.kueue.test_kueue_whole import home, job, shell
 from tests.patience import until
-from tests.scenarios.operators.test_unranked_pods import indexed
 from tests.support import live
+from tests.support.fake_kueue import home, job, shell
+from tests.support.owner_objects import indexed
 
 __all__ = ["home"]
 

@@ -1,22 +1,18 @@
 """Kueue admits fewer pods than a Job has asked for, or has assigned places to more than are left."""
 
-from typing import Any
-
 import pytest
 
 from scheduler.common.apiserver import client, paths
 from scheduler.model import names
 from scheduler.workloads import well_known
-from tests.kueue.test_kueue_whole import HOST, admit, home, job, shell, state, template, workload_path
-from tests.node_rules.test_node_selection import nodes
+from tests.kueue.assigned_pods import JOB, assigned
 from tests.patience import until
-from tests.scenarios.lost_pods.test_kept_devices import created, member
-from tests.scenarios.operators import test_kinds_live
-from tests.support import bodies, live
+from tests.support import bodies, custom_resources, live
+from tests.support.cluster_nodes import nodes
+from tests.support.fake_kueue import HOST, admit, home, job, shell, state, template, workload_path
+from tests.support.owner_objects import created
 
 __all__ = ["home"]
-
-JOB = paths.of("batch/v1", "jobs", "default", "ring")
 
 
 @pytest.mark.parametrize(("notes", "answer"), [({}, "Retry"), ({names.MIN_MEMBER: "2"}, "Ready")])
@@ -51,7 +47,7 @@ async def test_a_jobset_needs_no_room_for_pods_that_have_succeeded(home: live.Cl
     """Kueue admits them again as long as their Job has not finished, and assigns them places, but they never come."""
     hosts = sorted(await nodes(home))[:domains]
     version = "jobset.x-k8s.io/v1alpha2"
-    await test_kinds_live.install(home, version, well_known.JOBSET)
+    await custom_resources.install(home, version, well_known.JOBSET)
     work = {"parallelism": 4, "completions": 4, "completionMode": "Indexed", "template": template()}
     owner = await created(
         home, version, well_known.JOBSET, {"replicatedJobs": [{"name": "main", "template": {"spec": work}}]}
@@ -68,13 +64,6 @@ async def test_a_jobset_needs_no_room_for_pods_that_have_succeeded(home: live.Cl
     [holding] = shell(home).machine.held
     assert holding.gang.size == 2
     assert [place.domain for place in holding.gang.roles[0].places] == hosts[2:]
-
-
-def assigned(name: str, owner: dict[str, Any], index: int, host: str) -> dict[str, Any]:
-    pod = member(name, owner, {well_known.KUEUE_POD_SET: "main", well_known.COMPLETION_INDEX: str(index)})
-    pod["metadata"]["annotations"][well_known.KUEUE_WORKLOAD] = "job-ring"
-    pod["spec"]["nodeSelector"] = {HOST: host}
-    return pod
 
 
 async def test_a_job_of_which_a_pod_has_finished_waits_for_a_lost_one(home: live.Cluster) -> None:
@@ -121,7 +110,7 @@ def test_pods_above_the_size_of_a_group_are_left_to_kueue(held: bool) -> None:
 
 async def test_two_roles_of_a_jobset_need_room_only_for_their_minimums(home: live.Cluster) -> None:
     version = "jobset.x-k8s.io/v1alpha2"
-    await test_kinds_live.install(home, version, well_known.JOBSET)
+    await custom_resources.install(home, version, well_known.JOBSET)
     pods = template() | {"metadata": {"annotations": {names.MIN_MEMBER: "2"}}}
     work = {"parallelism": 3, "completions": 3, "completionMode": "Indexed", "template": pods}
     listed = [{"name": name, "template": {"spec": work}} for name in ("main", "other")]

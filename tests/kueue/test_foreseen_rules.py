@@ -6,34 +6,15 @@ import pytest
 
 from scheduler.common.apiserver import client, paths
 from scheduler.model import names
-from tests.kueue import test_kueue_whole
-from tests.kueue.test_kueue_whole import admit, job, shell, state, workload_path
-from tests.node_rules.test_refusals_foreseen import HOSTNAME, disks, label, spread, with_disk
-from tests.scenarios.starting.test_pods_beside_others import ZONE, nodes, storage
-from tests.support import live
+from tests.support import fake_kueue, live
+from tests.support.affinities import apart, labelled, running, spread
+from tests.support.cluster_nodes import HOSTNAME, ZONE, label, nodes
+from tests.support.fake_kueue import admit, job, shell, state, workload_path
+from tests.support.volumes import local_disks, storage, with_disk
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 
-home = test_kueue_whole.home
-
-
-def labelled(app: str, claim: str = "one") -> dict[str, Any]:
-    pod = live.pod(app, claim=claim)
-    pod["metadata"]["labels"] = {"app": app}
-    return pod
-
-
-def apart(pod: dict[str, Any], key: str, app: str, **more: Any) -> dict[str, Any]:
-    term = {"topologyKey": key, "labelSelector": {"matchLabels": {"app": app}}, **more}
-    pod["spec"]["affinity"] = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
-    return pod
-
-
-async def running(home: live.Cluster, name: str, node: str) -> None:
-    pod = live.pod(name, gated=False)
-    del pod["spec"]["resourceClaims"]
-    pod["metadata"]["labels"], pod["spec"]["nodeName"] = {"app": "web"}, node
-    await home.create(pod)
+home = fake_kueue.home
 
 
 async def ask(home: live.Cluster, count: int, *templates: dict[str, Any], owners: Any = None, **settings: Any) -> None:
@@ -94,7 +75,7 @@ async def test_pods_that_share_a_new_volume_need_one_zone(home: live.Cluster) ->
 
 async def test_the_volume_of_one_pod_does_not_bind_its_group(home: live.Cluster) -> None:
     """Kueue puts pods that differ only in their volumes into one pod set, with the spec of the first."""
-    await disks(home, 1)
+    await local_disks(home, 1)
     pods = [await with_disk(home, live.pod("a")), live.pod("b")]
     for pod in pods:
         pod["metadata"]["labels"] = {"kueue.x-k8s.io/pod-group-name": "job-ring"}

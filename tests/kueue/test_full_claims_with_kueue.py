@@ -1,11 +1,10 @@
 """The admission check foresees that Kubernetes reserves a shared claim for at most 256 pods."""
 
 from scheduler.common.apiserver import paths
-from tests.kueue.test_kueue_whole import admit, home, job, says, shell, state
-from tests.node_rules.test_full_claims import ENTRY, reserve
-from tests.node_rules.test_other_drivers import DRIVER, publish
 from tests.patience import until
 from tests.support import live
+from tests.support.fake_kueue import admit, home, job, says, shell, state
+from tests.support.other_drivers import DRIVER, ENTRY, publish, reserve
 
 __all__ = ["home"]
 

@@ -2,22 +2,23 @@
 
 import asyncio
 import contextlib
-import functools
 import time
 from types import SimpleNamespace
 
 import pytest
 
 from scheduler.common.apiserver import client, errors, paths, timestamps
-from scheduler.kueue import check_controller
 from scheduler.lifecycle import patience, reservation_requests, tracked_gangs
 from scheduler.lifecycle.views import recreated_gangs
 from scheduler.messages import gang_messages, reservation_answer
 from scheduler.model import names
-from scheduler.objects import kueue
 from scheduler.workloads import well_known
 from tests.explain import questions
-from tests.kueue.test_kueue_whole import (
+from tests.kueue.deadlines import admitted, check_time
+from tests.patience import until
+from tests.support import bodies, live
+from tests.support.cluster_nodes import change, nodes
+from tests.support.fake_kueue import (
     HOST,
     VERSION,
     admit,
@@ -33,21 +34,14 @@ from tests.kueue.test_kueue_whole import (
     template,
     workload_path,
 )
-from tests.node_rules.test_node_selection import change, nodes
-from tests.patience import until
-from tests.scenarios.operators.test_unranked_pods import indexed
-from tests.scenarios.starting.test_members_and_bindings import status
-from tests.support import bodies, live
+from tests.support.owner_objects import indexed
+from tests.support.statuses import status
+
+__all__ = ["check_time"]  # fixtures
 
 __all__ = ["home"]
 
 JOB = paths.of("batch/v1", "jobs", "default", "ring")
-
-
-@pytest.fixture
-def check_time(virtual_time: None, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let the deadlines of the admission check pass in virtual time too."""
-    monkeypatch.setattr(check_controller, "Controller", functools.partial(check_controller.Controller, clock=time.time))
 
 
 async def kept(home: live.Cluster, pods: int) -> dict[str, str]:
@@ -57,12 +51,6 @@ async def kept(home: live.Cluster, pods: int) -> dict[str, str]:
     await admit(home, "ring", pods)
     await state(home, "ring", "Ready")
     return owner
-
-
-async def admitted(home: live.Cluster) -> None:
-    conditions = [{"type": name, "status": "True"} for name in ("QuotaReserved", "Admitted")]
-    await home.api.patch(workload_path("ring", "status"), {"status": {"conditions": conditions}}, client.MERGE)
-    await until(lambda: shell(home).known.store[kueue.WORKLOADS]["default", "job-ring"].admitted)
 
 
 async def scale(home: live.Cluster, pods: int) -> None:

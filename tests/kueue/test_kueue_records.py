@@ -10,10 +10,10 @@ from scheduler.lifecycle import patience, reservation_requests
 from scheduler.objects import kueue
 from scheduler.workloads import well_known
 from tests.explain import questions
-from tests.kueue.test_kueue_whole import admit, come, evict, forgotten, home, job, says, shell, state, workload_path
 from tests.patience import until
-from tests.scenarios.starting.test_members_and_bindings import status
 from tests.support import live
+from tests.support.fake_kueue import admit, come, evict, forgotten, home, job, says, shell, state, workload_path
+from tests.support.statuses import status
 
 __all__ = ["home"]
 

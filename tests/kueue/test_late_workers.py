@@ -12,7 +12,10 @@ from scheduler.model import names
 from scheduler.objects import kueue
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import leader_worker_sets
-from tests.kueue.test_kueue_whole import (
+from tests.patience import until
+from tests.support import clocks, custom_resources, live
+from tests.support.cluster_nodes import change, nodes
+from tests.support.fake_kueue import (
     CHECK,
     HOST,
     VERSION,
@@ -25,12 +28,8 @@ from tests.kueue.test_kueue_whole import (
     template,
     workload_path,
 )
-from tests.node_rules.test_node_selection import change, nodes
-from tests.patience import until
-from tests.scenarios.lost_pods.test_kept_devices import created, define_sets, member
-from tests.scenarios.operators import test_kinds_live
-from tests.scenarios.starting.test_members_and_bindings import status
-from tests.support import clocks, live
+from tests.support.owner_objects import created, define_sets, member
+from tests.support.statuses import status
 
 __all__ = ["home"]
 
@@ -265,7 +264,7 @@ async def test_nothing_is_kept_for_the_lost_pod_of_a_job_that_has_ended(
     tmp_path: Path, reason: str, kept: bool
 ) -> None:
     async with live.cluster(tmp_path, "hgx-h100=2") as cluster:
-        await test_kinds_live.install(cluster, VERSION, "Workload")
+        await custom_resources.install(cluster, VERSION, "Workload")
         body = {"apiVersion": VERSION, "kind": "Workload", "metadata": {"name": "job-t"}, "spec": {"podSets": []}}
         await cluster.api.create(paths.of(VERSION, "workloads", "default"), body)
         await cluster.start()

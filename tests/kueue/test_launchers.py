@@ -8,13 +8,12 @@ import pytest
 from scheduler.common.apiserver import client, paths
 from scheduler.lifecycle import patience
 from scheduler.model import names
-from tests.kueue import test_kueue_whole
-from tests.kueue.test_kueue_whole import admit, shell, state, template, training_job, workload_path
-from tests.support import live
+from tests.support import fake_kueue, live
+from tests.support.fake_kueue import admit, shell, state, template, training_job, workload_path
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 
-home = test_kueue_whole.home
+home = fake_kueue.home
 
 WORKERS = ("worker-0", "worker-1", "worker-2")
 
@@ -141,7 +140,7 @@ async def test_workers_that_name_their_own_gang_do_not_wait_for_what_is_kept_for
 
 async def test_nothing_is_kept_for_a_job_of_a_jobset_that_is_queued_by_itself(home: live.Cluster) -> None:
     await home.start()
-    await test_kueue_whole.job(home, "s-w-0", 2)
+    await fake_kueue.job(home, "s-w-0", 2)
     of_set = template() | {"metadata": {"labels": {names.JOBSET_NAME: "s"}}}
     podsets = [{"name": "main", "count": 2, "template": of_set}]
     await home.api.patch(workload_path("s-w-0"), {"spec": {"podSets": podsets}}, client.MERGE)

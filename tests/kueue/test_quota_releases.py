@@ -10,8 +10,8 @@ from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.kueue import admission_check
 from scheduler.messages import reservation_answer
 from scheduler.objects import kueue
-from tests.kueue import test_admission_check
-from tests.kueue.test_admission_check import CHECK, QUOTA, WAIT, WORKLOAD, desk
+from tests.kueue import check_objects
+from tests.kueue.check_objects import CHECK, QUOTA, WAIT, WORKLOAD, desk
 
 __all__ = ["desk"]
 
@@ -21,7 +21,7 @@ Desk = admission_check.CheckedWorkloads
 def workload(state: str = "Pending", **given: Any) -> kueue.Workload:
     """Return a Workload with no check but ours."""
     alone: dict[str, Any] = {"checks": (kueue.Check("place", state),)}
-    return test_admission_check.workload(**alone | given)
+    return check_objects.workload(**alone | given)
 
 
 def written(effects: list[admission_check.Effect]) -> kueue.Workload:

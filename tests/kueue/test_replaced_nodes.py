@@ -2,10 +2,10 @@
 
 from scheduler.common.apiserver import client, paths
 from scheduler.workloads import well_known
-from tests.kueue.test_fewer_pods import JOB, assigned
-from tests.kueue.test_kueue_whole import HOST, admit, home, job, state, workload_path
-from tests.node_rules.test_node_selection import nodes
+from tests.kueue.assigned_pods import JOB, assigned
 from tests.support import live
+from tests.support.cluster_nodes import nodes
+from tests.support.fake_kueue import HOST, admit, home, job, state, workload_path
 
 __all__ = ["home"]
 

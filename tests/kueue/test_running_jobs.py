@@ -9,12 +9,11 @@ from scheduler.messages import reservation_answer
 from scheduler.model import names
 from scheduler.workloads import well_known
 from scheduler.writer import devices_free
-from tests.kueue import test_kueue_whole
-from tests.kueue.test_kept_promises import check_time
-from tests.kueue.test_kueue_whole import home
+from tests.kueue.deadlines import check_time
 from tests.patience import until
-from tests.scenarios.starting.test_members_and_bindings import status
-from tests.support import live
+from tests.support import cluster_nodes, fake_kueue, live
+from tests.support.fake_kueue import home
+from tests.support.statuses import status
 
 __all__ = ["check_time", "home"]
 
@@ -24,11 +23,11 @@ ADMITTED = [{"type": name, "status": "True", "reason": "x", "message": ""} for n
 
 async def runs(home: live.Cluster, name: str, pods: int, priority: int = 0) -> dict[str, object]:
     """Have Kueue admit a Job, and wait until its pods run."""
-    owner = await test_kueue_whole.job(home, name, pods, priority)
-    await test_kueue_whole.admit(home, name, pods)
-    await test_kueue_whole.state(home, name, "Ready")
-    await home.api.patch(test_kueue_whole.workload_path(name, "status"), {"status": {"conditions": ADMITTED}})
-    await test_kueue_whole.come(home, owner, pods)
+    owner = await fake_kueue.job(home, name, pods, priority)
+    await fake_kueue.admit(home, name, pods)
+    await fake_kueue.state(home, name, "Ready")
+    await home.api.patch(fake_kueue.workload_path(name, "status"), {"status": {"conditions": ADMITTED}})
+    await fake_kueue.come(home, owner, pods)
     await home.bound(*(f"{name}-{index}" for index in range(pods)))
     return owner
 
@@ -41,16 +40,16 @@ async def test_the_next_leader_looks_for_no_room_for_pods_that_have_succeeded(ho
     await home.api.patch(f"{JOB}/status", {"status": {"completedIndexes": "0"}}, client.MERGE)
     await home.api.delete(paths.of("v1", "pods", "default", "ring-0"), grace_s=0)
     await home.api.patch(paths.of("v1", "nodes", "", next(iter(await idle(home)))), {"spec": {"unschedulable": True}})
-    await test_kueue_whole.job(home, "next", 1)
-    await test_kueue_whole.admit(home, "next", 1)
+    await fake_kueue.job(home, "next", 1)
+    await fake_kueue.admit(home, "next", 1)
     await home.start()
-    await test_kueue_whole.state(home, "next", "Retry")
-    assert "more" not in test_kueue_whole.shell(home).tracked["default/job-ring"].said
+    await fake_kueue.state(home, "next", "Retry")
+    assert "more" not in fake_kueue.shell(home).tracked["default/job-ring"].said
 
 
 async def idle(home: live.Cluster) -> set[str]:
     used = {pod["spec"].get("nodeName") for pod in (await home.pods()).values()}
-    return set(await test_kueue_whole.nodes(home)) - used
+    return set(await cluster_nodes.nodes(home)) - used
 
 
 async def test_a_job_that_grows_to_a_size_that_is_no_gang_runs_on(home: live.Cluster) -> None:
@@ -59,18 +58,18 @@ async def test_a_job_that_grows_to_a_size_that_is_no_gang_runs_on(home: live.Clu
     owner = await runs(home, "ring", 2)
     notes = {names.SEGMENT_SIZE: "2", names.SEGMENT_LEVEL: "rack"}
     await home.api.patch(JOB, {"metadata": {"annotations": notes}, "spec": {"parallelism": 3, "completions": 3}})
-    await test_kueue_whole.job(home, "larger", 3)
-    await home.api.patch(test_kueue_whole.workload_path("larger"), {"metadata": {"ownerReferences": [owner]}})
-    await test_kueue_whole.admit(home, "larger", 3)
-    assert await test_kueue_whole.says(home, "larger", "does not divide") == "Pending"
+    await fake_kueue.job(home, "larger", 3)
+    await home.api.patch(fake_kueue.workload_path("larger"), {"metadata": {"ownerReferences": [owner]}})
+    await fake_kueue.admit(home, "larger", 3)
+    assert await fake_kueue.says(home, "larger", "does not divide") == "Pending"
 
 
 async def test_a_gang_follows_the_priority_of_its_workload(home: live.Cluster) -> None:
     await home.start()
     await runs(home, "ring", 1)
-    loop = test_kueue_whole.shell(home)
+    loop = fake_kueue.shell(home)
     for priority in (5, 1000):  # the first may come with the last change of a pod
-        await home.api.patch(test_kueue_whole.workload_path("ring"), {"spec": {"priority": priority}})
+        await home.api.patch(fake_kueue.workload_path("ring"), {"spec": {"priority": priority}})
         await until(lambda priority=priority: loop.machine.held["default/job-ring"].gang.priority == priority)
 
 
@@ -78,12 +77,12 @@ async def test_a_job_that_has_grown_follows_the_priority_of_its_present_workload
     """Kueue makes a new Workload for the larger job and ends the first one, which the pods still name."""
     await home.start()
     owner = await runs(home, "ring", 1)
-    await test_kueue_whole.job(home, "next", 1)
-    await home.api.patch(test_kueue_whole.workload_path("next"), {"metadata": {"ownerReferences": [owner]}})
+    await fake_kueue.job(home, "next", 1)
+    await home.api.patch(fake_kueue.workload_path("next"), {"metadata": {"ownerReferences": [owner]}})
     ended = {"conditions": [{"type": "Finished", "status": "True"}]}
-    await home.api.patch(test_kueue_whole.workload_path("ring", "status"), {"status": ended})
-    await home.api.patch(test_kueue_whole.workload_path("next"), {"spec": {"priority": 7}})
-    await until(lambda: test_kueue_whole.shell(home).machine.held["default/job-ring"].gang.priority == 7)
+    await home.api.patch(fake_kueue.workload_path("ring", "status"), {"status": ended})
+    await home.api.patch(fake_kueue.workload_path("next"), {"spec": {"priority": 7}})
+    await until(lambda: fake_kueue.shell(home).machine.held["default/job-ring"].gang.priority == 7)
 
 
 @pytest.mark.parametrize("preempt", ["offer", "execute"])
@@ -99,13 +98,13 @@ async def test_the_room_of_a_job_that_kueue_has_evicted_is_waited_for(
     ending = [paths.of("v1", "pods", "default", f"ring-{index}") for index in range(2)]
     for pod in ending:
         await home.api.delete(pod, grace_s=live.LONG_S)
-    await test_kueue_whole.evict(home, "ring")
-    await test_kueue_whole.job(home, "next", 2, priority=5)
-    await test_kueue_whole.admit(home, "next", 2)
-    assert await test_kueue_whole.says(home, "next", "being deleted") == "Pending"
+    await fake_kueue.evict(home, "ring")
+    await fake_kueue.job(home, "next", 2, priority=5)
+    await fake_kueue.admit(home, "next", 2)
+    assert await fake_kueue.says(home, "next", "being deleted") == "Pending"
     for pod in ending:
         await home.api.delete(pod, grace_s=0)
-    await test_kueue_whole.state(home, "next", "Ready")
+    await fake_kueue.state(home, "next", "Ready")
     assert not any("deletionTimestamp" in pod["metadata"] for pod in (await home.pods()).values())
 
 
@@ -122,32 +121,32 @@ async def test_a_job_that_grows_waits_for_pods_that_end(
     ending = [paths.of("v1", "pods", "default", f"minor-{index}") for index in range(leaving)]
     for pod in ending:
         await home.api.delete(pod, grace_s=live.LONG_S)
-    await test_kueue_whole.evict(home, "minor")
+    await fake_kueue.evict(home, "minor")
     await home.api.patch(JOB, {"spec": {"parallelism": 4, "completions": 4}})
-    first = await home.api.get(test_kueue_whole.workload_path("ring"))
+    first = await home.api.get(fake_kueue.workload_path("ring"))
     metadata = {"name": "job-larger", "ownerReferences": first["metadata"]["ownerReferences"]}
     spec = first["spec"] | {"podSets": [first["spec"]["podSets"][0] | {"count": 4}]}
     larger = {"apiVersion": first["apiVersion"], "kind": "Workload", "metadata": metadata, "spec": spec}
     await home.api.create(paths.of(first["apiVersion"], "workloads", "default"), larger)
-    await test_kueue_whole.admit(home, "larger", 4)
-    assert await test_kueue_whole.says(home, "larger", "no room for 2 more") == "Pending"
-    message = (await test_kueue_whole.state(home, "larger", "Pending"))["message"]
+    await fake_kueue.admit(home, "larger", 4)
+    assert await fake_kueue.says(home, "larger", "no room for 2 more") == "Pending"
+    message = (await fake_kueue.state(home, "larger", "Pending"))["message"]
     assert ("being deleted still hold enough" in message) == (leaving == 2)
     if leaving == 2:
         for pod in ending:
             await home.api.delete(pod, grace_s=0)
-        await test_kueue_whole.state(home, "larger", "Ready")
+        await fake_kueue.state(home, "larger", "Ready")
 
 
 async def test_a_run_that_was_suspended_says_nothing_of_later_ones(home: live.Cluster) -> None:
     await home.start()
     await runs(home, "ring", 1)
-    machine = test_kueue_whole.shell(home).machine
+    machine = fake_kueue.shell(home).machine
     gang = machine.held["default/job-ring"].gang
     await home.api.patch(JOB, {"spec": {"suspend": True}})
-    await until(lambda: test_kueue_whole.shell(home).tracked[gang.name].workload.gang is None)
+    await until(lambda: fake_kueue.shell(home).tracked[gang.name].workload.gang is None)
     await home.api.delete(paths.of("v1", "pods", "default", "ring-0"), grace_s=0)
-    await test_kueue_whole.forgotten(home, "ring")
+    await fake_kueue.forgotten(home, "ring")
     assert machine.runs.expected_s(gang) is None
 
 
@@ -156,9 +155,9 @@ async def test_the_next_leader_says_in_the_check_that_an_evicted_gang_has_no_dev
     await runs(home, "ring", 1)
     await home.stop()
     await home.start(preempt="execute")
-    await test_kueue_whole.job(home, "urgent", 4, 1000)
-    await test_kueue_whole.admit(home, "urgent", 4)
-    assert await test_kueue_whole.says(home, "ring", "no devices are kept") == "Ready"
+    await fake_kueue.job(home, "urgent", 4, 1000)
+    await fake_kueue.admit(home, "urgent", 4)
+    assert await fake_kueue.says(home, "ring", "no devices are kept") == "Ready"
 
 
 @pytest.mark.parametrize("end", ["smaller", "finished", "deleted"])
@@ -169,13 +168,13 @@ async def test_a_job_that_is_not_to_grow_any_more_lacks_nothing(
     await home.start()
     await runs(home, "minor", 2)
     await runs(home, "ring", 2)
-    first = await home.api.get(test_kueue_whole.workload_path("ring"))
-    [podset], larger = first["spec"]["podSets"], test_kueue_whole.workload_path("larger")
+    first = await home.api.get(fake_kueue.workload_path("ring"))
+    [podset], larger = first["spec"]["podSets"], fake_kueue.workload_path("larger")
     metadata = {"name": "job-larger", "ownerReferences": first["metadata"]["ownerReferences"]}
     body = {"apiVersion": first["apiVersion"], "kind": "Workload", "metadata": metadata}
     body["spec"] = first["spec"] | {"podSets": [podset | {"count": 4}]}
     await home.api.create(paths.of(first["apiVersion"], "workloads", "default"), body)
-    await test_kueue_whole.admit(home, "larger", 4)
+    await fake_kueue.admit(home, "larger", 4)
     await home.until(status(home, "job-ring", "no room for 2 more"))
     if end == "smaller":
         await home.api.patch(larger, {"spec": {"podSets": [podset]}})
@@ -200,10 +199,10 @@ async def preempted(home: live.Cluster, monkeypatch: pytest.MonkeyPatch, less_im
     await home.api.delete(hangs, grace_s=live.LONG_S)
     for index in range(1, 4):
         await home.api.delete(paths.of("v1", "pods", "default", f"ring-{index}"), grace_s=0)
-    await test_kueue_whole.evict(home, "ring")
+    await fake_kueue.evict(home, "ring")
     await asyncio.sleep(2)
-    owner = await test_kueue_whole.job(home, "top", 4, priority=100)
-    await test_kueue_whole.admit(home, "top", 4)
+    owner = await fake_kueue.job(home, "top", 4, priority=100)
+    await fake_kueue.admit(home, "top", 4)
     return owner
 
 
@@ -211,9 +210,9 @@ async def test_a_workload_gives_up_its_quota_when_the_pod_of_a_victim_hangs(
     check_time: None, home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await preempted(home, monkeypatch, less_important=False)
-    assert await test_kueue_whole.says(home, "top", "being deleted") == "Pending"
+    assert await fake_kueue.says(home, "top", "being deleted") == "Pending"
     await asyncio.sleep(live.LONG_S + devices_free.WAIT_S)
-    assert "pod default/ring-0 should have ended" in (await test_kueue_whole.state(home, "top", "Retry"))["message"]
+    assert "pod default/ring-0 should have ended" in (await fake_kueue.state(home, "top", "Retry"))["message"]
 
 
 async def test_the_room_of_a_victim_is_kept_at_once_from_less_important_gangs(
@@ -221,9 +220,9 @@ async def test_the_room_of_a_victim_is_kept_at_once_from_less_important_gangs(
 ) -> None:
     """They would take each node that gets free. Where a pod of the victim hangs, the free nodes serve others in the end."""
     owner = await preempted(home, monkeypatch, less_important=True)
-    await test_kueue_whole.state(home, "top", "Ready")
-    await home.api.patch(test_kueue_whole.workload_path("top", "status"), {"status": {"conditions": ADMITTED}})
-    await test_kueue_whole.come(home, owner, 4)
+    await fake_kueue.state(home, "top", "Ready")
+    await home.api.patch(fake_kueue.workload_path("top", "status"), {"status": {"conditions": ADMITTED}})
+    await fake_kueue.come(home, owner, 4)
     await home.until(status(home, "job-top", "have ended: pod ring-0"))
     assert set(await home.claims()) == {"ring-0"}
     await asyncio.sleep(live.LONG_S + 2 * devices_free.WAIT_S)
@@ -239,15 +238,15 @@ async def test_the_next_pods_of_a_job_that_outgrew_its_quota_start_together_with
 ) -> None:
     """The pods name its first Workload, which has finished. The second has quota for three pods, and the third none."""
     await home.start()
-    owner = await test_kueue_whole.job(home, "ring", 1)
+    owner = await fake_kueue.job(home, "ring", 1)
     await home.api.patch(JOB, {"spec": {"parallelism": 4, "completions": 9, "completionMode": mode, "suspend": False}})
     finished = [*ADMITTED, {"type": "Finished", "status": "True"}]
     for name, count, conditions in (("ring", 1, finished), ("second", 3, ADMITTED), ("third", 4, [])):
         if name != "ring":
-            await test_kueue_whole.job(home, name, count)
+            await fake_kueue.job(home, name, count)
         metadata = {"ownerReferences": [owner], "annotations": {well_known.KUEUE_ELASTIC: "true"}}
-        await home.api.patch(test_kueue_whole.workload_path(name), {"metadata": metadata})
-        await home.api.patch(test_kueue_whole.workload_path(name, "status"), {"status": {"conditions": conditions}})
+        await home.api.patch(fake_kueue.workload_path(name), {"metadata": metadata})
+        await home.api.patch(fake_kueue.workload_path(name, "status"), {"status": {"conditions": conditions}})
     for index in range(4):
         pod = live.pod(f"ring-{index}")
         notes = {well_known.COMPLETION_INDEX: str(index), well_known.KUEUE_WORKLOAD: "job-ring"}
@@ -263,8 +262,8 @@ async def test_the_next_pods_of_a_job_that_outgrew_its_quota_start_together_with
         await home.api.patch(paths.of("v1", "pods", "default", "ring-1"), let_in, client.MERGE)
         started.add("ring-1")
     else:
-        podset = {"name": "main", "count": 2, "template": test_kueue_whole.template()}
-        await home.api.patch(test_kueue_whole.workload_path("second"), {"spec": {"podSets": [podset]}})
+        podset = {"name": "main", "count": 2, "template": fake_kueue.template()}
+        await home.api.patch(fake_kueue.workload_path("second"), {"spec": {"podSets": [podset]}})
     await home.bound(*started)
     await home.until(status(home, "job-ring", f"the gang runs, and waits for the gate {well_known.KUEUE_ELASTIC}"))
     assert set(await home.claims()) == started
@@ -284,12 +283,12 @@ async def test_the_check_of_a_job_that_could_not_grow_is_answered_when_no_pod_ru
     await runs(home, "other", 2)
     owner = await runs(home, "ring", 2)
     await home.api.patch(JOB, {"spec": {"parallelism": size, "completions": 20}})
-    await test_kueue_whole.job(home, "larger", size)
-    await home.api.patch(test_kueue_whole.workload_path("larger"), {"metadata": {"ownerReferences": [owner]}})
-    await test_kueue_whole.admit(home, "larger", size)
+    await fake_kueue.job(home, "larger", size)
+    await home.api.patch(fake_kueue.workload_path("larger"), {"metadata": {"ownerReferences": [owner]}})
+    await fake_kueue.admit(home, "larger", size)
     ended = {"conditions": [*ADMITTED, {"type": "Finished", "status": "True"}]}
-    await home.api.patch(test_kueue_whole.workload_path("ring", "status"), {"status": ended})
-    assert await test_kueue_whole.says(home, "larger", "2 pods run") == "Pending"
+    await home.api.patch(fake_kueue.workload_path("ring", "status"), {"status": ended})
+    assert await fake_kueue.says(home, "larger", "2 pods run") == "Pending"
     await asyncio.sleep(after_s)  # after 20 s, the next question finds the devices still kept
     for index in range(2):
         pod_status = paths.of("v1", "pods", "default", f"ring-{index}", "status")
@@ -300,5 +299,5 @@ async def test_the_check_of_a_job_that_could_not_grow_is_answered_when_no_pod_ru
         pod["metadata"] |= {"ownerReferences": [owner], "annotations": {well_known.COMPLETION_INDEX: str(index)}}
         await home.create(pod)
     await asyncio.sleep(90)
-    [check] = (await home.api.get(test_kueue_whole.workload_path("larger")))["status"]["admissionChecks"]
+    [check] = (await home.api.get(fake_kueue.workload_path("larger")))["status"]["admissionChecks"]
     assert check["state"] == "Retry" and "lacks" in check["message"], check

@@ -1,7 +1,7 @@
 """When gangs are looked at again."""
 
 from scheduler.lifecycle import gang_registry
-from tests.lifecycle.test_tracked_gangs import seen
+from tests.lifecycle.observations import seen
 
 
 def test_a_reminder_does_not_put_off_the_next_attempt_to_write() -> None:

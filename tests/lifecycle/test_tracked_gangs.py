@@ -5,13 +5,10 @@ from collections.abc import Callable
 import pytest
 
 from scheduler.lifecycle import tracked_gangs
-from scheduler.model import gangs, requests
-from scheduler.objects import pods
 from scheduler.placement import placements
-from scheduler.workloads import observed_gangs, plans
+from scheduler.workloads import plans
+from tests.lifecycle.observations import ASKED, IDENTITY, seen
 
-IDENTITY = observed_gangs.Identity("ml", "gang-train", "Annotated")
-ASKED = gangs.Gang("ml/gang-train", (gangs.Role("w", 2, requests.PodRequest(gpus=1)),))
 PLACEMENT = placements.Placement(ASKED, (), "r0", "rack")
 PLAN, LARGER = (
     plans.Plan(IDENTITY, tuple(plans.PlannedPod(rank, "w", f"w-{rank}", f"u{rank}", "n") for rank in range(size)), 1)
@@ -19,17 +16,6 @@ PLAN, LARGER = (
 )
 TrackedGang = tracked_gangs.TrackedGang
 Step = Callable[[TrackedGang], object]
-
-
-def seen(size: int, problem: str = "", complete: bool = True) -> observed_gangs.ObservedGang:
-    members = tuple(
-        observed_gangs.Member(rank, "w", rank, pods.Pod("ml", f"w-{rank}", f"u{rank}", "1", {}, {}))
-        for rank in range(size)
-    )
-    gang = ASKED if complete else None
-    return observed_gangs.ObservedGang(
-        IDENTITY, pods.Owner(), gang, members, problem=problem, missing=int(not complete)
-    )
 
 
 def placed(gang: TrackedGang) -> None:

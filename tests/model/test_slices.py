@@ -15,6 +15,7 @@ from scheduler.model import claims, devices, nodes
 from scheduler.model.machine_models import catalog, gpu_models
 from scheduler.model.resource_slices import fields, node_slices, nvlink_peers
 from tests.model import api_limits, strategies
+from tests.support.nvidia_devices import nvidia_gpu, nvidia_mig
 
 FORMS = [
     (minor, node_slices.layout(minor, partitionable=p, consumable=c))
@@ -355,38 +356,6 @@ def test_a_dump_of_a_cluster_is_grouped_by_pool() -> None:
 
 
 # NVIDIA's own driver
-
-
-def nvidia_gpu(minor: int, product: str = "NVIDIA A100-SXM4-40GB") -> dict[str, Any]:
-    return {
-        "name": f"gpu-{minor}",
-        "attributes": {
-            "type": {"string": "gpu"},
-            "uuid": {"string": f"GPU-{minor}"},
-            "productName": {"string": product},
-            "architecture": {"string": "Ampere"},
-            "driverVersion": {"version": "580.126.20"},
-            "resource.kubernetes.io/pciBusID": {"string": f"0000:0{minor}:00.0"},
-            "resource.kubernetes.io/pcieRoot": {"string": "pci0000:00"},
-            "resource.kubernetes.io/numaNode": {"ints": [1]},
-        },
-        "capacity": {"memory": {"value": "40Gi"}},
-    }
-
-
-def nvidia_mig(minor: int, profile: str, number: int, start: int, width: int) -> dict[str, Any]:
-    slots = {f"memorySlice{i}": {"value": "1"} for i in range(start, start + width)}
-    return {
-        "name": f"gpu-{minor}-mig-{profile.replace('.', '').replace('+', '-')}-{number}-{start}",
-        "attributes": {
-            "type": {"string": "mig"},
-            "parentUUID": {"string": f"GPU-{minor}"},
-            "profile": {"string": profile},
-            "productName": {"string": "NVIDIA Mystery"},
-            "architecture": {"string": "Blackwell"},
-        },
-        "capacity": {"memory": {"value": "4864Mi"}, **slots},
-    }
 
 
 def nvidia_pool(*devices: dict[str, Any]) -> list[dict[str, Any]]:

@@ -7,9 +7,10 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from tests.node_rules.test_new_nodes import CSI_NODES, EBS
-from tests.scenarios.starting.test_pods_beside_others import disks, nodes, notes, storage
 from tests.support import live
+from tests.support.cluster_nodes import nodes
+from tests.support.statuses import notes
+from tests.support.volumes import CSI_NODES, EBS, disks, storage
 
 ATTACHMENTS = paths.of("storage.k8s.io/v1", "volumeattachments")
 

@@ -4,7 +4,7 @@ import pytest
 
 from scheduler.node_rules import declared_features
 from scheduler.objects import pods
-from tests.node_rules.test_volume_nodes import known
+from tests.support.worlds import known
 
 NEEDED = "RestartAllContainersOnContainerExits"
 

@@ -7,14 +7,13 @@ import pytest
 
 from scheduler.common.apiserver import client, paths
 from scheduler.lifecycle.phases import self_affinity
-from tests.node_rules import test_other_drivers
-from tests.node_rules.test_other_drivers import DRIVER, pinned, publish, with_port
-from tests.node_rules.test_refusals_foreseen import label
-from tests.scenarios.starting.test_pods_beside_others import SLICES, nodes, notes
-from tests.support import live
+from tests.support import live, other_drivers
+from tests.support.cluster_nodes import SLICES, label, nodes
+from tests.support.other_drivers import DRIVER, pinned, publish, with_port
+from tests.support.statuses import notes
 from tests.testbed.embedded import controllers
 
-home = test_other_drivers.home
+home = other_drivers.home
 
 RACK = "muster.dev/rack"
 CLAIMS = paths.of(paths.RESOURCE, "resourceclaims", "default")
@@ -218,7 +217,7 @@ async def test_a_list_of_choices_needs_a_node_with_one_of_them(home: live.Cluste
 
 
 @pytest.mark.usefixtures("virtual_time")
-@pytest.mark.parametrize("key", [RACK, test_other_drivers.SWITCH], ids=["a level", "another label"])
+@pytest.mark.parametrize("key", [RACK, other_drivers.SWITCH], ids=["a level", "another label"])
 @pytest.mark.parametrize("replicas", [True, False], ids=["replicas that come one by one", "pods that wait"])
 async def test_the_first_pod_of_a_shared_claim_goes_where_the_others_have_room(
     home: live.Cluster, key: str, replicas: bool
@@ -251,9 +250,9 @@ async def test_the_first_pod_of_a_shared_claim_goes_where_the_others_have_room(
 async def test_the_first_pod_of_a_shared_claim_searches_no_nodes_that_have_no_more_room(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await label(home, test_other_drivers.SWITCH, n0="a", n1="b", n2="c")
+    await label(home, other_drivers.SWITCH, n0="a", n1="b", n2="c")
     for value in "abc":
-        await publish(home, value, nodeSelector=selecting(test_other_drivers.SWITCH, value))
+        await publish(home, value, nodeSelector=selecting(other_drivers.SWITCH, value))
     await claim(home, "p")
     searched, within = set(), self_affinity._within
     monkeypatch.setattr(self_affinity, "_within", lambda names, gang: searched.add(names) or within(names, gang))

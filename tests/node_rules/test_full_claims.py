@@ -6,14 +6,11 @@ from typing import Any
 
 import pytest
 
-from scheduler.common.apiserver import client, paths
-from tests.node_rules.test_other_drivers import DRIVER, pinned, publish
-from tests.scenarios.operators.test_kinds_live import NATIVE, install
-from tests.scenarios.starting.test_pods_beside_others import notes
+from scheduler.common.apiserver import paths
 from tests.support import live
-
-CLAIM = paths.of(paths.RESOURCE, "resourceclaims", "default", "channel")
-ENTRY = {"name": "channel", "resourceClaimName": "channel"}
+from tests.support.custom_resources import NATIVE, install
+from tests.support.other_drivers import DRIVER, ENTRY, pinned, publish, reserve
+from tests.support.statuses import notes
 
 
 @pytest.fixture
@@ -27,14 +24,6 @@ async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
         claim |= {"kind": "ResourceClaim", "spec": claim["spec"]["spec"]}
         await cluster.api.create(paths.of(paths.RESOURCE, "resourceclaims", "default"), claim)
         yield cluster
-
-
-async def reserve(home: live.Cluster, count: int) -> None:
-    """Have the claim allocated, and reserved for so many consumers."""
-    results = [{"request": "gpus", "driver": DRIVER, "pool": "all", "device": "port-0"}]
-    users = [{"apiGroup": "example.com", "resource": "users", "name": f"u{i}", "uid": f"u{i}"} for i in range(count)]
-    status = {"allocation": {"devices": {"results": results}}, "reservedFor": users}
-    await home.api.patch(f"{CLAIM}/status", {"status": status}, client.MERGE)
 
 
 def sharing(gang: str, size: int) -> list[dict[str, Any]]:

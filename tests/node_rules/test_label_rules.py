@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from tests.node_rules import test_other_drivers
-from tests.scenarios.starting.test_pods_beside_others import ZONE, nodes, notes
-from tests.support import live
+from tests.support import live, other_drivers
+from tests.support.cluster_nodes import ZONE, nodes
+from tests.support.statuses import notes
 
 LABEL = "example.com/pool"
 HOST = "kubernetes.io/hostname"
@@ -113,17 +113,17 @@ async def test_pods_that_share_a_new_volume_get_one_value_of_its_label(home: liv
     for pod in pods:
         pod["spec"]["volumes"] = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
     await home.create(*pods)
-    assert [pools[await test_other_drivers.pinned(home, name)] for name in "ab"] == ["x", "x"]
+    assert [pools[await other_drivers.pinned(home, name)] for name in "ab"] == ["x", "x"]
 
 
 async def test_pods_that_share_a_device_get_one_value_of_the_label_that_it_reaches(home: live.Cluster) -> None:
-    pools, driver = await label(home, "xyzx"), test_other_drivers.DRIVER
+    pools, driver = await label(home, "xyzx"), other_drivers.DRIVER
     theirs = live.device_class(driver)
     theirs["spec"]["selectors"] = [{"cel": {"expression": f"device.driver == '{driver}'"}}]
     await home.api.create(paths.of(paths.RESOURCE, "deviceclasses"), theirs)
     for value in "xyz":
         terms = [{"matchExpressions": [{"key": LABEL, "operator": "In", "values": [value]}]}]
-        await test_other_drivers.publish(home, value, nodeSelector={"nodeSelectorTerms": terms})
+        await other_drivers.publish(home, value, nodeSelector={"nodeSelectorTerms": terms})
     spec = live.template("port", 1, driver)["spec"]["spec"]
     await home.create({"apiVersion": paths.RESOURCE, "kind": "ResourceClaim", "metadata": {"name": "p"}, "spec": spec})
     await home.start()
@@ -131,7 +131,7 @@ async def test_pods_that_share_a_device_get_one_value_of_the_label_that_it_reach
     for pod in pods:
         pod["spec"]["resourceClaims"].append({"name": "port", "resourceClaimName": "p"})
     await home.create(*pods)
-    assert [pools[await test_other_drivers.pinned(home, name)] for name in "ab"] == ["x", "x"]
+    assert [pools[await other_drivers.pinned(home, name)] for name in "ab"] == ["x", "x"]
 
 
 async def test_a_spread_of_one_role_counts_the_pods_of_others(home: live.Cluster) -> None:

@@ -9,9 +9,10 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.objects import volumes
-from tests.node_rules.test_refusals_foreseen import HOSTNAME, label
-from tests.scenarios.starting.test_pods_beside_others import nodes, notes, storage
 from tests.support import live
+from tests.support.cluster_nodes import HOSTNAME, label, nodes
+from tests.support.statuses import notes
+from tests.support.volumes import storage
 
 COMMON = {"accessModes": ["ReadWriteOnce"], "storageClassName": "local"}
 

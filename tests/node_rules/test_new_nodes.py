@@ -11,12 +11,10 @@ from scheduler.common.apiserver import client, paths
 from scheduler.messages import true_reasons
 from scheduler.service.loop import control_loop
 from tests.node_rules import growth
-from tests.scenarios.starting import test_members_and_bindings
-from tests.scenarios.starting.test_pods_beside_others import disks, nodes, notes, storage
-from tests.support import clocks, live
-
-EBS = "ebs.csi.aws.com"
-CSI_NODES = paths.of("storage.k8s.io/v1", "csinodes")
+from tests.support import clocks, cluster_pods, live
+from tests.support.cluster_nodes import nodes
+from tests.support.statuses import notes
+from tests.support.volumes import CSI_NODES, EBS, disks, storage
 
 
 @pytest.fixture
@@ -32,7 +30,7 @@ def with_cpus(pod: dict[str, Any], cpus: int) -> dict[str, Any]:
 
 async def daemon(home: live.Cluster, node: str) -> dict[str, Any]:
     """Return a pod as the controller of DaemonSets makes it for a node; no scheduler binds it."""
-    pod = await test_members_and_bindings.owned(home, "daemon", gated=False)
+    pod = await cluster_pods.owned(home, "daemon", gated=False)
     pod["metadata"]["ownerReferences"][0] |= {"apiVersion": "apps/v1", "kind": "DaemonSet"}
     del pod["spec"]["resourceClaims"]
     term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}

@@ -7,13 +7,14 @@ from typing import Any
 
 import pytest
 
-from scheduler.common.apiserver import client, paths
+from scheduler.common.apiserver import paths
 from scheduler.model import names
 from scheduler.model.node_admission import Admission, Requirement, Toleration
 from scheduler.objects import node_selection, pods
 from scheduler.workloads import plans
 from scheduler.writer import pod_patch
 from tests.support import live
+from tests.support.cluster_nodes import change, nodes
 
 SPEC: dict[str, Any] = {
     "nodeSelector": {"zone": "z", "pool": "a"},
@@ -84,15 +85,6 @@ def test_an_empty_term_gets_no_pin() -> None:
 async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
     async with live.cluster(tmp_path) as cluster:
         yield cluster
-
-
-async def nodes(home: live.Cluster) -> list[str]:
-    items, _ = await home.api.list(paths.of("v1", "nodes"))
-    return sorted(item["metadata"]["name"] for item in items)
-
-
-async def change(home: live.Cluster, node: str, **changes: Any) -> None:
-    await home.api.patch(f"{paths.of('v1', 'nodes')}/{node}", changes, client.MERGE)
 
 
 def labelled(**labels: str) -> dict[str, Any]:

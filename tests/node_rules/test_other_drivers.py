@@ -1,54 +1,17 @@
 """Pods go only where the devices of other drivers can be used that they ask for, or have already."""
 
-from collections.abc import AsyncIterator
-from pathlib import Path
-from typing import Any
-
 import pytest
 
 from scheduler.common.apiserver import client, paths
 from tests.node_rules import growth
-from tests.node_rules.test_refusals_foreseen import label
-from tests.scenarios.starting.test_pods_beside_others import SLICES, nodes, notes
 from tests.support import live
-from tests.testbed.embedded import controllers
+from tests.support.cluster_nodes import SLICES, label, nodes
+from tests.support.other_drivers import DRIVER, SWITCH, home, pinned, publish, with_port
+from tests.support.statuses import notes
 
-DRIVER = "fabric.example.com"
-SWITCH = "example.com/switch"
+__all__ = ["home"]  # fixtures
+
 EAST = {"nodeSelectorTerms": [{"matchExpressions": [{"key": SWITCH, "operator": "In", "values": ["east"]}]}]}
-
-
-@pytest.fixture
-async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
-    async with live.cluster(tmp_path, "hgx-h100=3") as cluster:
-        theirs = live.device_class(DRIVER)
-        theirs["spec"]["selectors"] = [{"cel": {"expression": f"device.driver == '{DRIVER}'"}}]
-        await cluster.api.create(paths.of(paths.RESOURCE, "deviceclasses"), theirs)
-        await cluster.create(live.template("port", 1, DRIVER))
-        yield cluster
-
-
-async def publish(home: live.Cluster, name: str, device: dict[str, Any] | None = None, **where: Any) -> None:
-    pool = {"name": name, "generation": 1, "resourceSliceCount": 1}
-    spec = {"driver": DRIVER, "pool": pool, "devices": [{"name": "port-0", **(device or {})}], **where}
-    item = {"apiVersion": paths.RESOURCE, "kind": "ResourceSlice", "metadata": {"name": f"{name}-ports"}, "spec": spec}
-    await home.api.create(SLICES, item)
-
-
-def with_port(name: str, gpus: str = "one", **source: str) -> dict[str, Any]:
-    pod = live.pod(name, claim=gpus)
-    pod["spec"]["resourceClaims"].append({"name": "port", **(source or {"resourceClaimTemplateName": "port"})})
-    return pod
-
-
-async def pinned(home: live.Cluster, name: str) -> str:
-    """Wait until a pod is released; the embedded server allocates no claims, so it may never be bound."""
-
-    async def ask() -> str | None:
-        return controllers.pinned((await home.pods())[name])
-
-    node: str = await home.until(ask)
-    return node
 
 
 @pytest.mark.parametrize("by", ["slice", "device"])

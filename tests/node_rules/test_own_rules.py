@@ -9,9 +9,7 @@ import pytest
 
 from scheduler.model import names
 from scheduler.workloads import roles, well_known
-from tests.scenarios.operators import test_kinds_live
-from tests.scenarios.waiting import test_later_runs
-from tests.support import live, towns
+from tests.support import custom_resources, live, scenarios, towns
 
 RACK, BLOCK = "muster.dev/rack", "muster.dev/block"
 JOBSET, LWS = "jobset.x-k8s.io/v1alpha2", "leaderworkerset.x-k8s.io/v1"
@@ -19,7 +17,7 @@ JOBSET, LWS = "jobset.x-k8s.io/v1alpha2", "leaderworkerset.x-k8s.io/v1"
 
 async def arrange(town: towns.Town, version: str, kind: str, racks: str, blocks: str) -> dict[str, str]:
     """Install a kind, and return the rack that each node is put in."""
-    await test_kinds_live.install(town.home, version, kind)
+    await custom_resources.install(town.home, version, kind)
     nodes = sorted(node["metadata"]["name"] for node in town.of("nodes"))
     for node, rack, block in zip(nodes, racks, blocks, strict=True):
         town.patch("nodes", node, {"metadata": {"labels": {RACK: rack, BLOCK: block}}})
@@ -88,7 +86,7 @@ def test_jobs_of_a_role_with_a_topology_keep_to_their_racks(
         await asyncio.sleep(15)
         assert placed(town, racks) == before
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=6")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6")
 
 
 def rule(field: str, label: str = RACK, keys: str = "matchLabelKeys") -> dict[str, Any]:
@@ -153,7 +151,7 @@ def test_jobs_that_are_one_role_keep_to_their_racks(
         await asyncio.sleep(15)
         assert placed(town, racks) == before
 
-    test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={len(layout)}")
+    scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={len(layout)}")
 
 
 def spread_over(label: str) -> dict[str, Any]:
@@ -180,7 +178,7 @@ def test_rules_that_a_whole_role_cannot_keep_are_refused(
         [record] = town.of(towns.RECORDS)
         assert said in record["status"].get("message", "") and placed(town, racks).count(".") == (4 if said else 0)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 @pytest.mark.parametrize(("layout", "expected"), [("xxyyyz", "yyy"), ("xxyyzz", ".")])
@@ -199,4 +197,4 @@ def test_a_leader_that_starts_first_goes_where_its_workers_can_be_beside_it(
             await asyncio.sleep(15)
         assert placed(town, racks) == expected
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=6")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6")

@@ -9,11 +9,10 @@ import pytest
 
 from scheduler.common.apiserver import client, paths
 from scheduler.model import names
-from tests.cluster.indexes.test_pod_terms import PREFERRED
-from tests.node_rules.test_refusals_foreseen import label
 from tests.scenarios.agreement.cases import HOST, POOL, RACK, term
-from tests.scenarios.starting.test_pods_beside_others import nodes
 from tests.support import live
+from tests.support.affinities import PREFERRED
+from tests.support.cluster_nodes import label, nodes
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 

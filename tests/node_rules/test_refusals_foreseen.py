@@ -7,45 +7,19 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from tests.scenarios.operators import test_kinds_live
-from tests.scenarios.starting.test_pods_beside_others import ZONE, nodes, notes, storage
-from tests.support import live
+from tests.support import custom_resources, live
+from tests.support.affinities import beside_itself, spread
+from tests.support.cluster_nodes import HOSTNAME, SPECIAL, ZONE, label, nodes
+from tests.support.statuses import notes
+from tests.support.volumes import MODES, SIZE, local_disks, storage, with_disk
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
-
-HOSTNAME = "kubernetes.io/hostname"
-SPECIAL = {"key": "example.com/special", "value": "true", "effect": "NoSchedule"}
-SIZE, MODES = {"storage": "1Gi"}, ["ReadWriteOnce"]
 
 
 @pytest.fixture
 async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
     async with live.cluster(tmp_path, "hgx-h100=4") as cluster:
         yield cluster
-
-
-async def label(home: live.Cluster, key: str, **values: str) -> None:
-    """Give nodes a label, by their numbers: ``n0="a"``."""
-    names = await nodes(home)
-    for number, value in values.items():
-        path = f"{paths.of('v1', 'nodes')}/{names[int(number[1:])]}"
-        await home.api.patch(path, {"metadata": {"labels": {key: value}}}, client.MERGE)
-
-
-def spread(pod: dict[str, Any], key: str, app: str = "web", **fields: Any) -> dict[str, Any]:
-    pod["metadata"]["labels"] = {"app": app}
-    rule = {"maxSkew": 1, "topologyKey": key, "whenUnsatisfiable": "DoNotSchedule", **fields}
-    rules = pod["spec"].setdefault("topologySpreadConstraints", [])
-    rules.append({**rule, "labelSelector": {"matchLabels": {"app": app}}})
-    return pod
-
-
-def beside_itself(pod: dict[str, Any], key: str) -> dict[str, Any]:
-    """Have a pod run beside pods with its own label: the first of them needs a node with a domain."""
-    pod["metadata"]["labels"] = {"app": "web"}
-    term = {"topologyKey": key, "labelSelector": {"matchLabels": {"app": "web"}}}
-    pod["spec"]["affinity"] = {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
-    return pod
 
 
 @pytest.mark.parametrize("rule", [spread, beside_itself])
@@ -85,35 +59,10 @@ async def first_of(home: live.Cluster, *names: str) -> str:
     return next((name for name in names if pods[name]["spec"].get("nodeName")), "")
 
 
-async def disks(home: live.Cluster, *numbers: int) -> None:
-    """Make a class of local disks, and one of them on each of some nodes."""
-    waiting = {"provisioner": "kubernetes.io/no-provisioner", "volumeBindingMode": "WaitForFirstConsumer"}
-    await home.api.create(paths.of("storage.k8s.io/v1", "storageclasses"), storage("StorageClass", "disks", **waiting))
-    names = await nodes(home)
-    for turn, number in enumerate(numbers):
-        term = {"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [names[number]]}]}
-        disk = {"capacity": SIZE, "accessModes": MODES, "storageClassName": "disks", "local": {"path": "/x"}}
-        disk["nodeAffinity"] = {"required": {"nodeSelectorTerms": [term]}}
-        await home.api.create(
-            paths.of("v1", "persistentvolumes"), storage("PersistentVolume", f"disk-{turn}", spec=disk)
-        )
-
-
-async def with_disk(home: live.Cluster, pod: dict[str, Any], claim: str = "") -> dict[str, Any]:
-    """Give a pod a disk of its own, or that of a claim which exists."""
-    name = claim or f"{pod['metadata']['name']}-data"
-    if not claim:
-        spec = {"accessModes": MODES, "resources": {"requests": SIZE}, "storageClassName": "disks"}
-        made = storage("PersistentVolumeClaim", name, spec=spec)
-        await home.api.create(paths.of("v1", "persistentvolumeclaims", "default"), made)
-    pod["spec"]["volumes"] = [{"name": "data", "persistentVolumeClaim": {"claimName": name}}]
-    return pod
-
-
 @pytest.mark.parametrize("together", [True, False])
 async def test_each_pod_gets_a_local_disk_of_its_own(home: live.Cluster, together: bool) -> None:
     """Two pods would fit on a node, its only disk is for one of them."""
-    await disks(home, 1, 3)
+    await local_disks(home, 1, 3)
     await home.start()
     group = ("g", 2) if together else ()
     pods = [await with_disk(home, live.pod(f"w-{i}", *group, claim="four")) for i in range(2)]
@@ -123,7 +72,7 @@ async def test_each_pod_gets_a_local_disk_of_its_own(home: live.Cluster, togethe
 
 
 async def test_a_gang_with_too_few_local_disks_is_told_so(home: live.Cluster) -> None:
-    await disks(home, 1, 3)
+    await local_disks(home, 1, 3)
     await home.start()
     await home.create(*[await with_disk(home, live.pod(f"w-{i}", "g", 3, claim="one")) for i in range(3)])
     assert "lack disks of class disks" in " ".join(await home.until(lambda: notes(home, "w-0")))
@@ -131,7 +80,7 @@ async def test_a_gang_with_too_few_local_disks_is_told_so(home: live.Cluster) ->
 
 async def test_a_local_disk_is_kept_for_a_released_pod_until_its_claim_is_bound(home: live.Cluster) -> None:
     """From then on the disk is not free any more, and the pod must not count a second time."""
-    await disks(home, 1, 1)
+    await local_disks(home, 1, 1)
     await home.start()
     for name in ("w-0", "w-1"):
         await home.create(await with_disk(home, live.pod(name, claim="one")))
@@ -192,7 +141,7 @@ async def test_pods_that_are_planned_in_one_pass_share_the_zone_of_their_disk(ho
 
 async def test_a_pod_keeps_to_nodes_that_have_the_driver_of_its_volume(home: live.Cluster) -> None:
     """A new node registers its storage drivers late, and this one says that no pod may come before."""
-    await test_kinds_live.install(home, "storage.k8s.io/v1", "CSIDriver", "Cluster")
+    await custom_resources.install(home, "storage.k8s.io/v1", "CSIDriver", "Cluster")
     driver = storage("CSIDriver", "ebs.csi.aws.com", spec={"preventPodSchedulingIfMissing": True})
     await home.api.create(paths.of("storage.k8s.io/v1", "csidrivers"), driver)
     making = {"provisioner": "ebs.csi.aws.com", "volumeBindingMode": "WaitForFirstConsumer"}
@@ -287,7 +236,7 @@ async def allocated(home: live.Cluster) -> bool:
 
 
 async def test_a_pod_whose_few_nodes_are_closed_hears_why_it_has_no_others(home: live.Cluster) -> None:
-    await disks(home, 1)
+    await local_disks(home, 1)
     pair = [live.pod("a", claim="one"), await with_disk(home, live.pod("b", claim="one"))]
     pair[0]["metadata"]["labels"] = {"app": "web"}
     pair[0]["spec"]["nodeSelector"] = {HOSTNAME: (await nodes(home))[1]}

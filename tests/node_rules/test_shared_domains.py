@@ -3,7 +3,7 @@
 from scheduler.gang import events
 from scheduler.model import gangs, requests
 from scheduler.node_rules.volumes import shared_volumes
-from tests.gang.test_machine_live import core
+from tests.support.small_core import core
 
 
 def test_two_roles_share_a_node_and_the_others_go_anywhere() -> None:

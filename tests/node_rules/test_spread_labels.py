@@ -6,8 +6,9 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from tests.scenarios.starting.test_pods_beside_others import nodes, notes
 from tests.support import clocks, live
+from tests.support.cluster_nodes import nodes
+from tests.support.statuses import notes
 
 LABEL = "karpenter.sh/capacity-type"
 

@@ -6,8 +6,9 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from tests.scenarios.starting.test_pods_beside_others import SLICES, nodes, notes
 from tests.support import live
+from tests.support.cluster_nodes import SLICES, nodes
+from tests.support.statuses import notes
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 

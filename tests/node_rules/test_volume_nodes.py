@@ -2,31 +2,19 @@
 
 import asyncio
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
 from scheduler.cluster import world
-from scheduler.common.apiserver import client, paths, watch
+from scheduler.common.apiserver import paths, watch
 from scheduler.node_rules.volumes import attached_volumes, volume_nodes
 from scheduler.objects import pods, volumes
 from scheduler.workloads import outlines
-from tests.scenarios.starting import test_members_and_bindings
-from tests.support import clocks, live
+from tests.support import clocks, cluster_pods, live
+from tests.support.worlds import known
 
 ZONE = "topology.kubernetes.io/zone"
-
-
-def known(**items: dict[str, Any]) -> world.World:
-    """Return what is known of a cluster with one object of some kinds."""
-    made = world.World(cast(client.Client, None))
-    for kind in world.KINDS:
-        if kind.name in items:
-            item = items[kind.name]
-            made.store._put(
-                kind, (item["metadata"].get("namespace", ""), item["metadata"]["name"]), watch.Changed(item)
-            )
-    return made
 
 
 def test_a_zone_that_a_volume_asks_for_is_not_called_the_pods_own_wish() -> None:
@@ -218,7 +206,7 @@ async def test_a_gated_pod_changes_once_when_its_stateful_set_has_a_claim_to_mak
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         claims = paths.of("v1", "persistentvolumeclaims", "default")
         claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}, "spec": {}}
-        pod = await test_members_and_bindings.owned(home, "s-0", gang=gang, size=1)
+        pod = await cluster_pods.owned(home, "s-0", gang=gang, size=1)
         pod["metadata"]["ownerReferences"][0] |= {"apiVersion": "apps/v1", "kind": "StatefulSet"}
         pod["spec"] |= {"nodeSelector": {"pool": "none"}}
         pod["spec"]["volumes"] = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]

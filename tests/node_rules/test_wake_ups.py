@@ -5,12 +5,14 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from tests.node_rules import test_free_storage
-from tests.node_rules.test_refusals_foreseen import beside_itself, label, with_disk
-from tests.scenarios.starting.test_pods_beside_others import nodes, notes, storage
+from tests.node_rules import csi_capacity
 from tests.support import live
+from tests.support.affinities import beside_itself
+from tests.support.cluster_nodes import label, nodes
+from tests.support.statuses import notes
+from tests.support.volumes import storage, with_disk
 
-home = test_free_storage.home
+home = csi_capacity.home
 
 ROOM = "example.com/room"
 
@@ -21,8 +23,8 @@ async def waits(home: live.Cluster, pod: dict[str, Any]) -> None:
 
 
 async def test_a_node_gets_the_label_by_which_free_storage_selects_it(home: live.Cluster) -> None:
-    await test_free_storage.driver(home, True)
-    await test_free_storage.free(home, "east", {"matchLabels": {ROOM: "east"}}, capacity="1Ti")
+    await csi_capacity.driver(home, True)
+    await csi_capacity.free(home, "east", {"matchLabels": {ROOM: "east"}}, capacity="1Ti")
     await home.start()
     await waits(home, await with_disk(home, live.pod("w", claim="one")))
     await label(home, ROOM, n2="east")

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from scheduler.objects import pod_spreading, pods
+from tests.objects.containers import PENDING, container, state
 
 CPU = 1000
 
@@ -12,15 +13,6 @@ CPU = 1000
 def read(status: dict[str, Any] | None = None, labels: dict[str, str] | None = None, **spec: Any) -> pods.Pod:
     metadata = {"namespace": "ml", "name": "p", "labels": labels or {}}
     return pods.read({"metadata": metadata, "spec": spec, "status": status or {}})
-
-
-def container(name: str = "c", **more: Any) -> dict[str, Any]:
-    """Return a container; quantities go into its requests, other fields into the container."""
-    asked = {
-        key.replace("_", "-"): value for key, value in more.items() if isinstance(value, str) and key != "restartPolicy"
-    }
-    rest = {key: value for key, value in more.items() if key.replace("_", "-") not in asked}
-    return {"name": name, "resources": {"requests": asked}, **rest}
 
 
 def test_a_sidecar_counts_beside_the_containers_and_beside_what_starts_after_it() -> None:
@@ -41,14 +33,6 @@ def test_requests_of_the_whole_pod_take_the_place_of_the_sum_and_overhead_is_add
 def test_a_limit_of_the_whole_pod_counts_where_no_container_asks() -> None:
     assert read(containers=[container()], resources={"limits": {"cpu": "4"}}).cpu_milli == 4 * CPU
     assert read(containers=[container(cpu="1")], resources={"limits": {"cpu": "4"}}).cpu_milli == CPU
-
-
-PENDING = {"type": "PodResizePending", "status": "True"}
-
-
-def state(cpu: str, has: str = "") -> dict[str, Any]:
-    """Return what the status of a container, or of a pod, says of its resources: what it was granted, and what it has."""
-    return {"allocatedResources": {"cpu": cpu}, "resources": {"requests": {"cpu": has or cpu}}}
 
 
 @pytest.mark.parametrize(

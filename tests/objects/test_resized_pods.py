@@ -6,7 +6,7 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.objects import pod_resources
-from tests.objects.test_pods import PENDING, container, state
+from tests.objects.containers import PENDING, container, state
 from tests.support import live
 
 

@@ -10,7 +10,7 @@ from scheduler.placement import engine, placements
 from scheduler.placement.feasibility import role_pools
 from scheduler.snapshot import bulk, snapshots
 from tests.placement import fleets
-from tests.placement.test_engine import THOROUGH
+from tests.placement.efforts import THOROUGH
 
 PODS = strategies.builds(
     requests.PodRequest,

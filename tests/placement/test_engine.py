@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 import pytest
-from hypothesis import HealthCheck, given, settings, strategies
+from hypothesis import given, settings, strategies
 
 from scheduler.gang import replacements
 from scheduler.model import gangs, node_admission, reasons, requests
@@ -14,8 +14,7 @@ from scheduler.placement import bandwidths, engine, placements, scoring_policies
 from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import snapshots, topologies
 from tests.placement import fleets
-
-THOROUGH = settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+from tests.placement.efforts import THOROUGH
 
 
 @THOROUGH

@@ -7,19 +7,19 @@ import pytest
 
 from scheduler.record import journals
 from simulator import cli
-from tests.record import test_replay
+from tests.record import random_runs
 from tests.released import stored
 
 
 def test_the_same_decisions(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    test_replay.run(tmp_path, 1)
+    random_runs.run(tmp_path, 1)
     assert cli.main(["replay", "--audit", str(tmp_path)]) == 0
     out = capsys.readouterr().out
     assert "log t1: 120 events" in out and "byte for byte" in out
 
 
 def test_another_decision(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    test_replay.run(tmp_path, 1)
+    random_runs.run(tmp_path, 1)
     path = journals.parts(tmp_path, "t1")[0]
     path.write_bytes(path.read_bytes().replace(b'"because":"', b'"because":"not ', 1))
     assert cli.main(["replay", "--audit", str(tmp_path)]) == 1

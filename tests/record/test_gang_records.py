@@ -6,13 +6,13 @@ import pytest
 
 from scheduler.gang import effects, events
 from scheduler.record import gang_records, journals
-from tests.gang import test_machine_live
+from tests.support import small_core
 
 LONG_S = 60.0
 
 
 def log(folder: Path, term: str) -> journals.Journal:
-    return journals.Journal(test_machine_live.core(), folder, f"{term}-muster-0")
+    return journals.Journal(small_core.core(), folder, f"{term}-muster-0")
 
 
 def feed(journal: journals.Journal, *happened: events.Event, since: float = 500.0) -> None:
@@ -23,8 +23,8 @@ def feed(journal: journals.Journal, *happened: events.Event, since: float = 500.
 
 
 def test_a_gang_is_found_with_its_last_run_and_its_devices(tmp_path: Path) -> None:
-    gang = test_machine_live.gang("ml/job-train", 2, 4)
-    other = test_machine_live.gang("ml/job-train-2", 1, 4)
+    gang = small_core.gang("ml/job-train", 2, 4)
+    other = small_core.gang("ml/job-train-2", 1, 4)
     again = (events.GangSubmitted(gang), events.Bound(gang.name), events.GangFinished(gang.name))
     feed(log(tmp_path, "20261222T220000.000000"), events.Tick(), events.GangSubmitted(other), *again, *again)
     record = gang_records.find(tmp_path, "ml", ["train", "job-train"], LONG_S)
@@ -33,12 +33,12 @@ def test_a_gang_is_found_with_its_last_run_and_its_devices(tmp_path: Path) -> No
     assert isinstance(record.steps[0].follows[0], effects.Start)
     nodes = gang_records.node_devices(tmp_path, record.fleet)
     assert record.placement is not None
-    assert {nodes[grant.node][0] for grant in record.placement.grants} <= set(test_machine_live.NAMES)
+    assert {nodes[grant.node][0] for grant in record.placement.grants} <= set(small_core.NAMES)
     assert gang_records.find(tmp_path, "ml", ["job-trai"], LONG_S) is None
 
 
 def test_a_run_goes_on_under_the_next_leader(tmp_path: Path) -> None:
-    gang = test_machine_live.gang("ml/train", 1, 4)
+    gang = small_core.gang("ml/train", 1, 4)
     first = log(tmp_path, "20261222T220000.000000")
     feed(first, events.GangSubmitted(gang), events.Bound(gang.name))
     grants = first.machine.held[gang.name].placement.grants

@@ -12,8 +12,8 @@ from scheduler.gang import decision_machine, events, queue_config
 from scheduler.model import gangs, requests
 from scheduler.record import journals, ledger, logs
 from scheduler.snapshot import snapshots
-from tests.gang.test_machine_live import NAMES, compiled, core, elastic, gang
 from tests.placement import fleets
+from tests.support.small_core import NAMES, compiled, core, elastic, gang
 
 Lines = list[dict[str, Any]]
 

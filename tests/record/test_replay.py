@@ -9,89 +9,52 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from scheduler.gang import effects, events, queue_config
+from scheduler.gang import events
 from scheduler.model import gangs, node_admission, requests
 from scheduler.model.machine_models import catalog
 from scheduler.placement import scorings
 from scheduler.record import fleet_files, journals, ledger, lines, logs, replays
 from scheduler.snapshot import snapshots
-from tests.gang import test_machine_live
 from tests.placement import fleets
-
-
-def run(folder: Path, seed: int, steps: int = 120, term: str = "t1") -> journals.Journal:
-    """Tell a machine anything, a change of its fleet included."""
-    dice = random.Random(seed)
-    core = test_machine_live.core(preempt=dice.random() < 0.5, reservation_s=dice.choice((0.0, 3.0)))
-    log = journals.Journal(core, folder, term)
-    other = test_machine_live.core().scoring
-    for step in range(steps):
-        name, node = f"g{dice.randrange(12)}", dice.choice(test_machine_live.NAMES)
-        gang = test_machine_live.gang(name, dice.randint(1, 4), dice.choice((1, 2, 4)), dice.choice(("", "rack")))
-        gang = replace(gang, replica=dice.choice((None, gangs.Replica("pool", dice.choice(("", "decode")), warm=1))))
-        event: events.Event = dice.choice(
-            (
-                events.GangSubmitted(gang),
-                events.GangSubmitted(gang),
-                events.GangFinished(name),
-                events.GangChanged(gang, tuple(range(-1, gang.size - 1))),
-                events.Bound(name),
-                events.BindFailed(name),
-                events.EvictionRequested(name, effects.Eviction.NOT_BOUND, "no node", ("uid",)),
-                events.EvictionRequested(name, effects.Eviction.MEMBER_LOST),
-                events.Occupied(f"x{step % 3}", node, snapshots.Grant(0, dice.randint(1, 15), 1000, 100)),
-                events.Vacated(f"x{step % 3}"),
-                events.NodeCordoned(node),
-                events.NodeUncordoned(node),
-                events.DeviceFailed(node, 1),
-                events.DeviceRepaired(node, 1),
-                events.Adopted(gang, (snapshots.Grant(0, 1, 1000, 1000),)) if gang.size == 1 else events.Tick(),
-                events.TopologyChanged(other if dice.random() < 0.1 else core.scoring),
-                events.QuotasChanged((queue_config.Quota("default", dice.randint(0, 24)),)),
-            )
-        )
-        log.handle(event, step * 0.37)
-    log.close()
-    return log
+from tests.record.random_runs import run
+from tests.support import small_core
 
 
 def bound(dice: random.Random, gang: gangs.Gang) -> gangs.Gang:
     """Return a gang that says on which nodes it may be, or whose places others have chosen."""
     [role] = gang.roles
     pool = node_admission.Requirement("pool", dice.choice(("In", "NotIn")), (dice.choice("ab"),))
-    term = (node_admission.Requirement("metadata.name", "NotIn", (dice.choice(test_machine_live.NAMES),), field=True),)
+    term = (node_admission.Requirement("metadata.name", "NotIn", (dice.choice(small_core.NAMES),), field=True),)
     tolerations = dice.choice(((), (node_admission.Toleration("k", "Equal", "v"),)))
     nodes = node_admission.Admission((pool,), dice.choice(((), (term,))), tolerations)
-    hosts = tuple(gangs.Place(name, 1) for name in dice.sample(test_machine_live.NAMES, role.count))
+    hosts = tuple(gangs.Place(name, 1) for name in dice.sample(small_core.NAMES, role.count))
     places = dice.choice(((), hosts, (gangs.Place("b0/r1", role.count),)))
     return replace(gang, roles=(replace(role, request=replace(role.request, nodes=nodes), places=places),))
 
 
 def pooled() -> scorings.Scoring:
     """Return the fleet of the machine with pools, and taints on some nodes."""
-    paths = {name: ("b0", name[:2]) for name in test_machine_live.NAMES}
+    paths = {name: ("b0", name[:2]) for name in small_core.NAMES}
     built = {
         name: replace(
             fleets.machine(name, 4, 16),
             labels=(("pool", "ab"[turn % 2]),),
             taints=(("k", "v", "NoSchedule"),) if turn > 3 else (),
         )
-        for turn, name in enumerate(test_machine_live.NAMES)
+        for turn, name in enumerate(small_core.NAMES)
     }
-    return scorings.compile_scoring(test_machine_live.core().scoring.policy, fleets.fleet(paths, built))
+    return scorings.compile_scoring(small_core.core().scoring.policy, fleets.fleet(paths, built))
 
 
 @pytest.mark.parametrize("seed", range(8))
 def test_a_log_with_selectors_taints_and_given_places_replays(tmp_path: Path, seed: int) -> None:
     dice = random.Random(seed)
-    core = test_machine_live.core(preempt=dice.random() < 0.5)
+    core = small_core.core(preempt=dice.random() < 0.5)
     log = journals.Journal(core, tmp_path, "t1")
     log.handle(events.TopologyChanged(pooled()), 0.0)
     for step in range(80):
         name = f"g{dice.randrange(10)}"
-        gang = bound(
-            dice, test_machine_live.gang(name, dice.randint(1, 4), dice.choice((2, 4)), priority=dice.randrange(3))
-        )
+        gang = bound(dice, small_core.gang(name, dice.randint(1, 4), dice.choice((2, 4)), priority=dice.randrange(3)))
         event: events.Event = dice.choice(
             (
                 events.GangSubmitted(gang),
@@ -129,9 +92,9 @@ def test_a_changed_line_is_found(tmp_path: Path) -> None:
 
 
 def test_a_log_of_this_release_has_to_repeat_the_words_of_refusals_too(tmp_path: Path) -> None:
-    journal = journals.Journal(test_machine_live.core(), tmp_path, "t1")
+    journal = journals.Journal(small_core.core(), tmp_path, "t1")
     for name in "ab":
-        journal.handle(events.GangSubmitted(test_machine_live.gang(name, 6)), 1)
+        journal.handle(events.GangSubmitted(small_core.gang(name, 6)), 1)
     journal.close()
     path = journals.parts(tmp_path, "t1")[0]
     assert logs.open_log(tmp_path).head.release == metadata.version("muster-scheduler")
@@ -220,10 +183,10 @@ def test_fleets_count_for_the_room_that_logs_may_take(tmp_path: Path) -> None:
 
 def test_a_log_says_when_it_alone_takes_half_of_the_room(tmp_path: Path) -> None:
     said: list[int] = []
-    core = test_machine_live.core()
+    core = small_core.core()
     log = journals.Journal(core, tmp_path, "t1", most_bytes=40_000, filled=lambda: said.append(log._number))
     for number in range(100):
-        log.handle(events.GangSubmitted(test_machine_live.gang(f"g{number}", 1)), float(number))
+        log.handle(events.GangSubmitted(small_core.gang(f"g{number}", 1)), float(number))
     log.close()
     size = sum(path.stat().st_size for path in tmp_path.iterdir())
     assert said and size > 20_000, "the log goes on until the term ends"
@@ -240,10 +203,10 @@ def test_logs_of_release_0_1_0_have_their_fleets_unpacked(tmp_path: Path) -> Non
 
 def test_a_full_disk_ends_the_log_and_no_decision(tmp_path: Path) -> None:
     problems: list[OSError] = []
-    log = journals.Journal(test_machine_live.core(), tmp_path, "t1", problems.append)
-    log.handle(events.GangSubmitted(test_machine_live.gang("a", 1)), 0.0)
+    log = journals.Journal(small_core.core(), tmp_path, "t1", problems.append)
+    log.handle(events.GangSubmitted(small_core.gang("a", 1)), 0.0)
     log._file, kept = open("/dev/full", "wb", buffering=0), log._file  # noqa: SIM115
-    answer = log.handle(events.GangSubmitted(test_machine_live.gang("b", 1)), 1.0)
+    answer = log.handle(events.GangSubmitted(small_core.gang("b", 1)), 1.0)
     assert [type(effect).__name__ for effect in answer] == ["Start"]
     answer = log.handle(events.GangFinished("b"), 2.0)
     assert log.ended and [error.errno for error in problems] == [28]
@@ -297,9 +260,9 @@ def test_another_state_is_found_although_every_decision_is_the_same(
     tmp_path: Path, before: bytes, after: bytes
 ) -> None:
     use = snapshots.Grant(0, 0b11, 1000, 100, 7, nic_mask=1, resources=((requests.host_port(80), 1),))
-    log = journals.Journal(test_machine_live.core(), tmp_path, "t1")
+    log = journals.Journal(small_core.core(), tmp_path, "t1")
     log.handle(events.Occupied("x", "r1n2", use), 0.0)
-    log.handle(events.GangSubmitted(test_machine_live.gang("a", 1)), 1.0)
+    log.handle(events.GangSubmitted(small_core.gang("a", 1)), 1.0)
     log.close()
     assert replays.replay(tmp_path).difference is None
     path = journals.parts(tmp_path, "t1")[0]

@@ -7,7 +7,7 @@ import pytest
 from scheduler.gang import events, queue_config, quotas, replacements
 from scheduler.gang.constraints import even_replacements, soft_constraints
 from scheduler.model import gangs, requests
-from tests.gang.test_machine_live import core, gang, nodes_of
+from tests.support.small_core import core, gang, nodes_of
 
 
 def test_an_edition_is_accepted_by_name_and_by_position() -> None:

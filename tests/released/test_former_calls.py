@@ -15,7 +15,7 @@ from scheduler.model import gangs, requests
 from scheduler.objects import pods
 from scheduler.service.loop import executors
 from simulator.planning.kueue import objects
-from tests.gang.test_machine_live import core
+from tests.support.small_core import core
 
 POD = pods.read({"metadata": {"namespace": "ml", "name": "w", "uid": "u"}, "spec": {"containers": []}})
 

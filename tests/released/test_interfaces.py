@@ -22,7 +22,7 @@ from muster_gateway.workers import operations
 from scheduler.model import names
 from scheduler.writer import kubernetes_events
 from tests.released import schemas, stored
-from tests.service.metrics import test_docs
+from tests.service.metrics import documented
 from tests.support import live
 from tests.testbed.machine import ports
 
@@ -35,7 +35,7 @@ PROGRAMS = {
     "kubectl-muster": "scheduler.kubectl.cli:group",
 }
 
-scheduler = test_docs.scheduler
+scheduler = documented.scheduler
 
 
 def lost(command: click.Command, was: dict[str, Any], path: str) -> Iterator[str]:
@@ -128,10 +128,10 @@ def test_the_driver_and_the_gateway_have_their_routes(release: Path) -> None:
 
 
 def test_metrics_have_their_types_and_labels(release: Path, scheduler: list[Any], tmp_path: Path) -> None:
-    families = {test_docs.shown(row): row for row in (*scheduler, *test_docs.driver(), *test_docs.gateway(tmp_path))}
+    families = {documented.shown(row): row for row in (*scheduler, *documented.driver(), *documented.gateway(tmp_path))}
     for name, metric in stored.load("metrics.json", release).items():
         assert name in families and families[name].type == metric["type"], name
-        labels = test_docs.labels(families[name])
+        labels = documented.labels(families[name])
         assert labels is None or set(metric["labels"]) <= labels, name
 
 

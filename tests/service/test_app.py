@@ -16,6 +16,7 @@ from scheduler.service import app, config
 from scheduler.service.loop import control_loop
 from scheduler.writer import recovery
 from tests.support import live
+from tests.support.cluster_pods import left_to_kube_scheduler
 
 
 @pytest.fixture
@@ -58,14 +59,6 @@ async def feasible(
         extender_messages.Metadata(name=name, namespace="default", uid=item["metadata"]["uid"]), spec
     )
     return list(deciding.filter(pod, await machines(home)).feasible)
-
-
-def left_to_kube_scheduler(name: str) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return a pod that Muster does not plan, with its claim template: the claim tolerates the ownership taint."""
-    tolerations = [{"key": names.OWNED, "operator": "Exists", "effect": "NoSchedule"}]
-    return live.template(f"{name}-claim", 8, tolerations=tolerations), live.pod(
-        name, claim=f"{name}-claim", gated=False
-    )
 
 
 async def test_nobody_is_answered_from_what_a_standby_knew_while_it_begins_to_lead(

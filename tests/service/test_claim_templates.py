@@ -8,10 +8,8 @@ import pytest
 
 from scheduler.common.apiserver import backoffs, client, errors, paths
 from scheduler.service.replica import claim_templates, missed_pods
-from tests.scenarios.starting import test_members_and_bindings
-from tests.scenarios.starting.test_pods_beside_others import notes
-from tests.service.test_verifier import told
-from tests.support import clocks, live
+from tests.support import clocks, cluster_pods, live
+from tests.support.statuses import events_with_reason, notes
 
 TEMPLATES = paths.of(paths.RESOURCE, "resourceclaimtemplates", "default")
 
@@ -30,7 +28,7 @@ async def test_a_pod_runs_though_nobody_made_its_template(tmp_path: Path, monkey
         await home.create(live.pod("worker", claim="muster-4-gpu.muster.dev"))
         await home.bound("worker")
         assert len((await home.claims())["worker"]) == 4
-        assert not await told(home, "GangInvalid")
+        assert not await events_with_reason(home, "GangInvalid")
 
 
 @pytest.mark.parametrize("said", ['User "muster" cannot create resource "resourceclaimtemplates"', "exceeded quota"])
@@ -102,9 +100,9 @@ async def test_pods_that_the_webhook_missed_are_made_anew(
         managed = {"metadata": {"labels": {"muster.dev/managed": "true"}}}
         await home.api.patch("/api/v1/namespaces/default", managed, client.MERGE)
         await home.start(extended_resources="nvidia.com/gpu=gpu.muster.dev")
-        owned = await test_members_and_bindings.owned(home, "owned", gated=False)
+        owned = await cluster_pods.owned(home, "owned", gated=False)
         await home.create(missed(owned), missed(live.pod("alone", gated=False)))
-        await home.until(lambda: told(home, "GangInvalid"))
+        await home.until(lambda: events_with_reason(home, "GangInvalid"))
         if not quiet:
             assert set(await home.pods()) == {"owned", "alone"}
             await home.create(live.pod("later", claim="muster-1-gpu.muster.dev"))

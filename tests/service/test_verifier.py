@@ -2,56 +2,19 @@
 
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from scheduler.common.apiserver import paths
 from tests.support import live
-
-ALLOCATED = "2026-01-01T00:00:00Z"
+from tests.support.cluster_pods import stranger
+from tests.support.statuses import events_with_reason, free_gpus, true
 
 
 @pytest.fixture
 async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
     async with live.cluster(tmp_path, "hgx-h100=1") as cluster:
         yield cluster
-
-
-async def stranger(home: live.Cluster, name: str, count: str, *devices: str) -> None:
-    """Create a pod whose claim somebody else has given devices of the only node; a half gang, which Muster leaves alone."""
-    await home.create(live.pod(name, f"half-{name}", 2, count, gated=False))
-
-    async def made() -> str:
-        statuses = (await home.pods())[name].get("status", {}).get("resourceClaimStatuses") or [{}]
-        return str(statuses[0].get("resourceClaimName") or "")
-
-    path = paths.of(paths.RESOURCE, "resourceclaims", "default", await home.until(made))
-    claim = await home.api.get(path)
-    claim["metadata"]["finalizers"] = ["resource.kubernetes.io/delete-protection"]
-    claim = await home.api.replace(path, claim)
-    [node] = (await home.api.list("/api/v1/nodes"))[0]
-    rows = [
-        {"request": "gpus", "driver": "gpu.muster.dev", "pool": node["metadata"]["name"], "device": device}
-        for device in devices
-    ]
-    claim["status"] = {"allocation": {"devices": {"results": rows}, "allocationTimestamp": ALLOCATED}}
-    await home.api.replace(f"{path}/status", claim)
-
-
-async def told(home: live.Cluster, word: str, kind: str = "") -> list[dict[str, Any]]:
-    items, _ = await home.api.list("/apis/events.k8s.io/v1/namespaces/default/events")
-    return [event for event in items if event["reason"] == word and kind in ("", event["regarding"]["kind"])]
-
-
-def free(home: live.Cluster) -> int:
-    assert home.scheduler and home.scheduler.loop
-    home.scheduler.loop.machine.check_invariants()
-    return home.scheduler.loop.machine.snapshot.free_gpus
-
-
-async def true(value: bool) -> bool:
-    return value
 
 
 async def test_a_device_of_two_claims_is_told_on_both_and_closed_until_one_is_gone(home: live.Cluster) -> None:
@@ -64,13 +27,16 @@ async def test_a_device_of_two_claims_is_told_on_both_and_closed_until_one_is_go
     assert (verifier.standing, verifier.conflicts) == ({}, 0)
     shared = min(mine)
     await stranger(home, "thief", "one", shared)
-    claims = await home.until(lambda: told(home, "DeviceConflict", "ResourceClaim"))
+    claims = await home.until(lambda: events_with_reason(home, "DeviceConflict", "ResourceClaim"))
     await home.until(lambda: true(verifier.conflicts == 1))
-    pods = await home.until(lambda: told(home, "DeviceConflict", "Pod"))
+    pods = await home.until(lambda: events_with_reason(home, "DeviceConflict", "Pod"))
 
     async def everybody() -> bool:
         nonlocal claims, pods
-        claims, pods = await told(home, "DeviceConflict", "ResourceClaim"), await told(home, "DeviceConflict", "Pod")
+        claims, pods = (
+            await events_with_reason(home, "DeviceConflict", "ResourceClaim"),
+            await events_with_reason(home, "DeviceConflict", "Pod"),
+        )
         pods = [event for event in pods if "given out twice" in event["note"]]
         return len(claims) >= 2 and len(pods) >= 2
 
@@ -79,13 +45,13 @@ async def test_a_device_of_two_claims_is_told_on_both_and_closed_until_one_is_go
     assert "thief" in {event["regarding"]["name"] for event in pods} and len(pods) == len(claims) == 2
     assert all(shared in event["note"] and "delete one of the pods" in event["note"] for event in [*claims, *pods])
     assert {event["type"] for event in claims} == {"Warning"}
-    assert free(home) == 4
+    assert free_gpus(home) == 4
     for name in ("g-0", "g-1"):
         await home.api.delete(f"/api/v1/namespaces/default/pods/{name}", grace_s=0)
     await home.until(lambda: true(not verifier.standing))
-    await home.until(lambda: true(free(home) == 7))
+    await home.until(lambda: true(free_gpus(home) == 7))
     await home.api.delete("/api/v1/namespaces/default/pods/thief", grace_s=0)
-    await home.until(lambda: true(free(home) == 8))
+    await home.until(lambda: true(free_gpus(home) == 8))
     assert not any(name.startswith("conflict/") for name in home.scheduler.loop.foreign.told)
     assert verifier.conflicts == 1
 
@@ -114,7 +80,7 @@ async def test_devices_without_the_ownership_taint_are_told_of_unless_nobody_say
     home: live.Cluster,
 ) -> None:
     await home.start()
-    events = await home.until(lambda: told(home, "DeviceNotOwned", "Node"))
+    events = await home.until(lambda: events_with_reason(home, "DeviceNotOwned", "Node"))
     assert len(events) == 1 and "ownership.yaml" in events[0]["note"]
     assert home.scheduler and home.scheduler.loop
     verifier = home.scheduler.loop.verifier
@@ -133,7 +99,7 @@ async def test_devices_without_the_ownership_taint_are_told_of_unless_nobody_say
     }
     await home.api.create(paths.of(paths.RESOURCE, "devicetaintrules"), rule)
     await home.until(lambda: true(not verifier.unowned))
-    assert free(home) == 8, "owned devices are free for us"
+    assert free_gpus(home) == 8, "owned devices are free for us"
     await home.stop()
     await home.api.delete(paths.of(paths.RESOURCE, "devicetaintrules", name="muster-owned"))
     await home.start(owned=False)

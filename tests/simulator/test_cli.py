@@ -10,9 +10,9 @@ from pathlib import Path
 
 import polars as pl
 import pytest
-from click.testing import CliRunner
 
 from simulator import cli
+from tests.simulator.command_line import call
 
 KINDS = ((1, 1, ""), (2, 1, ""), (8, 1, ""), (8, 4, "rack"))
 """GPUs of a pod, pods, and the level that the pods must share."""
@@ -37,20 +37,6 @@ def files(tmp_path: Path) -> Path:
     (tmp_path / "jobs.csv").write_text(TRACE)
     (tmp_path / "fleet.yaml").write_text(FLEET)
     return tmp_path
-
-
-def call(*arguments: object) -> tuple[int, str, str]:
-    """Run a command in this process; return exit code, stdout and stderr."""
-    code = 0
-
-    def run() -> None:
-        nonlocal code
-        code = cli.main([str(argument) for argument in arguments])
-
-    runner = CliRunner()
-    with runner.isolation() as (out, err, _):
-        run()
-        return code, out.getvalue().decode(), err.getvalue().decode()
 
 
 def replay(files: Path, *more: object) -> tuple[int, str, str]:

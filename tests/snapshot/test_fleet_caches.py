@@ -4,7 +4,7 @@ import gc
 
 from scheduler.placement import engine
 from scheduler.snapshot import admissions, fleet_caches, topologies
-from tests.gang.test_machine_live import compiled, gang
+from tests.support.small_core import compiled, gang
 
 GENERATIONS = 60
 

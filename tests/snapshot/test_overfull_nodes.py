@@ -8,7 +8,7 @@ import pytest
 from scheduler.gang import decision_machine, events, queue_config
 from scheduler.model import gangs, requests
 from scheduler.placement import scoring_policies, scorings
-from tests.gang.test_machine_live import compiled, gang
+from tests.support.small_core import compiled, gang
 
 
 @pytest.mark.parametrize("more", [{"cpu_milli": 10**6}, {"memory_mib": 10**8}], ids=["cpu", "memory"])

@@ -11,8 +11,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.scenarios.operators import test_kinds_live
-from tests.support import clocks, live, steps, towns, truths
+from tests.support import clocks, custom_resources, live, steps, towns, truths
 
 SETTLE_S = 2400.0
 """Longer than anything is kept or closed for."""
@@ -79,9 +78,9 @@ async def lived_in(folder: Path, fleet: str, given: dict[str, Any]) -> AsyncIter
         settings["quotas"] = str(folder / "quotas.yaml")
         Path(settings["quotas"]).write_text(yaml.safe_dump(document))
     async with live.cluster(folder, fleet) as home:
-        await test_kinds_live.install(home, test_kinds_live.SIGS, "PodGroup")
+        await custom_resources.install(home, custom_resources.SIGS, "PodGroup")
         if settings.pop("groups", False):
-            await test_kinds_live.install(home, test_kinds_live.NATIVE, "PodGroup")
+            await custom_resources.install(home, custom_resources.NATIVE, "PodGroup")
         for gpus in (1, 2, 4, 8):
             await home.create(live.template(f"gpus-{gpus}", gpus))
         town = towns.Town(home, settings, quotas)

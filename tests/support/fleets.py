@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
+from scheduler import policies
 from scheduler.cluster import fleet
 from scheduler.model.nodes import NodeTopology
 from scheduler.model.resource_slices import node_slices
@@ -18,6 +19,7 @@ CLASSES = {
     "mig.nvidia.com": "device.driver == 'gpu.nvidia.com' && device.attributes['gpu.nvidia.com'].type == 'mig'",
     "any.muster.dev": "device.driver == 'gpu.muster.dev'",
 }
+MUSTER = policies.load("muster")
 
 
 def node_object(name: str, labels: Mapping[str, str] | None = None, **allocatable: str) -> dict[str, Any]:

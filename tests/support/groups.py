@@ -10,9 +10,7 @@ from typing import Any
 import pytest
 
 from scheduler.model import names
-from tests.scenarios.operators import test_kinds_live
-from tests.scenarios.waiting import test_later_runs
-from tests.support import live, towns, truths
+from tests.support import custom_resources, live, scenarios, towns, truths
 
 NATIVE, SIGS = "podgroups.scheduling.k8s.io", "podgroups.scheduling.x-k8s.io"
 COMPOSITE = "compositepodgroups.scheduling.k8s.io"
@@ -105,8 +103,8 @@ def run(
 
     async def installed(town: towns.Town) -> None:
         for kind in ("PodGroup", "CompositePodGroup"):
-            await test_kinds_live.install(town.home, test_kinds_live.NATIVE, kind)
+            await custom_resources.install(town.home, custom_resources.NATIVE, kind)
         await town.restart()
         await play(town)
 
-    test_later_runs.live(folder, monkeypatch, installed, f"hgx-h100={nodes}", preempt="execute")
+    scenarios.run(folder, monkeypatch, installed, f"hgx-h100={nodes}", preempt="execute")

@@ -6,8 +6,7 @@ import base64
 import copy
 import io
 import json
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Mapping
 from typing import Any
 
 import aiohttp
@@ -26,74 +25,7 @@ from scheduler.workloads import plans
 from scheduler.writer import pod_patch
 from tests.testbed.embedded.requests import patches
 from tests.web import given
-
-UID = "705ab4f5-6393-11e8-b7cc-42010a800002"
-
-
-@dataclass
-class Cluster:
-    """What the webhook is told of a cluster, and what it asked."""
-
-    mine: Mapping[str, bool] = field(default_factory=dict)
-    gangs: str = "gang-ring"
-    namespace: str = "ml"
-    given: list[str] = field(default_factory=list)
-    asked: list[tuple[str, str, str]] = field(default_factory=list)
-    called: list[Mapping[str, Any]] = field(default_factory=list)
-    resources: Mapping[str, str] = field(default_factory=dict)
-    ranges: Sequence[dict[str, Any]] = ()
-
-    def claimed_resources(self, node: str = "") -> Mapping[str, str]:
-        return self.resources
-
-    def limit_ranges(self, namespace: str) -> Sequence[dict[str, Any]]:
-        return self.ranges
-
-    def ours(self, namespace: str, kind: str, name: str) -> bool | None:
-        self.asked.append((namespace, kind, name))
-        return self.mine.get(name)
-
-    def gang(self, pod: Mapping[str, Any]) -> str:
-        assert pod["metadata"]["namespace"] == self.namespace and isinstance(pod["metadata"]["name"], str)
-        self.called.append(pod)
-        return self.gangs
-
-    def tenant(self, namespace: str) -> str:
-        return f"tenant-of-{namespace}"
-
-    def decision_id(self, pod: Mapping[str, Any], gang: str) -> str:
-        self.given.append(f"d-{len(self.given)}")
-        return self.given[-1]
-
-
-def pod(template: str = "gpu", **metadata: Any) -> dict[str, Any]:
-    claims = [{"name": "gpu", "resourceClaimTemplateName": template}] if template else []
-    spec = {"containers": [{"name": "main", "image": "x"}], "resourceClaims": claims, "newField": {"kept": [1, None]}}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "w-0", **metadata}, "spec": spec}
-
-
-def body(obj: Any, **request: Any) -> bytes:
-    asked = {
-        "uid": UID,
-        "kind": {"group": "", "version": "v1", "kind": "Pod"},
-        "resource": {"group": "", "version": "v1", "resource": "pods"},
-        "namespace": "ml",
-        "operation": "CREATE",
-        "userInfo": {"username": "anna"},
-        "object": obj,
-        "oldObject": None,
-        "dryRun": False,
-    }
-    return json.dumps(
-        {"apiVersion": admission_review.API_VERSION, "kind": admission_review.KIND, "request": asked | request}
-    ).encode()
-
-
-def asked(known: admission.ClusterLookup, obj: Any, **request: Any) -> dict[str, Any]:
-    reply = json.loads(admission.answer(known, body(obj, **request)))
-    assert (reply["apiVersion"], reply["kind"]) == ("admission.k8s.io/v1", "AdmissionReview")
-    assert reply["response"]["uid"] == UID
-    return reply["response"]
+from tests.web.reviews import ONE_ZONE, UID, Cluster, asked, body, pod
 
 
 def patch(response: Mapping[str, Any]) -> list[dict[str, Any]]:
@@ -106,9 +38,6 @@ def patched(known: admission.ClusterLookup, obj: dict[str, Any]) -> dict[str, An
     response = asked(known, obj)
     assert response["allowed"] is True
     return patches.apply_operations(copy.deepcopy(obj), patch(response)) if "patch" in response else obj
-
-
-ONE_ZONE = {"matchExpressions": [{"key": "zone", "operator": "In", "values": ["a"]}]}
 
 
 @pytest.mark.parametrize(

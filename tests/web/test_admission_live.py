@@ -26,7 +26,7 @@ from tests.testbed import bodies, clusters
 from tests.testbed.assumptions import world
 from tests.testbed.assumptions.conftest import assumed  # noqa: F401  a fixture
 from tests.testbed.controllers import manifests, webhooks
-from tests.web import given, test_admission
+from tests.web import given, reviews
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy" / "scheduler"
 LATENCY_S = (
@@ -40,7 +40,7 @@ class Hooked:
     """A managed namespace whose pods pass the webhook."""
 
     here: world.World
-    known: test_admission.Cluster
+    known: reviews.Cluster
 
     async def create(self, obj: dict[str, Any], **params: str) -> dict[str, Any]:
         return await self.here.api.create(self.here.path("pods"), obj, **params)
@@ -78,7 +78,7 @@ async def here(assumed: clusters.Cluster) -> AsyncIterator[world.World]:  # noqa
 @pytest.fixture
 async def hooked(here: world.World) -> AsyncIterator[Hooked]:
     """The webhook of deploy/, called by URL; answered in this process."""
-    known = test_admission.Cluster({FOREIGN: False}, namespace=here.namespace)
+    known = reviews.Cluster({FOREIGN: False}, namespace=here.namespace)
     pair = here.home.authority.issue("muster-scheduler")
     metrics = server.Metrics.new()
     face = server.Routes(lambda: None, metrics=metrics, also=(webhook.Webhook.new(known, metrics.registry).route(),))
@@ -221,7 +221,7 @@ async def test_the_policy_gates_without_a_webhook(here: world.World) -> None:
         plain = await here.api.create(here.path("pods"), pod("plain", ""))
         assert "schedulingGates" not in plain["spec"]
         other_nodes = {"matchFields": [{"key": "metadata.name", "operator": "NotIn", "values": ["broken"]}]}
-        for number, terms in enumerate([[], [test_admission.ONE_ZONE, other_nodes]]):
+        for number, terms in enumerate([[], [reviews.ONE_ZONE, other_nodes]]):
             wish = {former_places.REQUIRED: {"nodeSelectorTerms": terms}} if terms else {}
             restored = pod(f"restored-{number}", annotations={"mine": "1", names.TERM: "99", names.PLANNED_GROUP: "{}"})
             restored["spec"] |= {"affinity": {"nodeAffinity": copy.deepcopy(wish)}}

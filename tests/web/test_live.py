@@ -18,7 +18,7 @@ from scheduler.web import server
 from scheduler.web.extender_api import answers
 from tests.placement import fleets
 from tests.testbed import bodies, clusters
-from tests.testbed.assumptions import test_extender, world
+from tests.testbed.assumptions import kube_scheduler, world
 from tests.testbed.assumptions.conftest import NODES, assumed  # noqa: F401  a fixture
 from tests.web import given
 
@@ -43,11 +43,11 @@ async def extended(home: clusters.Cluster, face: server.Routes) -> AsyncIterator
     verbs = {"filterVerb": "filter", "prioritizeVerb": "prioritize", "preemptVerb": "preempt", "weight": face.weight}
     verbs |= {"nodeCacheCapable": True, "httpTimeout": "1s", "managedResources": resources}
     async with given.listening(face) as url:
-        test_extender.restart(home, {"extenders": [verbs | {"urlPrefix": url}]})
+        kube_scheduler.restart(home, {"extenders": [verbs | {"urlPrefix": url}]})
         try:
             yield
         finally:
-            test_extender.restart(home, {})
+            kube_scheduler.restart(home, {})
 
 
 @pytest.fixture

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 import pytest
 
 from scheduler.model import names
-from scheduler.web import owner_review
-from tests.web.test_admission import UID, body
+from tests.web.reviews import UID, asked_of_owner
 
 SLIP = {"muster.dev/requierd-level": "rack"}
 MEANT = f"did you mean {names.REQUIRED_LEVEL}?"
@@ -37,12 +35,6 @@ def workers(notes: dict[str, str]) -> dict[str, Any]:
     return {"metadata": {"name": "train"}, "spec": {"leaderWorkerTemplate": part}}
 
 
-def asked(kind: str, obj: dict[str, Any], **request: Any) -> dict[str, Any]:
-    said = owner_review.decided(body(obj, kind={"group": "x", "version": "v1", "kind": kind}, **request))[0]
-    response: dict[str, Any] = json.loads(said)["response"]
-    return response
-
-
 @pytest.mark.parametrize(
     ("kind", "obj"),
     [
@@ -55,14 +47,14 @@ def asked(kind: str, obj: dict[str, Any], **request: Any) -> dict[str, Any]:
     ],
 )
 def test_a_misspelt_annotation_is_refused_with_the_one_that_was_meant(kind: str, obj: dict[str, Any]) -> None:
-    reply = asked(kind, obj)
+    reply = asked_of_owner(kind, obj)
     assert not reply["allowed"] and reply["status"]["message"].count(MEANT) == 1
-    changed = asked(kind, obj, operation="UPDATE")
+    changed = asked_of_owner(kind, obj, operation="UPDATE")
     assert changed["allowed"] and len(changed["warnings"]) == 1 and MEANT in changed["warnings"][0]
 
 
 def test_somebody_elses_notes_are_only_warned_of() -> None:
-    reply = asked("Job", job({"muster.dev/colour": "red"}))
+    reply = asked_of_owner("Job", job({"muster.dev/colour": "red"}))
     assert reply["allowed"] and reply["warnings"] == ["annotation muster.dev/colour is not read by Muster"]
 
 
@@ -73,52 +65,55 @@ def test_somebody_elses_notes_are_only_warned_of() -> None:
 def test_a_label_that_nobody_reads_is_refused_too(label: str, meant: str) -> None:
     obj = job({})
     obj["spec"]["template"]["metadata"]["labels"] = {label: "2"}
-    assert f"did you mean {meant}?" in asked("Job", obj)["status"]["message"]
+    assert f"did you mean {meant}?" in asked_of_owner("Job", obj)["status"]["message"]
     obj["spec"]["template"]["metadata"]["labels"] = {names.TENANT: "a", names.GANG: "b", "muster.dev/rack": "r1"}
-    assert "warnings" not in asked("Job", obj)
+    assert "warnings" not in asked_of_owner("Job", obj)
 
 
 def test_a_place_for_pods_without_devices_is_refused_in_words() -> None:
     level = {names.REQUIRED_LEVEL: "rack"}
     obj = job({}, level)
     spec = obj["spec"]["template"]["spec"]
-    assert asked("Job", obj)["allowed"]
+    assert asked_of_owner("Job", obj)["allowed"]
     del spec["resourceClaims"]
-    assert "Muster only places pods that claim its devices" in asked("Job", obj)["status"]["message"]
+    assert "Muster only places pods that claim its devices" in asked_of_owner("Job", obj)["status"]["message"]
     spec["containers"][0]["resources"] = {"limits": {"muster.dev/gpu": "1"}}
-    assert asked("Job", obj)["allowed"]
+    assert asked_of_owner("Job", obj)["allowed"]
     driver = jobset(level)
     driver["spec"]["replicatedJobs"].append({"name": "driver", "template": {"spec": {"template": template({})}}})
     del driver["spec"]["replicatedJobs"][1]["template"]["spec"]["template"]["spec"]["resourceClaims"]
-    assert asked("JobSet", driver)["allowed"]
+    assert asked_of_owner("JobSet", driver)["allowed"]
 
 
 @pytest.mark.parametrize(
     ("kind", "obj"), [("Job", job(HALF)), ("JobSet", jobset(HALF)), ("LeaderWorkerSet", workers(HALF))]
 )
 def test_a_contradiction_is_refused_when_the_object_is_applied(kind: str, obj: dict[str, Any]) -> None:
-    reply = asked(kind, obj)
+    reply = asked_of_owner(kind, obj)
     assert not reply["allowed"]
     assert f"{kind} ml/train, spec." in reply["status"]["message"] and names.SEGMENT_LEVEL in reply["status"]["message"]
 
 
 def test_object_and_template_complete_each_other() -> None:
     level = {names.SEGMENT_LEVEL: "rack"}
-    assert "warnings" not in asked("Job", job(HALF, level))
-    assert "warnings" not in asked("JobSet", jobset(HALF, level))
+    assert "warnings" not in asked_of_owner("Job", job(HALF, level))
+    assert "warnings" not in asked_of_owner("JobSet", jobset(HALF, level))
     labelled = job({names.GANG_SIZE: "2"})
     labelled["spec"]["template"]["metadata"]["labels"] = {names.GANG_NAME: "ring"}
-    assert asked("Job", labelled)["allowed"]
+    assert asked_of_owner("Job", labelled)["allowed"]
 
 
 def test_what_exists_or_is_made_by_a_controller_is_never_refused() -> None:
     owner = {"kind": "JobSet", "name": "s", "controller": True}
-    for reply in (asked("Job", job(HALF), operation="UPDATE"), asked("Job", job(HALF, ownerReferences=[owner]))):
+    for reply in (
+        asked_of_owner("Job", job(HALF), operation="UPDATE"),
+        asked_of_owner("Job", job(HALF, ownerReferences=[owner])),
+    ):
         assert reply["allowed"] and names.SEGMENT_LEVEL in reply["warnings"][0]
 
 
 def test_objects_without_our_annotations_pass_in_silence() -> None:
-    assert asked("Job", job({"app": "x"})) == {"uid": UID, "allowed": True}
+    assert asked_of_owner("Job", job({"app": "x"})) == {"uid": UID, "allowed": True}
 
 
 @pytest.mark.parametrize("kind", ["Job", "JobSet", "CronJob"])
@@ -131,13 +126,13 @@ def test_who_creates_a_job_reads_what_keeps_an_eviction_from_ending_it(kind: str
         "CronJob": {"metadata": {"name": "c"}, "spec": {"jobTemplate": inner}},
         "JobSet": {"metadata": {"name": "s"}, "spec": {"replicatedJobs": [{"name": "w", "template": inner}]}},
     }
-    policy, never, index = asked(kind, objects[kind])["warnings"]
+    policy, never, index = asked_of_owner(kind, objects[kind])["warnings"]
     assert "onPodConditions: [{type: DisruptionTarget}]}]" in policy and "restartPolicy: Never" in never
     assert index == "evictions may end this Job: add backoffLimitPerIndex"
-    assert "warnings" not in asked(kind, objects[kind], operation="UPDATE"), "the fields can't be changed"
-    assert "warnings" not in asked("Deployment", inner)
+    assert "warnings" not in asked_of_owner(kind, objects[kind], operation="UPDATE"), "the fields can't be changed"
+    assert "warnings" not in asked_of_owner("Deployment", inner)
     del spec["template"]["spec"]["resourceClaims"]
-    assert "warnings" not in asked(kind, objects[kind])
+    assert "warnings" not in asked_of_owner(kind, objects[kind])
 
 
 @pytest.mark.parametrize(
@@ -148,5 +143,5 @@ def test_marks_for_kai_that_would_not_reach_the_scheduler_are_warned_of(kind: st
     labels |= {"kai.scheduler/preemption-delay": "5m", "kai.scheduler/staleness-grace-period": "5m"}
     item = job({}, labels=labels)
     item["spec"]["template"]["metadata"]["labels"] = labels if on_pods else None
-    answer = asked(kind, item)
+    answer = asked_of_owner(kind, item)
     assert answer["allowed"] and sum("on the pod template" in text for text in answer.get("warnings", ())) == warned

@@ -6,30 +6,30 @@ from scheduler.gang import effects, events
 from scheduler.model import gangs, levels, node_admission, reasons, requests
 from scheduler.objects import pod_spreading, pods
 from scheduler.workloads import assigned_domains, observed_gangs
-from tests.gang import test_machine_live
 from tests.placement import fleets
+from tests.support import small_core
 
 SPELLINGS = {"example.com/rack": "rack", "rack": "rack"}
 
 
 def found(*within: observed_gangs.AssignedDomain, required: str = "") -> observed_gangs.ObservedGang:
-    gang = test_machine_live.gang("ml/g", 2, required=required)
+    gang = small_core.gang("ml/g", 2, required=required)
     return observed_gangs.ObservedGang(observed_gangs.Identity("ml", "g", "JobSet"), pods.Owner(), gang, within=within)
 
 
 def test_a_domain_by_its_label_binds_the_gang() -> None:
-    core = test_machine_live.core()
+    core = small_core.core()
     seen = assigned_domains.confined(
         found(observed_gangs.AssignedDomain("worker", "example.com/rack", "r1")), core.scoring.topology, SPELLINGS
     )
     assert seen.gang and seen.gang.within == "b0/r1"
-    started = test_machine_live.only(core.handle(events.GangSubmitted(seen.gang), 0), effects.Start)
-    assert {name[:2] for name in test_machine_live.nodes_of(started.placement, core)} == {"r1"}
+    started = small_core.only(core.handle(events.GangSubmitted(seen.gang), 0), effects.Start)
+    assert {name[:2] for name in small_core.nodes_of(started.placement, core)} == {"r1"}
 
 
 def test_the_domain_of_a_leader_binds_its_workers() -> None:
-    core = test_machine_live.core()
-    for name in test_machine_live.NAMES[:3]:
+    core = small_core.core()
+    for name in small_core.NAMES[:3]:
         seen = assigned_domains.confined(
             found(observed_gangs.AssignedDomain("worker", "rack", node=name)), core.scoring.topology, SPELLINGS
         )
@@ -37,25 +37,23 @@ def test_the_domain_of_a_leader_binds_its_workers() -> None:
 
 
 def test_a_full_domain_makes_a_bound_gang_wait_although_another_is_free() -> None:
-    core = test_machine_live.core()
-    for name in test_machine_live.NAMES[:2]:
-        core.handle(events.Occupied(name, name, test_machine_live.gpus(1)), 0)
-    bound = replace(test_machine_live.gang("g", 2), within="b0/r0")
-    waits = test_machine_live.only(core.handle(events.GangSubmitted(bound), 0), effects.Wait)
+    core = small_core.core()
+    for name in small_core.NAMES[:2]:
+        core.handle(events.Occupied(name, name, small_core.gpus(1)), 0)
+    bound = replace(small_core.gang("g", 2), within="b0/r0")
+    waits = small_core.only(core.handle(events.GangSubmitted(bound), 0), effects.Wait)
     assert waits.rejection.missing > 0
-    free = test_machine_live.only(core.handle(events.GangSubmitted(test_machine_live.gang("h", 2)), 1), effects.Start)
-    assert {name[:2] for name in test_machine_live.nodes_of(free.placement, core)} == {"r1"}, (
-        "the shapes are not the same"
-    )
+    free = small_core.only(core.handle(events.GangSubmitted(small_core.gang("h", 2)), 1), effects.Start)
+    assert {name[:2] for name in small_core.nodes_of(free.placement, core)} == {"r1"}, "the shapes are not the same"
 
 
 def test_a_domain_that_is_not_there_is_named() -> None:
-    core = test_machine_live.core()
+    core = small_core.core()
     seen = assigned_domains.confined(
         found(observed_gangs.AssignedDomain("worker", "rack", "r9")), core.scoring.topology, SPELLINGS
     )
     assert seen.gang
-    waits = test_machine_live.only(core.handle(events.GangSubmitted(seen.gang), 0), effects.Wait)
+    waits = small_core.only(core.handle(events.GangSubmitted(seen.gang), 0), effects.Wait)
     assert waits.rejection.reason is reasons.Reason.DOMAIN and "r9" in str(waits.rejection)
 
 
@@ -64,10 +62,10 @@ def test_several_domains_bind_the_ranks_one_by_one() -> None:
         observed_gangs.AssignedDomain("worker", "rack", "r1", count=1),
         observed_gangs.AssignedDomain("worker", "rack", "r0", count=1),
     )
-    core = test_machine_live.core()
+    core = small_core.core()
     seen = assigned_domains.confined(two, core.scoring.topology, SPELLINGS)
     assert seen.gang and seen.gang.roles[0].places == (gangs.Place("b0/r1", 1), gangs.Place("b0/r0", 1))
-    started = test_machine_live.only(core.handle(events.GangSubmitted(seen.gang), 0), effects.Start)
+    started = small_core.only(core.handle(events.GangSubmitted(seen.gang), 0), effects.Start)
     ranks = [core.scoring.topology.nodes[grant.node].name for grant in started.placement.grants]
     assert [name[:2] for name in ranks] == ["r1", "r0"]
 
@@ -76,13 +74,13 @@ def test_hosts_are_places_by_name() -> None:
     hosts = found(
         *(
             observed_gangs.AssignedDomain("worker", levels.HOSTNAME, name, count=1)
-            for name in (test_machine_live.NAMES[3], test_machine_live.NAMES[0])
+            for name in (small_core.NAMES[3], small_core.NAMES[0])
         )
     )
-    seen = assigned_domains.confined(hosts, test_machine_live.core().scoring.topology, SPELLINGS)
+    seen = assigned_domains.confined(hosts, small_core.core().scoring.topology, SPELLINGS)
     assert seen.gang and [place.domain for place in seen.gang.roles[0].places] == [
-        test_machine_live.NAMES[3],
-        test_machine_live.NAMES[0],
+        small_core.NAMES[3],
+        small_core.NAMES[0],
     ]
 
 
@@ -103,12 +101,12 @@ def test_places_for_another_number_of_pods_are_refused() -> None:
         observed_gangs.AssignedDomain("worker", "rack", "r0", count=1),
         observed_gangs.AssignedDomain("worker", "rack", "r1", count=2),
     )
-    seen = assigned_domains.confined(few, test_machine_live.core().scoring.topology, SPELLINGS)
+    seen = assigned_domains.confined(few, small_core.core().scoring.topology, SPELLINGS)
     assert "places were chosen for 3 pods, but 2 have to run" in seen.problem
 
 
 def test_a_gang_with_topology_spread_is_even_with_the_pods_that_run() -> None:
-    core = test_machine_live.core()
+    core = small_core.core()
     rule = gangs.Balance("example.com/rack", "app=x", skew=1)
 
     def spread(name: str, count: int, nodes: node_admission.Admission) -> gangs.Gang:
@@ -122,11 +120,11 @@ def test_a_gang_with_topology_spread_is_even_with_the_pods_that_run() -> None:
         return confined
 
     in_one_rack = node_admission.Admission(
-        (node_admission.Requirement(node_admission.NAME, "In", test_machine_live.NAMES[:3], field=True),)
+        (node_admission.Requirement(node_admission.NAME, "In", small_core.NAMES[:3], field=True),)
     )
     first = core.handle(events.GangSubmitted(spread("old", 3, in_one_rack)), 0)
-    started = test_machine_live.only(first, effects.Start)
-    assert {name[:2] for name in test_machine_live.nodes_of(started.placement, core)} == {"r0"}
+    started = small_core.only(first, effects.Start)
+    assert {name[:2] for name in small_core.nodes_of(started.placement, core)} == {"r0"}
     second = core.handle(events.GangSubmitted(spread("new", 3, node_admission.EVERYWHERE)), 1)
-    started = test_machine_live.only(second, effects.Start)
-    assert {name[:2] for name in test_machine_live.nodes_of(started.placement, core)} == {"r1"}
+    started = small_core.only(second, effects.Start)
+    assert {name[:2] for name in small_core.nodes_of(started.placement, core)} == {"r1"}

@@ -11,15 +11,12 @@ from scheduler.kueue import admission_check
 from scheduler.model import names
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import leader_worker_sets
-from tests.kueue import test_kueue_whole
-from tests.node_rules.test_node_selection import change, nodes
 from tests.patience import until
-from tests.scenarios.lost_pods.test_kept_devices import created, define_sets, member
-from tests.support import live
+from tests.support import fake_kueue, live
+from tests.support.cluster_nodes import change
+from tests.support.owner_objects import KEY, POOL, created, member, pooled
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
-
-POOL, KEY = "example.com/pool", well_known.LWS_SUBGROUP
 
 
 def subgroup(index: int, size: int, each: int) -> int:
@@ -48,17 +45,8 @@ def pod(owner: dict[str, Any], index: int, size: int, each: int, claim: str = "e
     return made
 
 
-async def pooled(home: live.Cluster, *sizes: int) -> dict[str, str]:
-    """Divide the nodes into pools of some sizes, and return the pool of each."""
-    pools = dict(zip(await nodes(home), (f"p{n}" for n, size in enumerate(sizes) for _ in range(size)), strict=True))
-    for node, pool in pools.items():
-        await change(home, node, metadata={"labels": {POOL: pool}})
-    await define_sets(home)
-    return pools
-
-
 async def with_subgroups(home: live.Cluster, size: int, each: int, leader: str = "", startup: str = "") -> Any:
-    group = {"size": size, "subGroupPolicy": {"subGroupSize": each}, "workerTemplate": test_kueue_whole.template()}
+    group = {"size": size, "subGroupPolicy": {"subGroupSize": each}, "workerTemplate": fake_kueue.template()}
     if leader:
         group["leaderTemplate"] = {"spec": live.pod("x", claim=leader)["spec"]}
     spec = {"leaderWorkerTemplate": group, "startupPolicy": startup or "LeaderCreated"}
@@ -131,39 +119,35 @@ async def test_kueue_is_told_of_room_for_each_subgroup_in_its_flavour(tmp_path: 
         kinds = ("workloads", "Workload", "Namespaced"), ("admissionchecks", "AdmissionCheck")
         for kind in (*kinds, ("resourceflavors", "ResourceFlavor")):
             await home.api.create(
-                paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), test_kueue_whole.definition(*kind)
+                paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), fake_kueue.definition(*kind)
             )
-        await test_kueue_whole.create(
+        await fake_kueue.create(
             home,
             "admissionchecks",
             "AdmissionCheck",
-            test_kueue_whole.CHECK,
+            fake_kueue.CHECK,
             {"controllerName": admission_check.CONTROLLER},
         )
-        await test_kueue_whole.create(
-            home, "resourceflavors", "ResourceFlavor", "spot", {"nodeLabels": {"tier": "spot"}}
-        )
+        await fake_kueue.create(home, "resourceflavors", "ResourceFlavor", "spot", {"nodeLabels": {"tier": "spot"}})
         await home.start(level_labels=POOL)
         owner, counts = await with_subgroups(home, 4, 2, "eight"), {"leader": 1, "worker": 3}
         metadata = {"name": "job-first", "ownerReferences": [owner], "annotations": {well_known.KUEUE_COMPONENT: "0"}}
-        sets = [
-            {"name": name, "count": count, "template": test_kueue_whole.template()} for name, count in counts.items()
-        ]
+        sets = [{"name": name, "count": count, "template": fake_kueue.template()} for name, count in counts.items()]
         body = {
-            "apiVersion": test_kueue_whole.VERSION,
+            "apiVersion": fake_kueue.VERSION,
             "kind": "Workload",
             "metadata": metadata,
             "spec": {"podSets": sets},
         }
-        await home.api.create(paths.of(test_kueue_whole.VERSION, "workloads", "default"), body)
+        await home.api.create(paths.of(fake_kueue.VERSION, "workloads", "default"), body)
         status = {
             "conditions": [{"type": "QuotaReserved", "status": "True"}],
             "admission": {"podSetAssignments": [{"name": name, "flavors": {"cpu": "spot"}} for name in counts]},
-            "admissionChecks": [{"name": test_kueue_whole.CHECK, "state": "Pending"}],
+            "admissionChecks": [{"name": fake_kueue.CHECK, "state": "Pending"}],
         }
-        await home.api.patch(test_kueue_whole.workload_path("first", "status"), {"status": status})
-        await test_kueue_whole.state(home, "first", "Ready")
-        loop = test_kueue_whole.shell(home)
+        await home.api.patch(fake_kueue.workload_path("first", "status"), {"status": status})
+        await fake_kueue.state(home, "first", "Ready")
+        loop = fake_kueue.shell(home)
         placement = loop.machine.held["default/lws-first-0"].placement
         kept = [pools[loop.compiled.topology.nodes[grant.node].name] for grant in placement.grants]
         assert kept in (["p1", "p1", "p3", "p3"], ["p3", "p3", "p1", "p1"])
@@ -181,7 +165,7 @@ async def test_a_group_that_runs_stays_as_it_is_under_another_startup_policy(
         owner = await with_subgroups(home, 2, 2, startup=before)
         await home.create(*(pod(owner, index, 2, 2) for index in range(2)))
         await check(home, pools, 2, 2)
-        loop = test_kueue_whole.shell(home)
+        loop = fake_kueue.shell(home)
         gangs = set(loop.tracked)
         path = paths.of(leader_worker_sets.API, "leaderworkersets", "default", "first")
         await home.api.patch(path, {"spec": {"startupPolicy": after}})

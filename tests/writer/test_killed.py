@@ -1,18 +1,14 @@
 """The scheduler killed after each write of a plan: whoever starts next leaves the gang whole, and no device twice."""
 
-import asyncio
-import os
 import re
-import signal
-import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
 
 from scheduler.common import faultpoint
-from tests.patience import patient
 from tests.support import live
+from tests.writer.crashes import killed
 
 ROOT = Path(__file__).resolve().parents[2]
 MEMBERS = ("w-0", "w-1", "w-2")
@@ -40,24 +36,6 @@ def test_the_points_are_those_in_the_code() -> None:
 async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
     async with live.cluster(tmp_path) as cluster:
         yield cluster
-
-
-async def killed(home: live.Cluster, point: str) -> None:
-    """Run a scheduler that dies at a point, and wait for its death."""
-    process = await asyncio.create_subprocess_exec(
-        sys.executable,
-        *("-m", "scheduler.service.cli", "run", "--kubeconfig", str(home.kubeconfig)),
-        *("--no-leader-elect", "--host", "127.0.0.1", "--port", "0"),
-        env=os.environ | {faultpoint.VARIABLE: point},
-        stderr=asyncio.subprocess.DEVNULL,
-    )
-    try:
-        async with asyncio.timeout(patient(120)):
-            assert await process.wait() == -signal.SIGKILL, f"{point} was never reached"
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
 
 
 @pytest.mark.slow

@@ -8,12 +8,10 @@ import pytest
 
 from scheduler.workloads import well_known
 from scheduler.writer import pins
-from tests.node_rules import test_refusals_foreseen
-from tests.scenarios.preemption import test_offers
-from tests.support import clocks, live
-from tests.writer import test_pins
+from tests.support import affinities, clocks, cluster_nodes, cluster_pods, live
+from tests.writer import single_pods
 
-ZONE, HOSTNAME = test_refusals_foreseen.ZONE, test_refusals_foreseen.HOSTNAME
+ZONE, HOSTNAME = cluster_nodes.ZONE, cluster_nodes.HOSTNAME
 
 
 @pytest.fixture(autouse=True)
@@ -24,7 +22,7 @@ def unbound(monkeypatch: pytest.MonkeyPatch) -> None:
 
 async def replica(home: live.Cluster, name: str) -> dict[str, Any]:
     pod = live.pod(name, claim="one")
-    pod["metadata"]["ownerReferences"] = (await test_offers.owned(home, "web"))["metadata"]["ownerReferences"]
+    pod["metadata"]["ownerReferences"] = (await cluster_pods.replica(home, "web"))["metadata"]["ownerReferences"]
     return pod
 
 
@@ -38,11 +36,11 @@ async def test_a_replica_names_no_node(
 ) -> None:
     monkeypatch.setattr(pins, "MOST_NODES", 1 if many else 2)
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
-        await test_pins.own_devices(home)
+        await single_pods.own_devices(home)
         pod = await replica(home, "p")
-        pod = test_refusals_foreseen.spread(pod, HOSTNAME) if spread else pod
+        pod = affinities.spread(pod, HOSTNAME) if spread else pod
         pod["metadata"]["annotations"] = {well_known.SAFE_TO_EVICT: safe} if safe else {}
-        assert ("affinity" in (await test_pins.released(home, pod))["spec"]) is pinned
+        assert ("affinity" in (await single_pods.released(home, pod))["spec"]) is pinned
 
 
 @pytest.mark.parametrize(
@@ -55,28 +53,28 @@ async def test_replicas_share_nodes_where_there_are_enough_domains(
 ) -> None:
     async with live.cluster(tmp_path, "hgx-h100=3") as home:
         if owned:
-            await test_pins.own_devices(home)
+            await single_pods.own_devices(home)
         if key != HOSTNAME:
-            await test_refusals_foreseen.label(home, key, n0="a", n1="b", n2="c")
-        await test_refusals_foreseen.label(home, "example.com/pool", n0="own", n1="own")
+            await cluster_nodes.label(home, key, n0="a", n1="b", n2="c")
+        await cluster_nodes.label(home, "example.com/pool", n0="own", n1="own")
         await home.start()
         for i in range(6):
-            pod = test_refusals_foreseen.spread(await replica(home, f"w-{i}"), key, minDomains=wanted)
+            pod = affinities.spread(await replica(home, f"w-{i}"), key, minDomains=wanted)
             pod["spec"]["nodeSelector"] = {"example.com/pool": "own"}
             await home.create(pod)
         await asyncio.sleep(3)
         nodes = [rows[0].partition("/")[0] for rows in (await home.claims()).values() if rows]
         assert [nodes.count(node) for node in set(nodes)] == [each, each]
         await asyncio.sleep(10)
-        assert ("drop minDomains" in await test_pins.told(home, "w-5")) == (not owned)
-        assert owned or "spread over node" not in await test_pins.told(home, "w-5")
+        assert ("drop minDomains" in await single_pods.told(home, "w-5")) == (not owned)
+        assert owned or "spread over node" not in await single_pods.told(home, "w-5")
 
 
 @clocks.virtual
 async def test_a_replica_that_is_tried_out_of_order_keeps_the_right_to_its_node(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        await test_pins.own_devices(home)
-        await test_pins.released(home, test_refusals_foreseen.spread(await replica(home, "p"), HOSTNAME, minDomains=2))
+        await single_pods.own_devices(home)
+        await single_pods.released(home, affinities.spread(await replica(home, "p"), HOSTNAME, minDomains=2))
         for _ in range(3):
-            await test_pins.free(home)
-            assert await test_pins.node_after(home, 15)
+            await single_pods.free(home)
+            assert await single_pods.node_after(home, 15)

@@ -7,48 +7,17 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.model import names
 from scheduler.objects import pods
 from scheduler.web.pod_rules import former_places
 from scheduler.writer import evictors, pins
-from tests.scenarios.starting import test_members_and_bindings
-from tests.support import clocks, live
-
-CLAIMS = paths.of(paths.RESOURCE, "resourceclaims", "default")
+from tests.support import clocks, cluster_pods, live
+from tests.writer.single_pods import CLAIMS, free, node_after, own_devices, released, told
 
 
 @pytest.fixture(autouse=True)
 def unbound(monkeypatch: pytest.MonkeyPatch) -> None:
     """Bind no pod."""
     monkeypatch.setattr("tests.testbed.embedded.controllers.Controllers._schedule", lambda *_: None)
-
-
-async def own_devices(home: live.Cluster) -> None:
-    spec = {"deviceSelector": {"driver": "gpu.muster.dev"}, "taint": {"key": names.OWNED, "effect": "NoSchedule"}}
-    rule = {"apiVersion": paths.RESOURCE, "kind": "DeviceTaintRule", "metadata": {"name": "owned"}, "spec": spec}
-    await home.api.create(paths.of(paths.RESOURCE, "devicetaintrules"), rule)
-
-
-async def released(home: live.Cluster, pod: dict[str, Any]) -> dict[str, Any]:
-    await home.start()
-    await home.create(pod)
-    await asyncio.sleep(1)
-    seen = (await home.pods())["p"]
-    assert not seen["spec"].get("schedulingGates")
-    return seen
-
-
-async def free(home: live.Cluster) -> None:
-    """Do what kube-scheduler does with a claim whose node does not take its pod."""
-    [claim], _ = await home.api.list(CLAIMS)
-    await home.api.replace(f"{CLAIMS}/{claim['metadata']['name']}/status", claim | {"status": {}})
-
-
-async def node_after(home: live.Cluster, seconds: float) -> str:
-    await asyncio.sleep(seconds)
-    node = (await home.claims()).get("p", [""])[0].partition("/")[0]
-    assert (await home.pods())["p"]["metadata"]["annotations"].get(names.PLANNED_NODE, "") == node
-    return node
 
 
 @pytest.mark.parametrize("leader", ["same", "next"])
@@ -107,7 +76,7 @@ async def test_other_pods_are_pinned(tmp_path: Path, monkeypatch: pytest.MonkeyP
             await own_devices(home)
         await home.create(live.template("tolerant", 1, tolerations=[{"operator": "Exists"}]))
         pod = live.pod("p", "g" if why == "gang" else "", 1, "tolerant" if why == "tolerates" else "one")
-        pod = await test_members_and_bindings.owned(home, "p") if why == "controller" else pod
+        pod = await cluster_pods.owned(home, "p") if why == "controller" else pod
         assert "affinity" in (await released(home, pod))["spec"]
 
 
@@ -116,11 +85,6 @@ async def close(home: live.Cluster, name: str, closed: bool = True) -> str:
     node = (await home.claims())[name][0].partition("/")[0]
     await home.api.patch(f"/api/v1/nodes/{node}", {"spec": {"unschedulable": closed}})
     return node
-
-
-async def told(home: live.Cluster, name: str) -> str:
-    items, _ = await home.api.list(paths.of("events.k8s.io/v1", "events", "default"))
-    return " | ".join(event["note"] for event in items if event["regarding"]["name"] == name)
 
 
 @clocks.virtual
@@ -152,7 +116,7 @@ async def test_a_bare_gang_loses_only_the_pod_of_the_closed_node_and_takes_the_n
     async with live.cluster(tmp_path, "hgx-h100=3") as home:
         await home.create(live.pod("q", "g", 2))
         await released(home, live.pod("p", "g", 2))
-        await test_members_and_bindings.bind(home, "q", (await home.claims())["q"][0].partition("/")[0])
+        await cluster_pods.bind(home, "q", (await home.claims())["q"][0].partition("/")[0])
         node = await close(home, "p")
         await home.stop()
         await home.start()
@@ -176,12 +140,12 @@ async def test_a_gang_that_has_its_minimum_outlasts_a_pod_that_is_given_up(
 
     monkeypatch.setattr(evictors.Evictor, "_remove", slowly)
     async with live.cluster(tmp_path, "hgx-h100=3") as home:
-        above = (await test_members_and_bindings.owned(home, "p"))["metadata"]["ownerReferences"]
+        above = (await cluster_pods.owned(home, "p"))["metadata"]["ownerReferences"]
         first, second = (live.pod(name, "g", 2, min_member="1") for name in "qp")
         first["metadata"]["ownerReferences"] = second["metadata"]["ownerReferences"] = above
         await home.create(first)
         await released(home, second)
-        await test_members_and_bindings.bind(home, "q", (await home.claims())["q"][0].partition("/")[0])
+        await cluster_pods.bind(home, "q", (await home.claims())["q"][0].partition("/")[0])
         await close(home, "p")
         await asyncio.sleep(30)
         [left] = (await home.pods()).values()
@@ -332,7 +296,7 @@ async def test_a_pod_that_is_bound_while_its_claim_is_replaced_leaves(tmp_path: 
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         pod = await released(home, live.pod("p", gang, 1))
         await replace_claim(home)
-        await test_members_and_bindings.bind(home, "p", pods.read(pod).pinned)
+        await cluster_pods.bind(home, "p", pods.read(pod).pinned)
         await asyncio.sleep(30)
         assert "has a claim without devices" in await told(home, "p")
         if leader == "next":

@@ -11,7 +11,7 @@ from scheduler.model import claims, names
 from scheduler.workloads import observed_gangs, plans
 from scheduler.writer import allocation_status, gang_placement, recovery
 from tests.support import live
-from tests.writer import test_killed, writing
+from tests.writer import crashes, writing
 
 DEVICE = claims.Allocation("gpu.muster.dev", "n0", "gpu-0", "gpus")
 CLAIMED = plans.PlannedClaim("c-a", "uid-c-a", (DEVICE,))
@@ -111,9 +111,9 @@ async def site(tmp_path: Path) -> AsyncIterator[writing.Site]:
 )
 async def test_a_recovery_that_is_killed_is_begun_again(site: writing.Site, point: str) -> None:
     home = site.home
-    await test_killed.killed(home, "claim-allocated:2" if point == "recovery-stamped" else "claim-allocated:3")
+    await crashes.killed(home, "claim-allocated:2" if point == "recovery-stamped" else "claim-allocated:3")
     await home.api.delete("/api/v1/namespaces/default/pods/w-1", grace_s=0)
-    await test_killed.killed(home, point)
+    await crashes.killed(home, point)
     await home.start()
     assert await home.claims() == {}
     record = await site.record()

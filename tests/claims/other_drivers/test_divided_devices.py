@@ -8,11 +8,9 @@ import pytest
 
 from scheduler.claims.other_drivers import shared_counters
 from scheduler.objects import resource_slices
-from tests.node_rules.test_other_drivers import DRIVER
-from tests.scenarios.lost_pods.test_futile_restarts import make
-from tests.scenarios.waiting import test_causes, test_later_runs
-from tests.scenarios.waiting.test_reserved_gpus import message
-from tests.support import live, towns
+from tests.support import live, scenarios, towns, volumes
+from tests.support.other_drivers import DRIVER
+from tests.support.scenarios import make_owned_pod, message
 from tests.testbed.embedded import controllers
 
 GROUP = ".resource.k8s.io"
@@ -81,22 +79,22 @@ def give(town, claim_name, node, name, bandwidth):
 def test_a_partition_is_not_planned_where_another_has_its_counters(tmp_path, monkeypatch, shared):
     async def play(town):
         publish(town, device("small", 3, shared), device("whole", 4, shared))
-        make(town, "first-0", 1, 1, asking(town, "small", shared // 2))
+        make_owned_pod(town, "first-0", 1, 1, asking(town, "small", shared // 2))
         await asyncio.sleep(5)
         taken = allocate(town, "first-0", "small", shared // 2)
         await asyncio.sleep(5)
         whole = asking(town, "whole", shared)
-        make(town, "second-0", 1, 1, whole)
+        make_owned_pod(town, "second-0", 1, 1, whole)
         await asyncio.sleep(5)
         assert pins(town, "second") not in ([taken], [None])
-        make(town, "third-0", 1, 1, whole)
+        make_owned_pod(town, "third-0", 1, 1, whole)
         await asyncio.sleep(5)
         assert pins(town, "third") == [None]
         town.delete("pods", "first-0", 0)
         await asyncio.sleep(10)
         assert pins(town, "third") == [taken]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_node_gets_as_many_pods_as_the_bandwidth_of_its_device_serves(tmp_path, monkeypatch):
@@ -104,19 +102,19 @@ def test_a_node_gets_as_many_pods_as_the_bandwidth_of_its_device_serves(tmp_path
         nodes = publish(town, device("nic", bandwidth=100))
         forty = asking(town, bandwidth=40)
         for rank in range(4):
-            make(town, f"web-{rank}", 4, 1, forty)
+            make_owned_pod(town, f"web-{rank}", 4, 1, forty)
         await asyncio.sleep(5)
         assert sorted(pins(town, "web")) == sorted(nodes * 2)
         for rank in range(4):
             allocate(town, f"web-{rank}", "nic", 40)
         await asyncio.sleep(5)
-        make(town, "more-0", 1, 1, asking(town, bandwidth=30))
-        make(town, "less-0", 1, 1, asking(town, bandwidth=20))
+        make_owned_pod(town, "more-0", 1, 1, asking(town, bandwidth=30))
+        make_owned_pod(town, "less-0", 1, 1, asking(town, bandwidth=20))
         await asyncio.sleep(5)
         assert pins(town, "more") == [None] != pins(town, "less")
         assert f"lacks 10 % of the bandwidth (100) of a device of class {DRIVER}" in message(town, "gang-more")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize(("nodes", "bound"), [(2, 0), (2, 1), (1, 0)])
@@ -125,11 +123,11 @@ def test_pods_whose_claim_can_not_be_allocated_start_anew_if_other_nodes_have_ro
 
     async def play(town):
         publish(town, device("a"), device("b"))
-        test_causes.disk_class(town, "disks.example.com")
+        volumes.disk_class(town, "disks.example.com")
         ports = [asking(town)] * 2
-        ports = [port | {"volumes": test_causes.claim(town, f"data-{rank}")} for rank, port in enumerate(ports)]
+        ports = [port | {"volumes": volumes.claim(town, f"data-{rank}")} for rank, port in enumerate(ports)]
         for rank in range(2):
-            make(town, f"web-{rank}", 2, 1, ports[rank])
+            make_owned_pod(town, f"web-{rank}", 2, 1, ports[rank])
         await asyncio.sleep(5)
         [first] = set(pins(town, "web"))
         if bound:
@@ -138,12 +136,12 @@ def test_pods_whose_claim_can_not_be_allocated_start_anew_if_other_nodes_have_ro
         assert len(pins(town, "web")) == (2 if nodes == 1 else 0)
         if nodes > 1:
             for rank in range(2):
-                make(town, f"web-{rank + 2}", 2, 1, ports[rank])
+                make_owned_pod(town, f"web-{rank + 2}", 2, 1, ports[rank])
             await asyncio.sleep(20)
             chosen = set(pins(town, "web"))
             assert (len(chosen - {None}), first in chosen) == (1 + bound, bool(bound))
 
-    test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={nodes}")
+    scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}")
 
 
 def test_pods_get_nodes_of_their_own_when_a_second_node_takes_none_and_are_told_so(tmp_path, monkeypatch):
@@ -154,45 +152,45 @@ def test_pods_get_nodes_of_their_own_when_a_second_node_takes_none_and_are_told_
         port = asking(town)
         for turn, (stays_s, gone_s) in enumerate([(30, 40), (280, 50), (30, 0)]):
             for rank in range(2):
-                make(town, f"web-{turn}{rank}", 2, 1, port)
+                make_owned_pod(town, f"web-{turn}{rank}", 2, 1, port)
             await asyncio.sleep(stays_s)
             assert len(pins(town, "web")) == 2
             await asyncio.sleep(gone_s)
         said = message(town, "gang-web")
         assert "lacks 1 node without another pod of it" in said and "its pods get nodes of their own until" in said
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 @pytest.mark.parametrize("selected", ["", "nic"])
 def test_a_gang_is_evicted_for_one_that_asks_for_another_amount(tmp_path, monkeypatch, selected):
     async def play(town):
         [node] = publish(town, device("nic", bandwidth=128))
-        make(town, "low-0", 1, 1, asking(town, bandwidth=96))
+        make_owned_pod(town, "low-0", 1, 1, asking(town, bandwidth=96))
         await asyncio.sleep(5)
         allocate(town, "low-0", "nic", 96)
-        make(town, "high-0", 1, 1, asking(town, selected, bandwidth=64) | {"priority": 1000})
+        make_owned_pod(town, "high-0", 1, 1, asking(town, selected, bandwidth=64) | {"priority": 1000})
         await asyncio.sleep(60)
         assert (pins(town, "low"), pins(town, "high")) == ([], [node])
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
 def test_a_claim_that_goes_with_its_pod_opens_no_node_that_has_refused_it(tmp_path, monkeypatch):
     async def play(town):
         publish(town, device("a"))
-        test_causes.disk_class(town, "disks.example.com")
+        volumes.disk_class(town, "disks.example.com")
         port = asking(town)
-        make(town, "web-0", 1, 1, port | {"volumes": test_causes.claim(town, "first")})
+        make_owned_pod(town, "web-0", 1, 1, port | {"volumes": volumes.claim(town, "first")})
         await asyncio.sleep(5)
         refusing = pins(town, "web")
         await asyncio.sleep(60)
         town.delete("persistentvolumeclaims", "first")
-        make(town, "web-1", 1, 1, port | {"volumes": test_causes.claim(town, "second")})
+        make_owned_pod(town, "web-1", 1, 1, port | {"volumes": volumes.claim(town, "second")})
         await asyncio.sleep(20)
         assert pins(town, "web") not in (refusing, [None], [])
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_share_keeps_its_size_when_a_larger_device_comes(tmp_path, monkeypatch):
@@ -200,17 +198,17 @@ def test_a_share_keeps_its_size_when_a_larger_device_comes(tmp_path, monkeypatch
         first, second = publish(town, device("nic", bandwidth=100))
         town.patch(f"resourceslices{GROUP}", f"{second}-devices", {"spec": {"devices": []}})
         half = asking(town, bandwidth=50) | {"nodeSelector": {"kubernetes.io/hostname": first}}
-        make(town, "first-0", 1, 1, half)
+        make_owned_pod(town, "first-0", 1, 1, half)
         await asyncio.sleep(5)
         allocate(town, "first-0", "nic", 50)
         town.patch(f"resourceslices{GROUP}", f"{second}-devices", {"spec": {"devices": [device("nic", bandwidth=400)]}})
         for name in ("second", "third"):
             await asyncio.sleep(5)
-            make(town, f"{name}-0", 1, 1, half)
+            make_owned_pod(town, f"{name}-0", 1, 1, half)
         await asyncio.sleep(5)
         assert (pins(town, "second"), pins(town, "third")) == ([first], [None])
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_request_that_takes_nothing_leaves_all(tmp_path, monkeypatch):
@@ -219,11 +217,11 @@ def test_a_request_that_takes_nothing_leaves_all(tmp_path, monkeypatch):
         nic["capacity"]["bandwidth"]["requestPolicy"] = {"default": "0", "validRange": {"min": "0"}}
         nodes = publish(town, nic)
         for rank, amount in enumerate((0, 100)):
-            make(town, f"web-{rank}", 2, 1, asking(town, bandwidth=amount))
+            make_owned_pod(town, f"web-{rank}", 2, 1, asking(town, bandwidth=amount))
         await asyncio.sleep(5)
         assert pins(town, "web") == nodes * 2
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize("shared", [False, True])
@@ -231,11 +229,11 @@ def test_unequal_requests_that_start_together_count_against_each_other(tmp_path,
     async def play(town):
         nodes = publish(town, device("nic", bandwidth=100) | {"allowMultipleAllocations": shared})
         for rank, amount in enumerate((50, 60)):
-            make(town, f"web-{rank}", 2, 1, asking(town, bandwidth=amount))
+            make_owned_pod(town, f"web-{rank}", 2, 1, asking(town, bandwidth=amount))
         await asyncio.sleep(5)
         assert sorted(pins(town, "web")) == nodes
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize(
@@ -246,11 +244,11 @@ def test_unequal_requests_that_start_together_count_against_each_other(tmp_path,
 def test_a_request_for_two_devices_needs_two(tmp_path, monkeypatch, devices, starts):
     async def play(town):
         publish(town, *devices)
-        make(town, "web-0", 1, 1, asking(town, bandwidth=0 if starts else 10, count=2))
+        make_owned_pod(town, "web-0", 1, 1, asking(town, bandwidth=0 if starts else 10, count=2))
         await asyncio.sleep(5)
         assert (pins(town, "web") != [None]) == starts
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize("seed", range(30))
@@ -273,11 +271,11 @@ def test_a_fraction_of_a_capacity_that_a_claim_has_is_not_planned_again(tmp_path
         ]
         town.create(towns.CLAIMS, {"metadata": {"name": "other-port"}, "spec": spec["spec"]})
         give(town, "other-port", node, "nic", "600m")
-        make(town, "web-0", 1, 1, share)
+        make_owned_pod(town, "web-0", 1, 1, share)
         await asyncio.sleep(5)
         assert pins(town, "web") == [None]
         town.delete(towns.CLAIMS, "other-port")
         await asyncio.sleep(10)
         assert pins(town, "web") == [node]
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)

@@ -13,9 +13,8 @@ from scheduler.lifecycle.views import gang_views
 from scheduler.model import levels
 from scheduler.node_rules import pod_affinity
 from scheduler.objects import pod_spreading
-from tests.node_rules.test_volume_nodes import known
-from tests.scenarios.waiting import test_joint_reasons, test_later_runs
-from tests.support import live, towns
+from tests.support import affinities, live, scenarios, towns, volumes
+from tests.support.worlds import known
 
 [PODS] = [kind for kind in world.KINDS if kind.name == "pods"]
 WORDS = strategies.sampled_from("ab")
@@ -40,7 +39,7 @@ PLACED = strategies.tuples(
 
 def _put(there: world.World, key: tuple[str, str], labels: dict[str, str], node: str, terms: list[Any]) -> None:
     metadata = {"namespace": key[0], "name": key[1], "uid": "/".join(key), "labels": labels}
-    spec = {"nodeName": node, "affinity": {"podAntiAffinity": {test_joint_reasons.REQUIRED: terms}}}
+    spec = {"nodeName": node, "affinity": {"podAntiAffinity": {affinities.REQUIRED: terms}}}
     there.store._put(PODS, key, watch.Changed({"metadata": metadata, "spec": spec}))
 
 
@@ -94,10 +93,10 @@ def test_a_pod_that_comes_has_no_running_gang_or_claim_read_again(
         pod = live.pod("reader")
         pod["metadata"]["labels"] = {"gang": "reader"}
         pod["spec"]["resourceClaims"] = [{"name": "devices", "resourceClaimName": "own"}]
-        pod["spec"] |= await test_joint_reasons.volume(town.home, [], [node])
+        pod["spec"] |= await volumes.volume(town.home, [], [node])
         town.create("pods", pod)
         await asyncio.sleep(30)
-        assert test_later_runs.running(town) == {"reader"}
+        assert scenarios.running(town) == {"reader"}
         seen, heirs = _counted(monkeypatch, gang_views.GangView, "see"), _counted(monkeypatch, shared_claims, "heir")
         for name in ("first", "second"):  # the first has the gang found to run
             seen.clear()
@@ -106,4 +105,4 @@ def test_a_pod_that_comes_has_no_running_gang_or_claim_read_again(
             await asyncio.sleep(2)
         assert not heirs and not any("reader" in identity.key for _, identity, *_ in seen)
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)

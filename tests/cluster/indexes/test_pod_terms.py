@@ -9,10 +9,8 @@ import pytest
 from scheduler.gang import decision_machine, events
 from scheduler.lifecycle.views import gang_views
 from scheduler.model import levels
-from tests.scenarios.waiting import test_joint_reasons, test_later_runs
-from tests.support import live, towns
-
-PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
+from tests.support import affinities, live, scenarios, towns
+from tests.support.affinities import PREFERRED
 
 
 def _term(gang: str) -> dict[str, Any]:
@@ -53,7 +51,7 @@ def test_a_wish_counts_for_each_pod_that_it_selects(
                 _run(town, f"{node}-{number}", node)
         assert await _read(town, live.pod("w", claim="gpus-2"), **_wish(field, "cache")) == _names(town)[1]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize(("field", "place"), [("podAffinity", 1), ("podAntiAffinity", 0)])
@@ -64,7 +62,7 @@ def test_the_wish_of_a_running_pod_counts_for_a_new_one(
         _run(town, "cache", _names(town)[place], **_wish(field, "reader"))
         assert await _read(town, live.pod("w", claim="gpus-2")) == _names(town)[1]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_wish_parts_no_role_and_holds_for_a_pod_that_joins_a_running_gang(
@@ -83,7 +81,7 @@ def test_a_wish_parts_no_role_and_holds_for_a_pod_that_joins_a_running_gang(
         assert {len(event.gang.roles) for event in asked if isinstance(event, events.GangChanged)} == {1}
         assert await _read(town, live.pod("w-2", "reader", 2, "gpus-2"), **wish) == last
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_pod_that_waits_keeps_off_one_that_comes_later_and_repels_it(
@@ -93,16 +91,16 @@ def test_a_pod_that_waits_keeps_off_one_that_comes_later_and_repels_it(
         [node] = _names(town)
         town.submit(towns.Gang("busy", "bare", 1, 8))
         assert await _read(town, live.pod("w", claim="gpus-2")) is None
-        _run(town, "foe", node, podAntiAffinity={test_joint_reasons.REQUIRED: [_term("reader")]})
+        _run(town, "foe", node, podAntiAffinity={affinities.REQUIRED: [_term("reader")]})
         await asyncio.sleep(2)
         town.delete("pods", town.pods("busy")[0]["metadata"]["name"], grace_s=0)
         await asyncio.sleep(30)
         assert town.pods("reader")[0]["spec"].get("schedulingGates")
         town.delete("pods", "foe", grace_s=0)
         await asyncio.sleep(10)
-        assert test_later_runs.running(town) == {"reader"}
+        assert scenarios.running(town) == {"reader"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize("spread", [False, True])
@@ -125,7 +123,7 @@ def test_replicas_that_wish_to_be_apart_over_a_label_that_is_no_level_are_even(
         nodes = [pod["spec"].get("nodeName") for pod in town.pods("web")]
         assert all(nodes) and nodes.count(_names(town)[-1]) == 2
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_the_wish_of_a_running_pod_to_keep_off_its_like_counts_for_one_without_that_wish(
@@ -137,7 +135,7 @@ def test_the_wish_of_a_running_pod_to_keep_off_its_like_counts_for_one_without_t
         _run(town, "cache", _names(town)[0], podAntiAffinity={PREFERRED: [wish]})
         assert await _read(town, live.pod("w", claim="gpus-2")) == _names(town)[1]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_wish_to_spread_likes_nodes_without_its_label_least(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -152,7 +150,7 @@ def test_a_wish_to_spread_likes_nodes_without_its_label_least(tmp_path: Path, mo
             await asyncio.sleep(5)
         assert [pod["spec"].get("nodeName") for pod in town.pods("web")] == [_names(town)[1]] * 3
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_wish_to_spread_does_not_count_pods_that_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -170,14 +168,14 @@ def test_a_wish_to_spread_does_not_count_pods_that_end(tmp_path: Path, monkeypat
         pod["spec"]["topologySpreadConstraints"] = [rule]
         assert await _read(town, pod) == _names(town)[1]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_waiting_gang_is_read_again_only_for_pods_that_its_terms_select(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def play(town: towns.Town) -> None:
-        [node], beside = _names(town), {test_joint_reasons.REQUIRED: [_term("store")]}
+        [node], beside = _names(town), {affinities.REQUIRED: [_term("store")]}
         assert await _read(town, live.pod("w", claim="gpus-2"), podAffinity=beside) is None
         read, see = [], gang_views.GangView.see
         monkeypatch.setattr(gang_views.GangView, "see", lambda *given: read.append(given[1]) or see(*given))
@@ -188,4 +186,4 @@ def test_a_waiting_gang_is_read_again_only_for_pods_that_its_terms_select(
         await asyncio.sleep(5)
         assert town.pods("reader")[0]["spec"].get("nodeName") == node
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)

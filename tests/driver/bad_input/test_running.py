@@ -15,7 +15,7 @@ from dra_driver.device_sharing import mig_instances
 from dra_driver.kubelet import instances
 from tests.driver import kubelet_client, objects
 from tests.driver.bad_input import small_disk
-from tests.driver.bad_input.test_claims import PARTITION, errors_of, untouched
+from tests.driver.bad_input.outcomes import PARTITION, errors_of, untouched
 from tests.driver.conftest import Node
 from tests.patience import patient, until
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import replace
 from typing import Any
 
@@ -12,9 +11,8 @@ from dra_driver.claim_lifecycle import claims_api
 from dra_driver.claims import allocated_claims, preparation, prepared_claims
 from tests.driver import allocations, host
 from tests.driver.allocations import MPS, Wanted
+from tests.driver.claims.trays import IMEX, TRAY, prepared
 
-IMEX = "/dev/nvidia-caps-imex-channels/channel0"
-TRAY = host.machine("gb200-nvl72")
 EMPTY = prepared_claims.Checkpoint()
 
 each_scheduler = pytest.mark.parametrize("allocate", [allocations.by_muster, allocations.by_kube_scheduler])
@@ -25,23 +23,6 @@ with_shares = pytest.mark.parametrize("minor", [36, 37])
 def decided(claim: dict[str, Any], checkpoint: Any = EMPTY, machine: Any = TRAY) -> prepared_claims.Claim:
     wanted = allocated_claims.read(claim, host.Claims().add(claim), host.DRIVER)
     return preparation.decide(wanted, machine, checkpoint)
-
-
-async def prepared(make_node: Any, claim: dict[str, Any]) -> str:
-    """Prepare a claim on a tray of an NVL72, and return its CDI file."""
-    node = make_node("gb200-nvl72")
-    devices = node.root / "proc/devices"
-    devices.write_text(devices.read_text() + "511 nvidia-caps-imex-channels\n")
-    async with node.driver(), node.kubelet() as calls:
-        reference = node.claims.add(claim)
-        answer = (await calls.prepare(reference))[reference.uid]
-        assert answer.error == ""
-        ids = [row.get("shareID", "") for row in allocations.results(claim)]
-        assert [device.share_id for device in answer.devices] == ids, "the kubelet knows an allocation by its share id"
-        (path,) = node.cdi.glob("*")
-        text = json.dumps(json.loads(path.read_text()))
-        await calls.unprepare(reference)
-    return text
 
 
 @each_scheduler

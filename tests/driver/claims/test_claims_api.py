@@ -15,8 +15,8 @@ from scheduler.common.apiserver import errors
 from scheduler.common.apiserver.json_objects import JsonDict
 from tests.driver import conftest, host, objects
 from tests.driver.metrics.samples import background
-from tests.driver.metrics.test_metrics import entry, whole
 from tests.patience import until
+from tests.support.driver_readings import entry, whole
 
 
 class Api:

@@ -14,7 +14,7 @@ from dra_driver.publish import server
 from scheduler.common.apiserver import client
 from tests.driver import allocations, host
 from tests.driver.allocations import MPS, Wanted
-from tests.driver.claims.test_allocations import IMEX, TRAY, prepared
+from tests.driver.claims.trays import IMEX, TRAY, prepared
 from tests.support import live
 from tests.testbed import bodies, clusters, fixtures, versions
 from tests.testbed.assumptions import world

@@ -11,8 +11,12 @@ import pytest
 from dra_driver.health import model
 from dra_driver.probe import probes
 from tests.driver import host
-from tests.driver.probe.test_branches import Rig, host_files, rig  # noqa: F401
 from tests.hardware import machine
+from tests.support.probe_rigs import (
+    Rig,
+    host_files,  # noqa: F401  a fixture
+    rig,  # noqa: F401  a fixture
+)
 
 NEW_BRANCH = 580
 

@@ -1,7 +1,6 @@
 """Faults over restarts and reboots, and the end of a fault that only an event shows."""
 
 import asyncio
-import queue
 import threading
 from collections.abc import Sequence
 from pathlib import Path
@@ -14,31 +13,13 @@ from dra_driver.kubelet import health_stream
 from dra_driver.probe import probes
 from dra_driver.publish import publisher
 from scheduler.model import claims
-from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
 from tests.driver import host
 from tests.driver.bad_input import small_disk
+from tests.driver.health.fake_probes import MACHINE, Probe
 from tests.patience import patient, until
 
-MACHINE = catalog.build("dgx-1v", "node-a")
 UUID = MACHINE.gpus[2].uuid
-
-
-class Probe:
-    """Readings that a test sets."""
-
-    def __init__(self) -> None:
-        self.lost: set[str] = set()
-        self.news: queue.SimpleQueue[probes.Event] = queue.SimpleQueue()
-
-    def wait(self, timeout_s: float) -> Sequence[probes.Event]:
-        try:
-            return [self.news.get(timeout=0.02)]
-        except queue.Empty:
-            return []
-
-    def reading(self, gpu_uuid: str) -> probes.Reading:
-        return probes.Reading(gpu_uuid, lost=gpu_uuid in self.lost, recovery_action=None)
 
 
 def opened(folder: Path, probe: Probe, boot: str = "one") -> watcher.HealthWatcher:

@@ -23,8 +23,8 @@ from dra_driver.probe import probes
 from tests.driver import conftest, host
 from tests.driver.metrics import samples
 from tests.driver.metrics.samples import background
-from tests.driver.probe.test_inventories import without
-from tests.driver.publish.test_publisher import Api
+from tests.driver.probe.machines import without
+from tests.driver.publish.slice_api import Api
 from tests.patience import patient, until
 
 

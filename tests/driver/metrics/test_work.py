@@ -22,9 +22,9 @@ from scheduler.model import nodes
 from tests.driver import conftest, host, objects
 from tests.driver.metrics import samples
 from tests.driver.metrics.samples import background
-from tests.driver.metrics.test_metrics import MACHINE, entry, pod, text, whole
-from tests.driver.publish.test_publisher import Api
+from tests.driver.publish.slice_api import Api
 from tests.patience import until
+from tests.support.driver_readings import MACHINE, entry, pod, text, whole
 
 
 class Slow:

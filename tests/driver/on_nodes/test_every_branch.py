@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from tests.driver.on_nodes import inside, live, test_live
+from tests.driver.on_nodes import inside, live, setups
 from tests.hardware import library
 from tests.testbed import clusters, fixtures
 
@@ -27,20 +27,20 @@ SHARED = 5
 @pytest.fixture(params=library.BRANCHES if EVERYTHING else library.BRANCHES[:1])
 def node(request: pytest.FixtureRequest, real_nodes: clusters.Cluster, tmp_path: Path) -> Iterator[live.Driver]:
     """The driver on ``real-1``, an HGX H100 with one GPU in MIG mode."""
-    for device_class in live.classes([test_live.WHOLE]):
+    for device_class in live.classes([setups.WHOLE]):
         real_nodes.kubectl("apply", "-f", "-", stdin=live.text(device_class))
-    driver = test_live.driver_on(real_nodes, "real-1", "hgx-h100", tmp_path / "node", (3,), request.param)
-    test_live.install_mps(driver.root)
+    driver = setups.driver_on(real_nodes, "real-1", "hgx-h100", tmp_path / "node", (3,), request.param)
+    setups.install_mps(driver.root)
     driver.arrive()
     yield driver
     driver.leave()
 
 
 def test_containers_have_what_their_claims_say(node: live.Driver, space: fixtures.Space) -> None:
-    pair = live.request(test_live.WHOLE, f"{test_live.GPU} && {INDEX} < 3", 2, constraint=ISLAND)
-    half = live.request(test_live.WHOLE, f"{test_live.GPU} && {INDEX} == {SHARED}", capacity=test_live.MILLI_500)
-    claims = {"pair": pair, "slice": live.request(test_live.WHOLE, test_live.SLICE)} | dict.fromkeys(TURNS, half)
-    live.create(space, *with_pods(node, claims), *test_live.pods_of_two_users(node))
+    pair = live.request(setups.WHOLE, f"{setups.GPU} && {INDEX} < 3", 2, constraint=ISLAND)
+    half = live.request(setups.WHOLE, f"{setups.GPU} && {INDEX} == {SHARED}", capacity=setups.MILLI_500)
+    claims = {"pair": pair, "slice": live.request(setups.WHOLE, setups.SLICE)} | dict.fromkeys(TURNS, half)
+    live.create(space, *with_pods(node, claims), *setups.pods_of_two_users(node))
     live.running(space, *claims)
     gpus = {gpu.name: gpu for gpu in node.machine.gpus}
     first, second = (gpus[name].index for name in live.chosen(space, "pair"))
@@ -50,8 +50,8 @@ def test_containers_have_what_their_claims_say(node: live.Driver, space: fixture
     }
     assert seen["slice"] == list(live.instances(node))
     assert [seen[name] for name in TURNS] == [[node.machine.gpus[SHARED].uuid]] * 2
-    test_live.served_together(node, space)
-    live.delete(space, *claims, *test_live.USERS)
+    setups.served_together(node, space)
+    live.delete(space, *claims, *setups.USERS)
     live.wait("unprepared", lambda: not node.prepared() and not live.instances(node), 20)
 
 

@@ -14,12 +14,14 @@ from pathlib import Path
 import pytest
 
 from tests.driver.on_nodes import live
-from tests.driver.on_nodes.test_live import (  # noqa: F401  collected here too, with the fixtures of this file
+from tests.driver.on_nodes.setups import (
     GPU,
     WHOLE,
-    dgx,
+    dgx,  # noqa: F401  a fixture
     driver_on,
     rights_were_enough,
+)
+from tests.driver.on_nodes.test_live import (  # noqa: F401  collected here too, with the fixtures of this file
     test_a_container_sees_its_two_gpus_and_they_are_given_back,
     test_a_kubelet_that_wiped_the_slices_has_them_back_at_once,
     test_a_mig_device_is_made_on_demand_and_removed,

@@ -22,7 +22,7 @@ from dra_driver import faultpoint
 from dra_driver.claims import allocated_claims
 from tests.driver import kubelet_client
 from tests.driver.on_nodes import live
-from tests.driver.victim import GPU, UP_S, Server, Victim, calling, prepared, serving, victim
+from tests.driver.victim import MADE, UP_S, Server, Victim, calling, prepared, serving, victim
 from tests.driver.zygote import Zygote
 from tests.hardware import machine
 from tests.patience import until
@@ -54,7 +54,6 @@ EVERYWHERE = "faults-"
 CASES = [(scene, points) for scene, taken in SCENES.items() for points in taken]
 SHARING = ("damaged", "lost", "reboot")
 """Scenes in which claims are taken over side by side: they may share a write, which then is one less."""
-MADE = {(GPU, 6, True), (GPU, 4, True)}
 
 
 @dataclass

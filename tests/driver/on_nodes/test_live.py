@@ -4,53 +4,41 @@ from __future__ import annotations
 
 import asyncio
 import signal
-import sys
 import time
 import uuid
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from dra_driver import faultpoint
-from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model.machine_models import catalog
 from tests import patience
-from tests.driver.on_nodes import inside, live, mps_control
-from tests.hardware import library, machine, sysfs
+from tests.driver.on_nodes import inside, live
+from tests.driver.on_nodes.setups import (
+    GPU,
+    SLICE,
+    USERS,
+    WHOLE,
+    dgx,
+    driver_on,
+    install_mps,
+    pods_of_two_users,
+    rights_were_enough,
+    served_together,
+)
+from tests.hardware import machine, sysfs
 from tests.testbed import bodies, clusters, fixtures
 from tests.testbed.machine import process
 
-WHOLE = "live-gpu"
-GPU = f"device.attributes['{live.DRIVER}'].type == 'gpu'"
-SLICE = f"device.attributes['{live.DRIVER}'].type == 'mig' && device.attributes['{live.DRIVER}'].profile == '2g.20gb'"
+__all__ = ["dgx"]  # fixtures
+
 CUT = 208
 """Devices of a DGX A100 with all GPUs in MIG mode, NICs left out."""
 SLOW_MS = 40_000
 """Of the kubelet's 45 s for a call; a test ends it before."""
-MILLI_500 = {"requests": {"milli": "500"}}
-USERS = {"user-1000": 1000, "user-2000": 2000}
-MPS = {"apiVersion": f"{live.DRIVER}/v1alpha1", "kind": "GpuConfig", "sharing": {"strategy": "MPS"}}
 XID = f"{live.DRIVER}/xid"
 ASKS_FOR_RESET = {"recovery": 1, "remap_pending": 1}
 """What a reset ends. Branches before 570 have the second alone."""
-
-
-def driver_on(
-    home: clusters.Cluster,
-    name: str,
-    kind: str,
-    folder: Path,
-    mig_gpus: tuple[int, ...] = (),
-    branch: int = library.BRANCH,
-) -> live.Driver:
-    """Return a driver that has the rights of its account on its node and no others."""
-    built = catalog.build(kind, name)
-    gpus = tuple(replace(gpu, mig_enabled=gpu.index in mig_gpus) for gpu in built.gpus)
-    made = live.Driver(home, home.nodes[name], replace(built, gpus=gpus), folder, branch=branch)
-    made.kubeconfig = live.account(home, name, folder)
-    return made
 
 
 @pytest.fixture(scope="module")
@@ -76,15 +64,6 @@ def hgx(hgx_module: live.Driver, real_nodes: clusters.Cluster) -> live.Driver:
 def mig(hgx: live.Driver, real_nodes: clusters.Cluster, tmp_path: Path) -> Iterator[live.Driver]:
     """The driver on ``real-1``, a DGX A100 with one GPU in MIG mode."""
     driver = driver_on(real_nodes, "real-1", "dgx-a100", tmp_path / "mig", (3,))
-    driver.arrive()
-    yield driver
-    driver.leave()
-
-
-@pytest.fixture
-def dgx(hgx: live.Driver, real_nodes: clusters.Cluster, tmp_path: Path) -> Iterator[live.Driver]:
-    """The driver on ``real-1``, a DGX-1V."""
-    driver = driver_on(real_nodes, "real-1", "dgx-1v", tmp_path / "dgx")
     driver.arrive()
     yield driver
     driver.leave()
@@ -143,36 +122,6 @@ def test_pods_of_two_users_compute_side_by_side_on_one_gpu(hgx: live.Driver, spa
     live.delete(space, *USERS)
     live.wait("unprepared", lambda: not hgx.prepared(), 20)
     assert not list((hgx.plugins / live.DRIVER / "mps").iterdir()), "the daemon ended with the last claim"
-
-
-def pods_of_two_users(driver: live.Driver) -> Iterator[JsonDict]:
-    """Yield claims for halves of one GPU with MPS, and a pod for each."""
-    half = live.request(WHOLE, f"{GPU} && device.attributes['{live.DRIVER}'].index == 6", capacity=MILLI_500)
-    half["devices"]["config"] = [{"requests": ["gpu"], "opaque": {"driver": live.DRIVER, "parameters": MPS}}]
-    for name, user in USERS.items():
-        yield live.claim(name, half)
-        context = {"runAsUser": user, "runAsGroup": user}
-        yield bodies.pod(name, ["run"], driver.node.name, claims=[name], securityContext=context)
-
-
-def served_together(driver: live.Driver, space: fixtures.Space) -> None:
-    """Look from inside the containers of both users."""
-    live.running(space, *USERS)
-    for name, user in USERS.items():
-        seen = live.report(driver.node, space, name)
-        assert (seen["user"], seen["mps"]) == (user, "served")
-        assert inside.check(seen, driver, live.claim_object(space, name)) == [driver.machine.gpus[6].uuid]
-        assert seen["env"]["CUDA_MPS_ACTIVE_THREAD_PERCENTAGE"] == "50"
-
-
-def install_mps(root: Path) -> None:
-    """Put programs of the GPU driver below its root, and let all users open its nodes, as NVIDIA's driver does."""
-    control = f"#!{sys.executable}\n{Path(mps_control.__file__).read_text()}"
-    for name, text in ((inside.MPS_CONTROL, control), (sysfs.PROGRAM, "#!/bin/sh\n")):
-        (root / name).write_text(text)
-        (root / name).chmod(0o755)
-    for node in (root / "dev").glob("nvidia*"):
-        node.chmod(0o666)
 
 
 def test_a_kubelet_that_wiped_the_slices_has_them_back_at_once(hgx: live.Driver, space: fixtures.Space) -> None:
@@ -408,10 +357,3 @@ def test_the_rights_of_its_account_were_enough(
     live.delete(space, "asks")
     live.wait("unprepared", lambda: not hgx.prepared(), 20)
     rights_were_enough(real_nodes)
-
-
-def rights_were_enough(home: clusters.Cluster) -> None:
-    assert home.control.audit is not None
-    calls = list(home.control.audit.calls())
-    assert {"resourceslices", "resourceclaims", "resourceclaims/status", "nodes"} <= {call.resource for call in calls}
-    assert [call for call in calls if not call.allowed or call.code == 403] == []

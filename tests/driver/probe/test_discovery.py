@@ -12,19 +12,8 @@ from dra_driver.probe import host, probes, roots
 from scheduler.model import devices, distances, nodes
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
+from tests.driver.probe.machines import driven, fixture
 from tests.hardware import library, machine, sysfs
-
-CLUSTER = "a1b2c3d4-0000-4000-8000-00000000000f"
-
-
-def fixture(kind: str) -> nodes.NodeTopology:
-    """Return a machine; the rack's tray with a fabric that exists, since zeros stand for none."""
-    return catalog.nvl72("rack", CLUSTER, 7)[0] if kind == "gb200-nvl72" else catalog.build(kind, "node-a")
-
-
-def driven(machine: nodes.NodeTopology) -> nodes.NodeTopology:
-    """Return a machine with the driver of the stand-in, whose release is ``580.65.06``."""
-    return replace(machine, driver_version="580.65.6", cuda_version="13.0.0")
 
 
 def unnamed_switches(node: nodes.NodeTopology) -> nodes.NodeTopology:

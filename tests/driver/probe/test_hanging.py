@@ -22,7 +22,7 @@ from dra_driver.kubelet import instances
 from dra_driver.probe import probes
 from scheduler.model import nodes
 from tests.driver import conftest, host, objects
-from tests.driver.bad_input.test_start import published, two_prepared
+from tests.driver.bad_input.restarts import published, two_prepared
 from tests.driver.victim import UP_S, calling, prepared, serving, victim
 from tests.driver.zygote import Zygote
 from tests.hardware import machine, state

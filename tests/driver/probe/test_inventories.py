@@ -21,22 +21,11 @@ from dra_driver.probe import host, probes, roots
 from scheduler.model import devices, nodes
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
+from tests.driver.probe.machines import without
 from tests.hardware import library, machine, state, sysfs
 from tests.patience import patient
 
 EIGHT = [f"gpu-{i}" for i in range(8)]
-
-
-def without(node: nodes.NodeTopology, *lost: int) -> nodes.NodeTopology:
-    """Return a node as discovery shows it after the vendor's driver was loaded anew without some GPUs: all is counted anew."""
-    left = [gpu for gpu in node.gpus if gpu.index not in lost]
-    index = {gpu.index: i for i, gpu in enumerate(left)}
-    links = [link for link in node.nvlinks if link.a in index and link.b in index]
-    return replace(
-        node,
-        gpus=tuple(replace(gpu, index=index[gpu.index], device_name="") for gpu in left),
-        nvlinks=tuple(replace(link, a=index[link.a], b=index[link.b]) for link in links),
-    )
 
 
 def names(node: nodes.NodeTopology) -> dict[str, str]:

@@ -12,8 +12,14 @@ import pytest
 from dra_driver.claims import prepared_claims
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import probes
-from tests.driver.probe.test_branches import Rig, host_files, names, rig, sick  # noqa: F401
 from tests.hardware import library, machine
+from tests.support.probe_rigs import (
+    Rig,
+    host_files,  # noqa: F401  a fixture
+    names,
+    rig,  # noqa: F401  a fixture
+    sick,
+)
 
 CODES = tuple(value for name, value in vars(pynvml).items() if name.startswith("NVML_ERROR_"))
 NEEDED = {"nvmlInitWithFlags", "nvmlShutdown", "nvmlErrorString", "nvmlDeviceGetCount_v2", "nvmlDeviceGetHandleByIndex_v2",

@@ -14,9 +14,13 @@ import pytest
 from dra_driver.device_sharing import mig_instances
 from dra_driver.health import kept, releases, source, taints, watcher
 from dra_driver.probe import probes, sessions
-from tests.driver.probe.test_branches import Rig, host_files, rig  # noqa: F401
 from tests.hardware import library, machine
 from tests.patience import until
+from tests.support.probe_rigs import (
+    Rig,
+    host_files,  # noqa: F401  a fixture
+    rig,  # noqa: F401  a fixture
+)
 
 
 def watched(node: Rig, folder: Path) -> watcher.HealthWatcher:

@@ -7,7 +7,7 @@ import pytest
 
 from scheduler.gang import effects, events
 from scheduler.model import gangs, requests
-from tests.gang.constraints.test_successors import machine, occupy
+from tests.gang.constraints.mixed_fleets import machine, occupy
 
 NAMES = "r0n0", "r0n1", "r1n0", "r1n1"
 

@@ -3,32 +3,18 @@
 import itertools
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Any
 
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang import decision_machine, effects, events
 from scheduler.model import gangs, requests
-from scheduler.placement import scorings
-from tests.gang.test_even_domains import GPUS, binds
-from tests.gang.test_machine_live import NAMES, compiled, gang, gpus, nodes_of, only
-from tests.placement import fleets
+from tests.gang.constraints.node_pools import POOL, core, pools
+from tests.gang.spread_checks import GPUS, binds
+from tests.support.small_core import NAMES, gang, gpus, nodes_of, only
 
-POOL = dict(zip(NAMES, "aabbca", strict=True))
 APART = gangs.LabelRule("pool", "apart", ("worker",))
-
-
-def core(**fields: Any) -> decision_machine.Machine:
-    machines = {name: replace(fleets.machine(name, GPUS, 16), labels=(("pool", POOL[name]),)) for name in NAMES}
-    fleet = fleets.fleet({name: ("b0", name[:2]) for name in NAMES}, machines)
-    scoring = scorings.compile_scoring(compiled().policy, fleet)
-    return decision_machine.Machine(scoring, queue_config.QueueConfig(**fields))
-
-
-def pools(machine: decision_machine.Machine, name: str) -> str:
-    return "".join(sorted(POOL[node] for node in nodes_of(machine.held[name].placement, machine)))
 
 
 def is_kept(asked: gangs.Gang, nodes: Sequence[str]) -> bool:

@@ -6,9 +6,9 @@ import pytest
 
 from scheduler.gang import events
 from scheduler.model import gangs, requests
-from tests.gang.constraints.test_label_values import core, pools
-from tests.gang.test_even_domains import GPUS
-from tests.gang.test_machine_live import NAMES, gpus
+from tests.gang.constraints.node_pools import core, pools
+from tests.gang.spread_checks import GPUS
+from tests.support.small_core import NAMES, gpus
 
 SMALL = gangs.Role("small", 2, requests.PodRequest(gpus=1))
 

@@ -8,8 +8,8 @@ from hypothesis import given, settings, strategies
 from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.constraints import pool_replicas
 from scheduler.model import gangs, requests
-from tests.gang.test_machine_live import NAMES, core
 from tests.placement import fleets
+from tests.support.small_core import NAMES, core
 
 POOL = "InferencePool ml/chat"
 

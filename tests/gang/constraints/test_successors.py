@@ -7,28 +7,16 @@ import pytest
 
 from scheduler.gang import decision_machine, effects, events, queue_config
 from scheduler.model import gangs, node_admission, reasons, requests
-from scheduler.model.machine_models import catalog
 from scheduler.snapshot import snapshots
-from tests.placement import fleets
+from tests.gang.constraints.mixed_fleets import machine, occupy
 
 ONE, TWO, EIGHT = (requests.PodRequest(gpus=gpus) for gpus in (1, 2, 8))
-
-
-def machine(**kinds: str) -> decision_machine.Machine:
-    """Return a machine with nodes of some kinds; the name of a node begins with that of its rack."""
-    built = {name: catalog.build(kind, name) for name, kind in kinds.items()}
-    fleet = fleets.fleet({name: ("b0", name[:2]) for name in built}, built)
-    return decision_machine.Machine(fleets.compiled(fleet), queue_config.QueueConfig())
 
 
 def adopt(core: decision_machine.Machine, gang: gangs.Gang, *places: tuple[int, int]) -> None:
     grants = tuple(snapshots.Grant(node, mask, snapshots.FULL) for node, mask in places)
     core.handle(events.Adopted(gang, grants), 0)
     assert core.held[gang.name].placement.grants == grants
-
-
-def occupy(core: decision_machine.Machine, node: str, mask: int) -> None:
-    core.handle(events.Occupied(f"on {node}", node, snapshots.Grant(0, mask, snapshots.FULL)), 0)
 
 
 def nodes(core: decision_machine.Machine) -> list[int]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import re
 from collections.abc import AsyncIterator
 from typing import Any
@@ -11,37 +10,16 @@ from typing import Any
 import pytest
 
 from muster_gateway.admission import api_server_policies
-from muster_gateway.admission.webhooks import Webhooks
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.common.http import tls
 from scheduler.model import names
-from scheduler.web import server
 from tests.gateway.admission import setups
+from tests.gateway.admission.live_webhooks import answering, applied
 from tests.patience import patient
 from tests.testbed import clusters, fixtures
-from tests.testbed.controllers import manifests, webhooks
-from tests.web import given
+from tests.testbed.controllers import manifests
 
 PODS = 60
 INFERENCE = "inference.networking.k8s.io/v1"
-
-
-class Signed:
-    """All images are."""
-
-    async def fault(self, image: str, keys: Any) -> str:
-        return ""
-
-
-@contextlib.asynccontextmanager
-async def applied(api: client.Client, objects: list[Any]) -> AsyncIterator[None]:
-    await manifests.apply(api, objects)
-    try:
-        yield
-    finally:
-        known = manifests.Paths(api)
-        for item in reversed(objects):
-            await api.delete(await known.of(item))
 
 
 def surroundings(space: str) -> list[Any]:
@@ -137,28 +115,6 @@ async def changes(api: client.Client, space: str) -> list[str]:
         except errors.ApiError as error:
             answers.append(denial(error))
     return answers
-
-
-@contextlib.asynccontextmanager
-async def answering(home: clusters.Cluster, api: client.Client, space: str) -> AsyncIterator[list[Any]]:
-    """Register the webhooks and answer them in this process; yields what is on record."""
-    records: list[Any] = []
-
-    async def append(record: Any) -> None:
-        records.append(record)
-
-    policy = setups.policy(space)
-    hooks = Webhooks(append, Signed(), policy, setups.selectors(space))
-    pair = home.authority.issue("muster-gateway")
-    face = server.Routes(lambda: None, also=tuple(hooks.routes()))
-    async with given.listening(face, tls.Tls(pair.cert, pair.key)) as url:
-        registered = api_server_policies.webhooks(policy.document, "muster-system")
-        for item in registered:
-            for hook in item["webhooks"]:
-                hook["timeoutSeconds"] = 30  # the longest that the API allows
-        port, bundle = int(url.rsplit(":", 1)[1]), home.authority.ca.read_bytes()
-        async with applied(api, webhooks.by_url(registered, port, bundle)):
-            yield records
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from muster_gateway.workers import approval_objects
 from scheduler.common import scheduler_client
 from scheduler.common.apiserver import client, errors, paths, timestamps
 from scheduler.kubectl import approvals
-from tests.gateway.admission.test_agreement_live import answering, applied
+from tests.gateway.admission.live_webhooks import answering, applied
 from tests.patience import patient
 from tests.testbed import clusters, fixtures
 

@@ -9,8 +9,8 @@ from muster_gateway import cli
 from muster_gateway.audit import checkpoints, integrations, journals
 from muster_gateway.workers import approval_objects
 from tests.gateway.admission import setups
-from tests.gateway.admission.test_webhooks import Api, review
-from tests.gateway.workers.test_approval_objects import ticket
+from tests.gateway.admission.webhook_calls import Api, review
+from tests.gateway.workers.tickets import ticket
 
 
 def test_the_log_tells_of_verdicts_and_answers(tmp_path, capsys) -> None:

@@ -10,9 +10,9 @@ from muster_gateway.authorisation import envoy_checks, headers, http_checks
 from muster_gateway.principals import authentications
 from muster_gateway.principals.principals import Credentials, UnknownPrincipal
 from muster_gateway.protocols.authz import authz_pb2
-from tests.gateway.authorisation import setups, test_wire_forms
+from tests.gateway.authorisation import http_clients, setups
+from tests.gateway.principals import dpop_proofs, token_cases
 from tests.gateway.principals import setups as people
-from tests.gateway.principals import test_replays, test_tokens
 from tests.gateway.principals.authorities import NOW, Form
 
 PLANNER, GATEWAY = people.PLANNER, people.GATEWAY
@@ -86,8 +86,8 @@ async def answers(decider, token: str = "", form: Form | None = None, before: st
 def test_only_a_wrong_token_is_called_invalid() -> None:
     """Its scheme has the error; a client whose certificate is wrong gets no better token."""
     store, pods = people.store(), people.Pods()
-    bound = test_replays.token(cnf={"jkt": test_replays.thumbprint(test_replays.CLIENT)})
-    elsewhere = test_replays.proof(bound, htu="https://elsewhere.example.org/")
+    bound = dpop_proofs.token(cnf={"jkt": dpop_proofs.thumbprint(dpop_proofs.CLIENT)})
+    elsewhere = dpop_proofs.proof(bound, htu="https://elsewhere.example.org/")
     for shown, errors in (
         (Credentials(authorization="Bearer x"), ("invalid_token", "")),
         (Credentials(authorization=f"DPoP {bound}"), ("", "invalid_token")),
@@ -118,9 +118,9 @@ async def test_who_is_right_is_known(decider) -> None:
         assert await answers(decider, token, form) == (200, name)
 
 
-@pytest.mark.parametrize("case", test_tokens.REFUSED)
+@pytest.mark.parametrize("case", token_cases.REFUSED)
 async def test_a_wrong_token_is_refused(decider, case) -> None:
-    status, reason = await answers(decider, f"Bearer {test_tokens.REFUSED[case][1]()}")
+    status, reason = await answers(decider, f"Bearer {token_cases.REFUSED[case][1]()}")
     assert status == 401 and reason
 
 
@@ -147,12 +147,12 @@ async def test_a_token_that_somebody_else_shows_again_is_refused(decider) -> Non
 
 async def test_a_replayed_request_is_refused_with_its_reason(decider) -> None:
     """A token that counts once, and one whose holder signs each request."""
-    store, pods = test_replays.trusting("once"), people.Pods()
+    store, pods = dpop_proofs.trusting("once"), people.Pods()
     decider.knowledge.authenticate = lambda shown, now: authentications.authenticate(store, shown, pods, NOW)
-    bound = test_replays.token(cnf={"jkt": test_replays.thumbprint(test_replays.CLIENT)})
+    bound = dpop_proofs.token(cnf={"jkt": dpop_proofs.thumbprint(dpop_proofs.CLIENT)})
     for number, ask in enumerate((over_grpc, over_http)):
-        once = f"Bearer {test_replays.token(jti=str(number))}"
-        proof = test_replays.proof(bound, jti=str(number))
+        once = f"Bearer {dpop_proofs.token(jti=str(number))}"
+        proof = dpop_proofs.proof(bound, jti=str(number))
         for shown in ({"token": once}, {"token": f"DPoP {bound}", "proof": proof}):
             first, second = [await ask(decider, **shown) for _ in range(2)]
             assert first[0] == 200 and "dpop" not in first[1]
@@ -170,7 +170,7 @@ async def test_the_client_of_another_gateway_is_known_and_a_forged_one_is_not(de
 
 async def test_without_verified_certificates_a_description_counts_for_nothing(decider) -> None:
     """Many gateways pass on what clients write."""
-    async with test_wire_forms.client(decider) as web:
+    async with http_clients.client(decider) as web:
         answer = await web.get("/authorise/-/-/", headers={"x-forwarded-client-cert": described(Form([PLANNER]))})
         assert answer.status == 401
         answer = await web.get("/authorise-mtls/-/-/", headers={"x-forwarded-client-cert": described(Form([PLANNER]))})

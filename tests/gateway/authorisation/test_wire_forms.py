@@ -1,18 +1,14 @@
 """The same request gets the same answer over gRPC, over HTTP and by AuthZEN."""
 
-import asyncio
-import contextlib
 import json
-from collections.abc import AsyncIterator
 
-import aiohttp
 import pytest
 import yarl
 
-from muster_gateway.authorisation import envoy_checks, http_programs
+from muster_gateway.authorisation import envoy_checks
 from muster_gateway.protocols.authz import authz_pb2
 from tests.gateway.authorisation import setups
-from tests.testbed.machine import ports
+from tests.gateway.authorisation.http_clients import client
 
 STEERING = {
     "x-muster-tenant": "sales",
@@ -30,20 +26,6 @@ def check(method="POST", path="/v1/chat?key=secret", body=b"", who="planner", **
     headers |= {"content-type": "application/json", "content-length": str(len(body))}
     http.headers.update({**headers, **({"authorization": f"Bearer {who}"} if who else {})})
     return request
-
-
-@contextlib.asynccontextmanager
-async def client(decider) -> AsyncIterator[aiohttp.ClientSession]:
-    [port] = ports.free(1)
-    server = http_programs.server(decider, ("127.0.0.1", port))
-    serving = asyncio.create_task(server.serve())
-    while not server.started:
-        assert not serving.done()
-        await asyncio.sleep(0.01)
-    async with aiohttp.ClientSession(f"http://127.0.0.1:{port}") as session:
-        yield session
-    server.should_exit = True
-    await serving
 
 
 async def answer(decider, request) -> authz_pb2.CheckResponse:

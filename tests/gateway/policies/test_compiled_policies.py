@@ -5,22 +5,8 @@ import pytest
 from muster_gateway.policies import compiled_policies, policy_documents
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import ANONYMOUS, Principal
+from tests.gateway.policies.examples import POLICY
 
-POLICY = """
-apiVersion: muster.dev/v1alpha1
-kind: GatewayPolicy
-metadata: {name: agents}
-spec:
-  tenants:
-  - name: research
-    principals: ["spiffe://example.org/ns/research/**"]
-  - name: sales
-    principals: ["system:serviceaccount:sales:*"]
-  rules:
-  - {name: no-drafts, when: request.model.endsWith("-draft"), effect: deny, reason: drafts are not served}
-  - {name: leads, when: '"lead" in principal.claims.roles', priority: 10}
-  - {name: research, when: principal.tenant == "research" && request.pool == "serving/llama"}
-"""
 PLANNER = Principal("spiffe://example.org/ns/research/sa/planner", "workload", claims={"roles": []})
 
 

@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from muster_gateway import cli
-from tests.gateway.policies.test_compiled_policies import POLICY
+from tests.gateway.policies.examples import POLICY
 
 EXAMPLES = """
 apiVersion: muster.dev/v1alpha1

@@ -3,7 +3,7 @@
 import contextlib
 import ssl
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -17,13 +17,13 @@ from muster_gateway.principals import authentications
 from muster_gateway.principals.principals import Credentials, Principal, UnknownPrincipal
 from muster_gateway.principals.trust_stores import TrustStore
 from muster_gateway.protocols.authz import authz_pb2, authz_pb2_grpc
-from tests.gateway.principals.authorities import Domain, Form
+from tests.gateway.principals.authorities import Domain
+from tests.gateway.principals.certificate_files import write
 from tests.gateway.principals.setups import GATEWAY, PLANNER, TRUST, Pods
 from tests.testbed.machine import ports, process
 from tests.testbed.parts import envoy
 
 TYPES = "type.googleapis.com/envoy.extensions"
-SUBJECT = 'a "quoted", name; with \\ everything=1'
 FORGED = "spiffe://example.org/ns/agents/sa/writer"
 
 
@@ -99,16 +99,6 @@ def config(port: int, folder: Path, hook: int, upstream: int) -> dict[str, Any]:
     }
     clusters = [cluster("next", upstream), cluster("hook", hook, typed_extension_protocol_options=http2)]
     return {"static_resources": {"listeners": [listener], "clusters": clusters}}
-
-
-def write(folder: Path, name: str, domain: Domain, uris: Sequence[str]) -> tuple[Path, Path]:
-    """Write certificates and key of a workload."""
-    key, chain = domain.workload(Form(uris, begins=domain.now - 60, ends=domain.now + 3600), SUBJECT)
-    paths = folder / f"{name}.pem", folder / f"{name}.key"
-    pem = serialization.Encoding.PEM
-    paths[0].write_bytes(b"".join(part.public_bytes(pem) for part in chain))
-    paths[1].write_bytes(key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()))
-    return paths
 
 
 @contextlib.asynccontextmanager

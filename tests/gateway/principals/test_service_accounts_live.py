@@ -7,7 +7,7 @@ from muster_gateway.principals.trust_documents import Trust
 from muster_gateway.principals.trust_stores import TrustStore
 from scheduler.common.apiserver import client
 from tests.gateway.principals.setups import Pods, bearer
-from tests.gateway.principals.test_trust_sources import following
+from tests.gateway.principals.trust_states import following
 from tests.testbed.fixtures import Space
 
 ISSUER = "https://kubernetes.default.svc"

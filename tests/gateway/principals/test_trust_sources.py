@@ -5,7 +5,7 @@ import contextlib
 import json
 import ssl
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -20,10 +20,9 @@ from muster_gateway.principals.trust_stores import TrustStore
 from scheduler.common.apiserver import access, client
 from tests.gateway.principals import authorities, workload_processes
 from tests.gateway.principals.setups import CLUSTER, HOME, OTHER, PLANNER, Pods, bearer
-from tests.patience import until
+from tests.gateway.principals.trust_states import USERS, following
 from tests.testbed.parts import pki
 
-USERS = "https://login.example.org"
 K1 = (
     ec.generate_private_key(ec.SECP256K1())
     .public_key()
@@ -31,39 +30,6 @@ K1 = (
     .decode()
 )
 """A key of a curve that tokens here can't have."""
-
-
-class States:
-    """What was published, to be waited for."""
-
-    def __init__(self) -> None:
-        self.seen: list[Any] = []
-
-    def publish(self, state: Any) -> None:
-        self.seen.append(json.loads(json.dumps(state)))
-
-    async def until(self, holds: Callable[[Any], bool]) -> Any:
-        """Return the last state once it is as expected."""
-        await until(lambda: self.seen and holds(self.seen[-1]))
-        return self.seen[-1]
-
-    async def keys(self, *names: str, kind: str = "issuers", owner: str = USERS) -> None:
-        """Return once an owner has exactly these keys."""
-        await self.until(
-            lambda state: [key.get("kid") for key in state[kind].get(owner, {}).get("keys", ())] == list(names)
-        )
-
-
-@contextlib.asynccontextmanager
-async def following(trust: Trust, api: client.Client | None = None, **more: Any) -> AsyncIterator[States]:
-    states = States()
-    task = asyncio.create_task(trust_sources.follow(trust, api, states.publish, **more))
-    try:
-        yield states
-    finally:
-        task.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await task
 
 
 def users(**source: Any) -> Trust:

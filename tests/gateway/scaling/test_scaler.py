@@ -29,8 +29,8 @@ from muster_gateway.scaling import (
 from scheduler.common import bad_input, scheduler_client
 from scheduler.common.apiserver import paths
 from tests.explain import questions
-from tests.scenarios.operators.test_kinds_live import install
 from tests.support import live
+from tests.support.custom_resources import install
 
 DEPLOYMENTS = paths.of("apps/v1", "deployments", "default")
 

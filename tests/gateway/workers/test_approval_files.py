@@ -14,7 +14,8 @@ from muster_gateway import cli
 from muster_gateway.policies import approvals
 from muster_gateway.workers import approval_files, state_files
 from tests.gateway.authorisation.setups import Records
-from tests.gateway.workers.test_approval_objects import NAME, ticket, until
+from tests.gateway.workers.tickets import NAME, ticket
+from tests.patience import until
 
 
 @pytest.fixture

@@ -17,30 +17,11 @@ from muster_gateway.policies import approvals
 from muster_gateway.workers import approval_counts, approval_objects, state_files
 from scheduler.common.apiserver import client, paths, timestamps
 from tests.gateway.authorisation.setups import Records
+from tests.gateway.workers.tickets import NAME, ticket
 from tests.patience import until
 from tests.testbed.controllers import manifests
 
 MANIFESTS = Path(__file__).parents[3] / "deploy" / "gateway" / "approvals.yaml"
-NAME = "t-0123"
-
-
-def ticket(name: str = NAME, **changed):
-    request = {
-        "method": "POST",
-        "host": "tools.test",
-        "path": "/mcp",
-        "tool": "pay",
-        "model": "",
-        "arguments": '{"eur": 5}',
-    }
-    asked = {
-        "ticket": name,
-        "asked": time.time(),
-        "principal": "spiffe://example.org/agent",
-        "actors": [],
-        "tenant": "a",
-    }
-    return asked | {"rule": "pay", "valid_s": 600, "uses": 2, "request": request} | changed
 
 
 class Desk:

@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from tests.live import teams, work
-from tests.live.decisions import test_waiting
+from tests.live import racks, teams, work
 
 
 def is_unschedulable(pod: JsonDict) -> bool:
@@ -28,6 +27,6 @@ async def test_a_gang_without_the_gate_is_unschedulable_until_a_node_comes(team:
             return len(pods) == 5 and all(map(is_unschedulable, pods))
 
         await other.until(all_are_unschedulable)
-        async with test_waiting.fifth_machine(other):
+        async with racks.fifth_machine(other):
             assert await other.racks((await other.bound(5)).values()) == {"e2e-b00-r00"}
             await other.empty()

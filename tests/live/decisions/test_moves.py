@@ -6,9 +6,7 @@ import contextlib
 from collections.abc import AsyncIterator
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from tests.live import teams, work
-from tests.live.decisions import test_waiting
-from tests.live.workloads import test_beside_others
+from tests.live import jobset_policies, racks, teams, work
 
 RACK, FABRIC = "e2e-b00-r00", "e2e-b01-r00"
 LONG_S = 60.0
@@ -19,7 +17,7 @@ async def two_machines(team: teams.Team) -> AsyncIterator[None]:
     """Leave two open machines of eight GPUs, and restart Muster so that it moves gangs, however short they have run."""
     async with contextlib.AsyncExitStack() as shut:
         for rack, count in ((RACK, 2), ("e2e-b00-r01", 4), (FABRIC, 4)):
-            await shut.enter_async_context(test_waiting.cordoned(team, rack, count))
+            await shut.enter_async_context(racks.cordoned(team, rack, count))
         team.site.stop_muster()
         team.site.start_muster("--defragment", "execute", "--move-after-s", "0")
         try:
@@ -51,7 +49,7 @@ async def runs(team: teams.Team, *wanted: str) -> dict[str, str]:
 def job(name: str) -> JsonDict:
     """Return a Job as the examples have it: it makes the next pod only when the evicted one is reported as failed."""
     made = work.job(name, 1, "four")
-    made["spec"] |= test_beside_others.SURVIVES
+    made["spec"] |= jobset_policies.SURVIVES
     return made
 
 

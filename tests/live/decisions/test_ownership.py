@@ -12,8 +12,7 @@ import json
 import pytest
 
 from scheduler.common.apiserver import paths
-from tests.live import teams, work
-from tests.live.decisions import test_waiting
+from tests.live import racks, teams, work
 
 pytestmark = pytest.mark.floor
 
@@ -43,7 +42,7 @@ async def test_a_gated_pod_waits_for_muster_and_an_ungated_one_takes_what_is_fre
         await team.create(gated)
         await other.create([work.pod("stock", "one")])
         await other.bound(1)
-        assert await test_waiting.writers(other) <= {"kube-scheduler", "muster"}
+        assert await racks.writers(other) <= {"kube-scheduler", "muster"}
         await team.passed_over("kept-0")
         assert await team.devices() == {}, "kube-scheduler leaves a gated pod alone"
 
@@ -89,7 +88,7 @@ async def test_both_at_once(team: teams.Team) -> None:
             await asyncio.gather(*(other.create([pod]) for pod in stock), *(team.create([pod]) for pod in gangs))
             await other.bound(STOCK)
             await team.bound(2 * GANGS)
-            wrote.update(await test_waiting.writers(other))
+            wrote.update(await racks.writers(other))
             counts.append(len(await shared(team)))
             if counts[-1]:
                 assert await team.until(lambda: conflicts(team, other)), "an Event names what is given out twice"

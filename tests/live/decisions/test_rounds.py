@@ -10,8 +10,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from tests.live import teams, witness, work
-from tests.live.decisions import test_waiting
+from tests.live import racks, teams, witness, work
 
 ROUNDS = int(os.environ.get("MUSTER_ROUNDS", "30"))
 """Of two gangs each; `make test-live` takes 200."""
@@ -22,7 +21,7 @@ MACHINES = 4
 @pytest.fixture
 async def small(team: teams.Team) -> AsyncIterator[teams.Team]:
     """A team for which only one rack of four machines of eight GPUs is open."""
-    async with test_waiting.cordoned(team, "e2e-b00-r01", MACHINES):
+    async with racks.cordoned(team, "e2e-b00-r01", MACHINES):
         yield team
 
 

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
 import functools
 import json
-import re
 import statistics
 import time
 from collections.abc import AsyncIterator
@@ -18,39 +16,16 @@ from scheduler.common.apiserver import paths
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from tests.live import allocations, sightings, sites, teams, work
+from tests.live.racks import RACK, cordon, cordoned, fifth_machine, lacking, writers
 from tests.patience import patient
 from tests.support import live
-from tests.testbed.fleet import create, nodes, presets
 
 TOLD_S = 1.0
 """From the creation of a gang's last pod until its placement and an Event say why it does not run."""
 
-RACK = "zone-a/e2e-b00/e2e-b00-r00"
-"""The first rack, as refusals name it."""
 
 STOCK, GANGS = 24, 10
 """Stock pods of one GPU, gangs of two pods of two: 64 of 80 GPUs."""
-
-
-@contextlib.asynccontextmanager
-async def cordoned(team: teams.Team, rack: str, count: int) -> AsyncIterator[list[str]]:
-    """Cordon machines of a rack; yields their names, and uncordons what still is cordoned."""
-    names = sorted(node["metadata"]["name"] for node in await team.nodes() if in_rack(node, rack))[:count]
-    for name in names:
-        await cordon(team, name, True)
-    try:
-        yield names
-    finally:
-        for name in names:
-            await cordon(team, name, False)
-
-
-def in_rack(node: JsonDict, rack: str) -> bool:
-    return node["metadata"]["labels"].get(work.RACK) == rack
-
-
-async def cordon(team: teams.Team, name: str, shut: bool) -> None:
-    await team.api.patch(paths.of("v1", "nodes", "", name), {"spec": {"unschedulable": shut}})
 
 
 @pytest.mark.floor
@@ -103,21 +78,6 @@ async def test_a_gang_that_was_rejected_runs_when_a_machine_is_added(team: teams
     async with fifth_machine(team):
         assert await team.racks(await team.planned("jobset-five", 5)) == {"e2e-b00-r00"}
         await team.empty()
-
-
-@contextlib.asynccontextmanager
-async def fifth_machine(team: teams.Team) -> AsyncIterator[None]:
-    """Add a machine to the first rack."""
-    (first, *racks), *blocks = sites.FLEET.blocks
-    larger = presets.Fleet(sites.FLEET.name, ((dataclasses.replace(first, nodes=5), *racks), *blocks))
-    minor = team.site.home.kubernetes.minor
-    before = {body.name for bodies in nodes.bodies(sites.FLEET, minor) for body in bodies}
-    await create.create(team.api, larger, minor)
-    try:
-        yield
-    finally:
-        for body in [body for bodies in nodes.bodies(larger, minor) for body in bodies if body.name not in before]:
-            await team.api.delete(f"{body.path}/{body.name}")
 
 
 async def test_a_gang_goes_elsewhere_when_a_device_cannot_be_attached(team: teams.Team) -> None:
@@ -184,11 +144,6 @@ async def report(team: teams.Team, claim: JsonDict, kind: str) -> None:
     devices = [{key: row[key] for key in names_of if key in row} | {"conditions": [said]} for row in rows]
     path = team.path(paths.RESOURCE, "resourceclaims", claim["metadata"]["name"], "status")
     await team.api.patch(path, {"status": {"devices": devices}})
-
-
-def lacking(message: str) -> str:
-    """Return what a gang lacks without the names of closed nodes."""
-    return re.sub(r" \[[^]]*\]$", "", message)
 
 
 async def last_made(team: teams.Team, gang: list[JsonDict]) -> float:
@@ -288,12 +243,6 @@ async def counts_as_used(site: sites.Site, gpus: int) -> bool:
     states = (sample for sample in await asyncio.to_thread(site.metrics) if sample.name == "muster_gpus")
     used = [sample.value for sample in states if sample.labels["state"] == "used"]
     return bool(used) and sum(used) == gpus
-
-
-async def writers(team: teams.Team) -> set[str]:
-    """Return who allocated the claims of a team."""
-    claims = await team.list(paths.RESOURCE, "resourceclaims")
-    return {manager for claim in claims for manager in allocations.writers(claim)}
 
 
 @pytest.mark.floor

@@ -19,9 +19,7 @@ import pytest
 
 from scheduler.common.apiserver import watch
 from scheduler.model import names
-from tests.live import sites, teams, witness, work
-from tests.live.decisions import test_waiting
-from tests.live.failures import test_losses
+from tests.live import jobset_policies, racks, sites, teams, witness, work
 from tests.patience import patient
 from tests.testbed.faults import proxy, rules
 
@@ -190,7 +188,7 @@ async def ill(team: teams.Team, tmp_path: Path) -> AsyncIterator[Ill]:
     with proxy.between(site.home.folder / f"{sites.NAME}.kubeconfig", site.home.authority, tmp_path) as between:
         try:
             made = Ill(team, between)
-            async with test_waiting.cordoned(team, SHUT, 4):
+            async with racks.cordoned(team, SHUT, 4):
                 site.start_muster("--kubeconfig", str(between.kubeconfig))
                 await team.until(lambda: leads(site))
                 await made.stall("nodes")
@@ -222,7 +220,7 @@ async def test_it_converges_through_every_fault(ill: Ill) -> None:
 
 async def hears_of_the_nodes(ill: Ill) -> None:
     """A gang that needs the rack that was opened behind a dead watch runs when the watch is found out."""
-    await ill.team.apply(work.jobset("whole", test_losses.WHOLE))
+    await ill.team.apply(work.jobset("whole", jobset_policies.WHOLE))
     ill.sizes["whole"] = 12
     await ill.team.bound(12, watch.STALL_S + SETTLED_S)
     silent = ill.found_out("nodes")

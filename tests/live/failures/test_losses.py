@@ -15,9 +15,9 @@ import pytest
 from scheduler.common.apiserver import errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
 from tests.live import sites, teams, work
+from tests.live.jobset_policies import WHOLE
 from tests.testbed.fleet import create
 
-WHOLE = {"machines": work.job_spec(8), "trays": work.job_spec(4, "four")}
 SICK = {"key": "gpu.muster.dev/unhealthy", "effect": "NoExecute"}
 ATTEMPT = "jobset.sigs.k8s.io/restart-attempt"
 GPUS = "muster_gpus"

@@ -19,7 +19,7 @@ import pytest
 
 from scheduler.model import names
 from tests.live import doomed, sites, teams, work
-from tests.live.failures import test_killed
+from tests.live.failures import kill_scenes
 from tests.testbed.faults import processes, proxy, rules
 from tests.testbed.machine import ports, process
 
@@ -41,9 +41,9 @@ class Pause:
 
     match: rules.Match
     number: int
-    scene: test_killed.Scene
+    scene: kill_scenes.Scene
     held: bool = True
-    meanwhile: test_killed.Step = test_killed.nothing
+    meanwhile: kill_scenes.Step = kill_scenes.nothing
 
 
 @dataclass(slots=True, eq=False)
@@ -131,11 +131,11 @@ async def holds_nothing(team: teams.Team) -> None:
     await team.until(none, doomed.PATIENCE_S)
 
 
-CUT_OFF = test_killed.Scene((), test_killed.cut_off, holds_nothing)
+CUT_OFF = kill_scenes.Scene((), kill_scenes.cut_off, holds_nothing)
 """A start that the next leader undoes, because a pod is gone: its devices go to others."""
 
-STARTS = test_killed.SCENES["start"]
-EVICTS = test_killed.SCENES["evict"]
+STARTS = kill_scenes.SCENES["start"]
+EVICTS = kill_scenes.SCENES["evict"]
 PAUSES = {
     "undone": Pause(at("resourceclaims", "update", sub="status"), 2, CUT_OFF, meanwhile=lose),
     "eviction": Pause(at("pods", "create", sub="eviction"), 2, EVICTS),
@@ -146,14 +146,14 @@ PAUSES = {
     "release": Pause(at("pods", "patch", "update"), 2, STARTS),
     "mark": Pause(at("pods", "patch", sub="status"), 2, EVICTS),
     "eviction-done": Pause(at("pods", "create", sub="eviction"), 2, EVICTS, held=False),
-    "lone": Pause(at("resourceclaims", "update", sub="status"), 1, test_killed.SCENES["lone"]),
-    "refill": Pause(at("resourceclaims", "update", sub="status"), 1, test_killed.SCENES["refill"]),
-    "kueue": Pause(at("workloads", "patch", sub="status"), 1, test_killed.SCENES["kueue"]),
+    "lone": Pause(at("resourceclaims", "update", sub="status"), 1, kill_scenes.SCENES["lone"]),
+    "refill": Pause(at("resourceclaims", "update", sub="status"), 1, kill_scenes.SCENES["refill"]),
+    "kueue": Pause(at("workloads", "patch", sub="status"), 1, kill_scenes.SCENES["kueue"]),
 }
-TRIED = PAUSES if test_killed.EVERY else ("undone", "eviction")
+TRIED = PAUSES if kill_scenes.EVERY else ("undone", "eviction")
 
 
-clean = test_killed.clean
+clean = kill_scenes.clean
 
 
 @pytest.mark.parametrize("name", TRIED)

@@ -11,6 +11,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from tests.live import teams, work
 from tests.live.conftest import RealSite
+from tests.live.jobset_policies import SURVIVES
 from tests.testbed import bodies
 from tests.testbed.controllers import kueue, manifests
 from tests.testbed.machine import process
@@ -18,12 +19,6 @@ from tests.testbed.parts import plugin
 
 ZONE = "topology.kubernetes.io/zone"
 ATTEMPT = "jobset.sigs.k8s.io/restart-attempt"
-SURVIVES = {
-    "backoffLimitPerIndex": 6,
-    "maxFailedIndexes": 0,
-    "podFailurePolicy": {"rules": [{"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]}]},
-}
-"""Fields by which an eviction is no failure of a Job, as the examples have them."""
 
 
 def spec(claim: str = "", **more: Any) -> JsonDict:

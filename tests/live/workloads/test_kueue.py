@@ -6,9 +6,8 @@ from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
-from tests.live import teams, work
-from tests.live.decisions import test_waiting
-from tests.live.workloads import test_workloads
+from tests.live import racks, teams, work
+from tests.live.workloads import rack_checks
 from tests.testbed.controllers import kueue, manifests
 
 CHECK = "muster-placement"
@@ -41,33 +40,33 @@ async def check(team: teams.Team, state: str, within_s: float = teams.WAIT_S) ->
 async def test_a_jobset_that_kueue_admits_lands_in_one_rack(team: teams.Team) -> None:
     """The pods come to the devices that were kept for them."""
     await submit(team, 4)
-    pods = await test_workloads.lands_in_one_rack(team, "jobset-train")
+    pods = await rack_checks.lands_in_one_rack(team, "jobset-train")
     entry, _ = await check(team, "Ready")
     assert "4 pods on 4 nodes in rack" in entry["message"]
     assert {pod["metadata"]["labels"][names.GANG] for pod in pods} == {"jobset-train"}
 
 
 async def test_a_jobset_without_room_is_told_what_is_missing_and_runs_later(team: teams.Team) -> None:
-    async with test_waiting.cordoned(team, "e2e-b00-r00", 1) as [node], test_waiting.cordoned(team, "e2e-b00-r01", 2):
+    async with racks.cordoned(team, "e2e-b00-r00", 1) as [node], racks.cordoned(team, "e2e-b00-r01", 2):
         await submit(team, 4)
         entry, _ = await check(team, "Retry")
         shut = "nodes with GPUs that take nothing new: 3 (is cordoned)"
-        nearest = f"nearest is {test_waiting.RACK}, which lacks room for 1 pod; {shut}"
+        nearest = f"nearest is {racks.RACK}, which lacks room for 1 pod; {shut}"
         text = f"NoDomainLargeEnough: no rack can hold gang {team.name}/jobset-train now; {nearest}"
-        assert test_waiting.lacking(entry["message"]) == text
+        assert racks.lacking(entry["message"]) == text
         status = (await team.phase("jobset-train", "Waiting"))["status"]
-        assert test_waiting.lacking(f"{status['reason']}: {status['message']}") == text
-        assert test_waiting.lacking(await team.event_note("JobSet/train", "GangWaiting")) == text
+        assert racks.lacking(f"{status['reason']}: {status['message']}") == text
+        assert racks.lacking(await team.event_note("JobSet/train", "GangWaiting")) == text
         assert await team.pods() == [] and await team.devices() == {}
-        await test_waiting.cordon(team, node, False)
+        await racks.cordon(team, node, False)
         await check(team, "Ready", RETRY_S + 2 * teams.WAIT_S)
-        assert await team.racks(await test_workloads.lands_in_one_rack(team, "jobset-train")) == {"e2e-b00-r00"}
+        assert await team.racks(await rack_checks.lands_in_one_rack(team, "jobset-train")) == {"e2e-b00-r00"}
 
 
 async def test_a_jobset_that_never_fits_is_told_so_and_stays_active(team: teams.Team) -> None:
     """Kueue would set a rejected Workload aside for good, though nodes may come."""
     await submit(team, 5)
-    nearest = f"nearest is {test_waiting.RACK}, which lacks room for 1 pod"
+    nearest = f"nearest is {racks.RACK}, which lacks room for 1 pod"
     text = f"NoDomainLargeEnough: no rack can hold gang {team.name}/jobset-train even when empty; {nearest}"
 
     async def retried() -> list[str]:

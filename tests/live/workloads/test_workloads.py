@@ -4,25 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import levels, names
-from tests.live import teams, work
-from tests.live.decisions import test_waiting
+from tests.live import racks, teams, work
+from tests.live.workloads.rack_checks import lands_in_one_rack
 
 GROUP = "leaderworkerset.sigs.k8s.io/group-index"
 CLIQUE = "nvidia.com/gpu.clique"
-EIGHT = [f"gpu-{i}" for i in range(8)]
-
-
-async def lands_in_one_rack(team: teams.Team, placement: str, count: int = 4) -> list[JsonDict]:
-    """Check what a gang of pods with eight GPUs each has come to: one rack, and the planned devices in each claim."""
-    pods = await team.planned(placement, count)
-    assert len(await team.racks(pods)) == 1
-    assert len({pod["spec"]["nodeName"] for pod in pods}) == count
-    devices = await team.devices()
-    for pod in pods:
-        assert sorted(devices[pod["metadata"]["name"]]) == [f"{pod['spec']['nodeName']}/{gpu}" for gpu in EIGHT]
-    return pods
 
 
 @pytest.mark.floor
@@ -63,13 +50,13 @@ async def test_plain_pods_that_name_their_gang_land_in_one_rack(team: teams.Team
 async def test_a_jobset_of_trays_is_on_one_nvlink_domain(team: teams.Team) -> None:
     """There a domain is more than a machine: four trays of four GPUs. Without one tray it waits, whatever else is free."""
     workers = work.job_spec(4, "four", notes={names.REQUIRED_LEVEL: levels.NVLINK_LEVEL})
-    async with test_waiting.cordoned(team, "e2e-b01-r00", 1) as [tray]:
+    async with racks.cordoned(team, "e2e-b01-r00", 1) as [tray]:
         await team.apply(work.jobset("wide", {"workers": workers}))
         placement = await team.phase("jobset-wide", "Waiting")
         assert placement["status"]["reason"] == "NoDomainLargeEnough"
         assert placement["status"]["message"].startswith(f"no {levels.NVLINK_LEVEL} can hold gang")
         assert await team.devices() == {}
-        await test_waiting.cordon(team, tray, False)
+        await racks.cordon(team, tray, False)
         pods = await team.planned("jobset-wide", 4)
     assert len({pod["spec"]["nodeName"] for pod in pods}) == 4
     assert len(await team.labels(pods, CLIQUE)) == 1

@@ -10,7 +10,7 @@ from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import defragmentation, victim_search
 from scheduler.snapshot import snapshots, topologies
 from tests.placement import fleets
-from tests.placement.evictions.test_preemption import start
+from tests.placement.evictions.running_gangs import start
 
 
 def carry_out(snapshot: snapshots.Snapshot, plan: defragmentation.Defragmentation) -> snapshots.Snapshot:

@@ -4,10 +4,10 @@ import numpy as np
 from hypothesis import given, settings, strategies
 
 from scheduler.gang import effects, events
-from tests.gang import test_machine_live
-from tests.gang.test_machine_live import core, gang
+from tests.support import small_core
+from tests.support.small_core import core, gang
 
-RACKS = np.array([name[:2] == "r1" for name in test_machine_live.NAMES])
+RACKS = np.array([name[:2] == "r1" for name in small_core.NAMES])
 
 
 def evicted(answer: list[effects.Effect]) -> dict[str, int]:

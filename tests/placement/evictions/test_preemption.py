@@ -4,22 +4,12 @@ from itertools import combinations
 
 from hypothesis import given, settings, strategies
 
-from scheduler.model import gangs, reasons
+from scheduler.model import reasons
 from scheduler.placement import engine, placements, scorings
 from scheduler.placement.evictions import preemption, victim_search
 from scheduler.snapshot import snapshots, topologies
 from tests.placement import fleets
-
-
-def start(
-    snapshot: snapshots.Snapshot, score: scorings.Scoring, gang: gangs.Gang, cost: int = -1, within: int = 0
-) -> victim_search.Running:
-    """Place a gang and take its devices."""
-    answer = engine.place(snapshot, gang, score, within=within)
-    assert isinstance(answer, placements.Placement), str(answer)
-    for grant in answer.grants:
-        snapshot.take(grant)
-    return victim_search.Running(gang, answer.grants, cost)
+from tests.placement.evictions.running_gangs import start
 
 
 def busy(

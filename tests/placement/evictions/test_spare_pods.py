@@ -7,7 +7,7 @@ from hypothesis import given, strategies
 
 from scheduler.gang import decision_machine, effects, events, queue_config
 from scheduler.model import gangs
-from tests.gang.test_machine_live import core, gang
+from tests.support.small_core import core, gang
 
 PREEMPTED, RECLAIMED = effects.Eviction.PREEMPTED, effects.Eviction.RECLAIMED
 

@@ -1,6 +1,5 @@
 """Fragmentation and FGD's score: equal to the published definition, in exact integers."""
 
-from decimal import Decimal, localcontext
 from fractions import Fraction
 
 import numpy as np
@@ -12,24 +11,7 @@ from scheduler.placement.pricing import targets
 from scheduler.placement.score import fragmentation, tables
 from scheduler.snapshot import snapshots
 from tests.placement import states
-
-
-def fragment(snapshot: snapshots.Snapshot, row: int, pod: requests.PodRequest) -> int:
-    """Return the free GPU of a node that one pod can't use, as the study defines it."""
-    node = snapshot.topology.nodes[row]
-    residual = [int(r) for r in snapshot.gpu_free[row][: len(node.gpus)]]
-    if pod.gpus == 0:
-        return sum(residual)
-    if pod.gpu_models and (not node.gpus or node.gpus[0].model.name not in pod.gpu_models):
-        return sum(residual)
-    if sum(r >= pod.gpu_milli for r in residual) < pod.gpus or snapshot.cpu_free[row] < pod.cpu_milli:
-        return sum(residual)
-    return sum(r for r in residual if r < pod.gpu_milli)
-
-
-def expected(snapshot: snapshots.Snapshot, row: int, wanted: targets.TargetWorkload) -> int:
-    """Return a node's fragmentation over a target, times the target's pods."""
-    return sum(item.count * fragment(snapshot, row, item.pod) for item in wanted.items)
+from tests.placement.score.references import expected, published
 
 
 @given(states.snapshots(), states.targets())
@@ -76,13 +58,6 @@ def test_whole_gpus_are_taken_from_the_lowest_index() -> None:
 def test_a_share_is_tried_on_every_gpu() -> None:
     free = np.array([[1000, 400]])
     assert fragmentation.states_after_share(free, 300).tolist() == [[[700, 400], [1000, 100]]]
-
-
-def published(fall: int, total: int) -> int:
-    """Return ``trunc(100 / (1 + exp(-fall / (1000 total))))`` with sixty digits."""
-    with localcontext() as context:
-        context.prec = 60
-        return int(100 / (1 + (-Decimal(fall) / (1000 * total)).exp()))
 
 
 @pytest.mark.parametrize("total", [1, 7, 5537, 7748, 1_000_003])

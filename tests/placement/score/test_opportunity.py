@@ -11,8 +11,7 @@ from scheduler.placement.pricing import targets
 from scheduler.placement.score import feasible, opportunity
 from scheduler.snapshot import snapshots, topologies
 from tests.placement import states
-from tests.placement.score.test_fragmentation import expected
-from tests.placement.score.test_published import able, is_share, sizes
+from tests.placement.score.references import able, expected, is_share, sizes
 
 WANTED = targets.from_requests(
     [

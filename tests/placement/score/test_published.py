@@ -12,22 +12,10 @@ from scheduler.placement.pricing import targets
 from scheduler.placement.score import feasible, tables
 from scheduler.snapshot import snapshots
 from tests.placement import states
-from tests.placement.score.test_fragmentation import expected, published
+from tests.placement.score.references import able, expected, is_share, published, sizes
 
 Score = Callable[[snapshots.Snapshot, int, requests.PodRequest], tuple[int, int]]
 """Score (higher is better) and shared GPU (-1 for none) of a pod on a node where it fits."""
-
-
-def sizes(snapshot: snapshots.Snapshot, row: int) -> list[int]:
-    """Return the free milli of every GPU of a node."""
-    return [int(r) for r in snapshot.gpu_free[row][: len(snapshot.topology.nodes[row].gpus)]]
-
-
-def able(snapshot: snapshots.Snapshot, row: int, pod: requests.PodRequest) -> list[int]:
-    """Return the GPUs that one GPU's worth of the pod fits on."""
-    node = snapshot.topology.nodes[row]
-    suits = [not pod.gpu_models or gpu.model.name in pod.gpu_models for gpu in node.gpus]
-    return [g for g, free in enumerate(sizes(snapshot, row)) if suits[g] and free >= pod.gpu_milli]
 
 
 def fits(snapshot: snapshots.Snapshot, row: int, pod: requests.PodRequest) -> bool:
@@ -35,10 +23,6 @@ def fits(snapshot: snapshots.Snapshot, row: int, pod: requests.PodRequest) -> bo
     enough = snapshot.cpu_free[row] >= pod.cpu_milli and snapshot.memory_free[row] >= pod.memory_mib
     room = len(able(snapshot, row, pod)) >= pod.gpus
     return bool(snapshot.up[row] and snapshot.pods_free[row] >= 1 and enough and room)
-
-
-def is_share(pod: requests.PodRequest) -> bool:
-    return pod.gpus == 1 and pod.gpu_milli < 1000
 
 
 def snug(snapshot: snapshots.Snapshot, row: int, pod: requests.PodRequest) -> int:

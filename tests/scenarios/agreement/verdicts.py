@@ -14,12 +14,10 @@ from scheduler.kueue import admission_check, workload_gang
 from scheduler.model import names
 from scheduler.workloads import well_known
 from tests.explain import questions
-from tests.kueue import test_kueue_whole
 from tests.scenarios.agreement import cases
 from tests.scenarios.agreement.cases import Case, Item
-from tests.scenarios.operators import test_kinds_live
-from tests.scenarios.starting.test_pods_beside_others import nodes
-from tests.support import live
+from tests.support import custom_resources, fake_kueue, live
+from tests.support.cluster_nodes import nodes
 
 NAME = "ring"
 VERSIONS = {"Job": "batch/v1", "JobSet": "jobset.x-k8s.io/v1alpha2", "PyTorchJob": "kubeflow.org/v1"}
@@ -70,22 +68,22 @@ async def built(case: Case, folder: Path) -> AsyncIterator["Site"]:
 
 
 def _definition(kind: str) -> Item:
-    item = test_kueue_whole.definition(f"{kind.lower()}s", kind, "Namespaced")
+    item = fake_kueue.definition(f"{kind.lower()}s", kind, "Namespaced")
     item["spec"]["group"], item["spec"]["versions"][0]["name"] = VERSIONS[kind].split("/")
     return item | {"metadata": {"name": f"{kind.lower()}s.{item['spec']['group']}"}}
 
 
 async def _install(home: live.Cluster, case: Case) -> None:
     owners = [_definition(kind) for kind in ("JobSet", "PyTorchJob", well_known.LWS) if kind == case.kind]
-    others = (test_kueue_whole.definition(f"{kind.lower()}s", kind) for kind in ("AdmissionCheck", "ResourceFlavor"))
-    for each in (*owners, test_kueue_whole.definition("workloads", "Workload", "Namespaced"), *others):
+    others = (fake_kueue.definition(f"{kind.lower()}s", kind) for kind in ("AdmissionCheck", "ResourceFlavor"))
+    for each in (*owners, fake_kueue.definition("workloads", "Workload", "Namespaced"), *others):
         await home.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), each)
     ours = {"controllerName": admission_check.CONTROLLER}
-    await test_kueue_whole.create(home, "admissionchecks", "AdmissionCheck", test_kueue_whole.CHECK, ours)
-    await test_kueue_whole.create(home, "resourceflavors", "ResourceFlavor", "plain", {"nodeLabels": case.flavor})
+    await fake_kueue.create(home, "admissionchecks", "AdmissionCheck", fake_kueue.CHECK, ours)
+    await fake_kueue.create(home, "resourceflavors", "ResourceFlavor", "plain", {"nodeLabels": case.flavor})
     if case.queue:
-        await test_kinds_live.install(home, VOLCANO, "Queue", "Cluster")
-        await test_kinds_live.install(home, VOLCANO, "PodGroup")
+        await custom_resources.install(home, VOLCANO, "Queue", "Cluster")
+        await custom_resources.install(home, VOLCANO, "PodGroup")
         await home.api.create(paths.of(VOLCANO, "queues"), {"metadata": {"name": "q"}, "status": {"state": case.queue}})
         group = {"metadata": {"name": NAME}, "spec": {"queue": "q"}}
         await home.api.create(paths.of(VOLCANO, "podgroups", "default"), group)
@@ -144,7 +142,7 @@ class Site:
         made = [await self._create(pod) for pod in self._first_pods(True, await self._create_owner(True))]
         wanted = {pod["metadata"]["name"] for pod in made if "resourceClaims" in pod["spec"]}
         await asyncio.sleep(SETTLED_S)
-        said = (gang.said for key, gang in test_kueue_whole.shell(self.home).tracked.items() if NAME in key)
+        said = (gang.said for key, gang in fake_kueue.shell(self.home).tracked.items() if NAME in key)
         enough = any if names.MIN_MEMBER in made[0]["metadata"]["annotations"] else all
         placed = await self.home.claims()
         return Verdict(enough(name in placed for name in wanted), "; ".join(said))
@@ -170,13 +168,13 @@ class Site:
         counts = [{"name": role, "count": count} for role, (count, _) in self.case.roles.items()]
         sets = [each | {"template": templates[each["name"]]} for each in counts]
         spec = {"podSets": sets, "queueName": "q", "priority": 100 * bool(self.case.priority)}
-        path = paths.of(test_kueue_whole.VERSION, "workloads", "default")
+        path = paths.of(fake_kueue.VERSION, "workloads", "default")
         metadata = {"name": NAME, "ownerReferences": owners, "annotations": {well_known.KUEUE_COMPONENT: "0"}}
         await self.home.api.create(path, {"metadata": metadata, "spec": spec})
         status = {
             "conditions": [{"type": "QuotaReserved", "status": "True"}],
             "admission": {"podSetAssignments": [each | {"flavors": {"cpu": "plain"}} for each in counts]},
-            "admissionChecks": [{"name": test_kueue_whole.CHECK, "state": "Pending", "message": ""}],
+            "admissionChecks": [{"name": fake_kueue.CHECK, "state": "Pending", "message": ""}],
         }
         await self.home.api.patch(f"{path}/{NAME}/status", {"status": status}, client.MERGE)
 
@@ -193,7 +191,7 @@ class Site:
         kind = self.case.kind
         owners = [(VERSIONS[kind], f"{kind.lower()}s")] if kind in VERSIONS else []
         for each in (
-            (test_kueue_whole.VERSION, "workloads"),
+            (fake_kueue.VERSION, "workloads"),
             *owners,
             ("v1", "pods"),
             ("v1", "persistentvolumeclaims"),
@@ -203,7 +201,7 @@ class Site:
                 if (name := item["metadata"]["name"]).startswith(NAME):
                     await self.home.api.delete(f"{path}/{name}", grace_s=0)
         await asyncio.sleep(SETTLED_S)
-        assert not any(NAME in each.gang.name for each in test_kueue_whole.shell(self.home).machine.held)
+        assert not any(NAME in each.gang.name for each in fake_kueue.shell(self.home).machine.held)
 
     def _roles(self, admitted: bool) -> Iterator[tuple[str, int, Item]]:
         for role, (count, template) in self.case.roles.items():

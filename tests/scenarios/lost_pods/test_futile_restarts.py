@@ -2,7 +2,6 @@
 
 import asyncio
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -10,36 +9,13 @@ from scheduler.common.apiserver import errors, paths
 from scheduler.model import levels
 from scheduler.workloads import plans
 from scheduler.writer import claim_writer
-from tests.scenarios.preemption import test_disruption_budgets
-from tests.scenarios.starting.test_peer_volumes import disk, node_of, zones
-from tests.scenarios.waiting import test_later_runs
-from tests.scenarios.waiting.test_reserved_gpus import message
-from tests.support import live, towns, truths
+from tests.support import disruption_budgets, scenarios, towns
+from tests.support.affinities import APART
+from tests.support.disruption_budgets import BUDGETS
+from tests.support.scenarios import in_racks_of_two, make_owned_pod, message, node_of, running_pods, zones
+from tests.support.volumes import disk
 
-BUDGETS = "poddisruptionbudgets.policy"
-APART = {"labelSelector": {"matchLabels": {"gang": "web"}}, "topologyKey": levels.HOSTNAME}
 ONE_PER_NODE = {"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [APART]}}}
-
-
-def make(town: towns.Town, name: str, size: int, gpus: int, spec: dict[str, Any], **notes: str) -> None:
-    """Make a pod of the gang web, or of the one that stands before a hyphen in its name."""
-    gang = name.rpartition("-")[0] or "web"
-    pod = live.pod(name, gang, size, f"gpus-{gpus}", **notes)
-    made = town.store.get("configmaps", "default", gang) or town.create("configmaps", {"metadata": {"name": gang}})
-    owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": gang, "uid": made["metadata"]["uid"], "controller": True}
-    pod["metadata"] |= {"labels": {"gang": gang}, "ownerReferences": [owner]}
-    pod["spec"] |= spec
-    town.create("pods", pod)
-
-
-def running(town: towns.Town) -> set[str]:
-    return {pod["metadata"]["name"] for pod in town.pods() if truths.alive(pod) and pod["spec"].get("nodeName")}
-
-
-async def in_racks_of_two(town: towns.Town) -> None:
-    for number, name in enumerate(sorted(node["metadata"]["name"] for node in town.of("nodes"))):
-        town.patch("nodes", name, {"metadata": {"labels": {"muster.dev/rack": f"r{number // 2}"}}})
-    await asyncio.sleep(5)
 
 
 @pytest.mark.parametrize("ends_s", [40, 400])
@@ -51,16 +27,16 @@ def test_a_successor_waits_for_the_pod_beside_which_it_may_not_run(
 
     async def play(town: towns.Town) -> None:
         for name in "abc":
-            make(town, name, 3, 1, ONE_PER_NODE)
+            make_owned_pod(town, name, 3, 1, ONE_PER_NODE)
         await asyncio.sleep(10)
         town.delete("pods", "a")
-        make(town, "next", 3, 1, ONE_PER_NODE)
+        make_owned_pod(town, "next", 3, 1, ONE_PER_NODE)
         await asyncio.sleep(ends_s - 5)
-        assert running(town) == {"b", "c"}
+        assert running_pods(town) == {"b", "c"}
         await asyncio.sleep(15)
-        assert running(town) == {"next", "b", "c"}
+        assert running_pods(town) == {"next", "b", "c"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 @pytest.mark.parametrize("cordoned", [False, True])
@@ -72,15 +48,15 @@ def test_a_gang_moves_to_a_free_rack_only_if_the_node_of_its_ending_pod_is_close
     async def play(town: towns.Town) -> None:
         await in_racks_of_two(town)
         for name in "ab":
-            make(town, name, 2, 1, ONE_PER_NODE, required_level="rack")
+            make_owned_pod(town, name, 2, 1, ONE_PER_NODE, required_level="rack")
         await asyncio.sleep(10)
         town.taint(node_of(town, "a"), towns.CORDONED, cordoned)
         town.delete("pods", "a")
-        make(town, "next", 2, 1, ONE_PER_NODE, required_level="rack")
+        make_owned_pod(town, "next", 2, 1, ONE_PER_NODE, required_level="rack")
         await asyncio.sleep(15)
-        assert running(town) == (set() if cordoned else {"b"})
+        assert running_pods(town) == (set() if cordoned else {"b"})
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 @pytest.mark.parametrize("places", ["a", "ac"])
@@ -92,16 +68,16 @@ def test_a_running_pod_makes_room_only_if_its_volume_can_be_used_elsewhere(
         town.taint(spare, towns.CORDONED, True)
         disks = await disk(town, "first", "a"), await disk(town, "second", *places)
         for name, own in zip(("a", "b"), disks, strict=True):
-            make(town, name, 2, 8, own)
+            make_owned_pod(town, name, 2, 8, own)
         await asyncio.sleep(10)
         town.taint(spare, towns.CORDONED, False)
         town.taint(node_of(town, "a"), towns.CORDONED, True)
         town.delete("pods", "a", 0)
-        make(town, "next", 2, 8, disks[0])
+        make_owned_pod(town, "next", 2, 8, disks[0])
         await asyncio.sleep(30)
-        assert running(town) == ({"b"} if places == "a" else set())
+        assert running_pods(town) == ({"b"} if places == "a" else set())
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_nobody_is_evicted_for_a_successor_whose_node_is_about_to_be_free(
@@ -112,15 +88,15 @@ def test_nobody_is_evicted_for_a_successor_whose_node_is_about_to_be_free(
     async def play(town: towns.Town) -> None:
         important = ONE_PER_NODE | {"priority": 100}
         for name in "ab":
-            make(town, name, 2, 1, important)
-        make(town, "low-0", 1, 8, {})
+            make_owned_pod(town, name, 2, 1, important)
+        make_owned_pod(town, "low-0", 1, 8, {})
         await asyncio.sleep(10)
         town.delete("pods", "a")
-        make(town, "next", 2, 1, important)
+        make_owned_pod(town, "next", 2, 1, important)
         await asyncio.sleep(100)
-        assert running(town) == {"next", "b", "low-0"}
+        assert running_pods(town) == {"next", "b", "low-0"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")
 
 
 def test_one_of_two_gangs_with_volumes_leaves_for_the_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -128,16 +104,16 @@ def test_one_of_two_gangs_with_volumes_leaves_for_the_other(tmp_path: Path, monk
         await zones(town, "aaaa")
         disks = {name: await disk(town, name, "a") for name in ("x-0", "x-1", "y-0", "y-1")}
         for name, own in disks.items():
-            make(town, name, 2, 8, own)
+            make_owned_pod(town, name, 2, 8, own)
             await asyncio.sleep(5)
         for name in ("x-1", "y-1"):
             town.taint(node_of(town, name), towns.CORDONED, True)
             town.delete("pods", name, 0)
-            make(town, f"{name[0]}-next", 2, 8, disks[name])
+            make_owned_pod(town, f"{name[0]}-next", 2, 8, disks[name])
         await asyncio.sleep(60)
-        assert running(town) == {"x-0", "x-next"}
+        assert running_pods(town) == {"x-0", "x-next"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 def test_a_volume_that_goes_with_its_pod_anchors_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -146,7 +122,7 @@ def test_a_volume_that_goes_with_its_pod_anchors_nothing(tmp_path: Path, monkeyp
 
     async def play(town: towns.Town) -> None:
         async def with_scratch(name: str, node: str) -> None:
-            make(town, name, 2, 8, scratch, required_level="rack")
+            make_owned_pod(town, name, 2, 8, scratch, required_level="rack")
             await disk(town, f"{name}-tmp", node, key=levels.HOSTNAME)
             uid = town.store.get("pods", "default", name)["metadata"]["uid"]
             owner = {"apiVersion": "v1", "kind": "Pod", "name": name, "uid": uid, "controller": True}
@@ -157,48 +133,48 @@ def test_a_volume_that_goes_with_its_pod_anchors_nothing(tmp_path: Path, monkeyp
         await with_scratch("a", first)
         await with_scratch("b", second)
         await asyncio.sleep(10)
-        assert running(town) == {"a", "b"}
+        assert running_pods(town) == {"a", "b"}
         town.taint(first, towns.CORDONED, True)
         town.delete("pods", "a", 0)
         await with_scratch("next", third)
         await asyncio.sleep(30)
-        assert "b" not in running(town)
+        assert "b" not in running_pods(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 def test_a_gang_stays_while_its_budget_forbids_the_move(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def play(town: towns.Town) -> None:
         definitions = paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions")
-        await town.home.api.create(definitions, test_disruption_budgets.DEFINITION)
+        await town.home.api.create(definitions, disruption_budgets.DEFINITION)
         await town.restart()
         await in_racks_of_two(town)
         for name in "ab":
-            make(town, name, 2, 8, {}, required_level="rack")
+            make_owned_pod(town, name, 2, 8, {}, required_level="rack")
         spec = {"maxUnavailable": 1, "selector": {"matchLabels": {"gang": "web"}}}
         town.create(BUDGETS, {"metadata": {"name": "guard"}, "spec": spec})
         await asyncio.sleep(10)
         town.taint(node_of(town, "a"), towns.CORDONED, True)
         town.delete("pods", "a", 0)
-        make(town, "next", 2, 8, {}, required_level="rack")
+        make_owned_pod(town, "next", 2, 8, {}, required_level="rack")
         await asyncio.sleep(60)
-        assert running(town) == {"b"}
+        assert running_pods(town) == {"b"}
         assert "PodDisruptionBudget guard protects its other pods" in message(town, "gang-web")
         town.delete(BUDGETS, "guard")
         await asyncio.sleep(40)
-        assert "b" not in running(town)
+        assert "b" not in running_pods(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 def test_a_further_pod_reads_which_rule_closes_the_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def play(town: towns.Town) -> None:
         for name in "abc":
-            make(town, name, 2, 1, ONE_PER_NODE)
+            make_owned_pod(town, name, 2, 1, ONE_PER_NODE)
             await asyncio.sleep(10)
         assert "its podAntiAffinity allows one of its pods for each kubernetes.io/hostname" in message(town, "gang-web")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_pod_that_was_bound_before_its_plan_failed_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -214,7 +190,7 @@ def test_a_pod_that_was_bound_before_its_plan_failed_stays(tmp_path: Path, monke
             if not node_of(town, "b"):
                 town.server.objects.bind(town.target("pods", "b", "binding"), binding, "kube-scheduler")
             town.delete("pods", "a", 0)
-            make(town, "next", 2, 2, {})
+            make_owned_pod(town, "next", 2, 2, {})
             await asyncio.sleep(1)
             raise errors.ApiError(404, "NotFound", "the claim was deleted")
 
@@ -222,9 +198,9 @@ def test_a_pod_that_was_bound_before_its_plan_failed_stays(tmp_path: Path, monke
         monkeypatch.setattr(claim_writer.ClaimWriter, "allocate_all", fail_once)
         await asyncio.sleep(5)
         for name in "ab":
-            make(town, name, 2, 2, {"schedulingGates": []})
+            make_owned_pod(town, name, 2, 2, {"schedulingGates": []})
         await asyncio.sleep(60)
         assert "GangRolledBack" in {event["reason"] for event in town.of("events")}
-        assert running(town) == {"next", "b"}
+        assert running_pods(town) == {"next", "b"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

@@ -7,22 +7,19 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.lifecycle import gang_updates
-from tests.scenarios.lost_pods.test_futile_restarts import BUDGETS, in_racks_of_two, make, running
-from tests.scenarios.preemption import test_disruption_budgets
-from tests.scenarios.starting.test_peer_volumes import node_of
-from tests.scenarios.waiting import test_later_runs
-from tests.scenarios.waiting.test_reserved_gpus import message
-from tests.support import towns
+from tests.support import disruption_budgets, scenarios, towns
+from tests.support.disruption_budgets import BUDGETS
+from tests.support.scenarios import in_racks_of_two, make_owned_pod, message, node_of, running_pods
 
 
 async def start(town: towns.Town, gangs: str, guarded: str, allowed: int, **notes: str) -> None:
     """Run gangs of two pods, each named by a letter, and give some of them one budget that asks for one pod."""
     definitions = paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions")
-    await town.home.api.create(definitions, test_disruption_budgets.DEFINITION)
+    await town.home.api.create(definitions, disruption_budgets.DEFINITION)
     await town.restart()
     await in_racks_of_two(town)
     for name in (f"{gang}-{number}" for gang in gangs for number in range(2)):
-        make(town, name, 2, 8, {}, **notes)
+        make_owned_pod(town, name, 2, 8, {}, **notes)
         await asyncio.sleep(5)
     selector = {"matchExpressions": [{"key": "gang", "operator": "In", "values": list(guarded)}]}
     status = {
@@ -38,7 +35,7 @@ async def start(town: towns.Town, gangs: str, guarded: str, allowed: int, **note
 def drain(town: towns.Town, gang: str, **notes: str) -> None:
     town.taint(node_of(town, f"{gang}-1"), towns.CORDONED, True)
     town.delete("pods", f"{gang}-1", 0)
-    make(town, f"{gang}-next", 2, 8, {}, **notes)
+    make_owned_pod(town, f"{gang}-next", 2, 8, {}, **notes)
 
 
 def test_no_budget_protects_a_pod_that_is_pending(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -49,9 +46,9 @@ def test_no_budget_protects_a_pod_that_is_pending(tmp_path: Path, monkeypatch: p
         assert [pod["status"]["phase"] for pod in town.pods()] == ["Pending"] * 2
         drain(town, "x", required_level="rack")
         await asyncio.sleep(30)
-        assert not running(town)
+        assert not running_pods(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 def test_a_gang_that_fits_nowhere_does_not_blame_its_budget(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -62,7 +59,7 @@ def test_a_gang_that_fits_nowhere_does_not_blame_its_budget(tmp_path: Path, monk
         assert message(town, "gang-x").startswith("1 pod runs, 1 more waits")
         assert "PodDisruptionBudget" not in message(town, "gang-x")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize("allowed", [0, 1])
@@ -71,11 +68,11 @@ def test_a_budget_counts_when_a_node_is_deleted(tmp_path: Path, monkeypatch: pyt
         await start(town, "x", "x", allowed, required_level="rack")
         town.remove(node_of(town, "x-1"))
         await asyncio.sleep(70)
-        make(town, "x-next", 2, 8, {}, required_level="rack")
+        make_owned_pod(town, "x-next", 2, 8, {}, required_level="rack")
         await asyncio.sleep(30)
-        assert running(town) == (set() if allowed else {"x-0"})
+        assert running_pods(town) == (set() if allowed else {"x-0"})
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 @pytest.mark.parametrize("guarded", "xy")
@@ -87,9 +84,9 @@ def test_the_gang_without_a_budget_ends_a_standstill(
         for gang in "xy":
             drain(town, gang)
         await asyncio.sleep(60)
-        assert running(town) == {f"{guarded}-0", f"{guarded}-next"}
+        assert running_pods(town) == {f"{guarded}-0", f"{guarded}-next"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 def test_two_gangs_do_not_spend_the_same_disruption(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -100,9 +97,9 @@ def test_two_gangs_do_not_spend_the_same_disruption(tmp_path: Path, monkeypatch:
         for gang in "xy":
             drain(town, gang, required_level="rack")
         await asyncio.sleep(15)
-        assert len(running(town)) == 1
+        assert len(running_pods(town)) == 1
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=8")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=8")
 
 
 def test_no_gang_leaves_for_one_that_has_room_by_now(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -115,7 +112,7 @@ def test_no_gang_leaves_for_one_that_has_room_by_now(tmp_path: Path, monkeypatch
             if name[0] == "x":
                 own["nodeSelector"] = {"muster.dev/rack": "r0"}
             await in_racks_of_two(town)
-            make(town, name, 1 if name == "z-0" else 2, 8, own)
+            make_owned_pod(town, name, 1 if name == "z-0" else 2, 8, own)
         await asyncio.sleep(5)
         closed = {"matchExpressions": [{"key": "muster.dev/rack", "operator": "NotIn", "values": ["r0"]}]}
         elsewhere = {
@@ -127,11 +124,11 @@ def test_no_gang_leaves_for_one_that_has_room_by_now(tmp_path: Path, monkeypatch
         ):
             town.taint(node_of(town, f"{gang}-1"), towns.CORDONED, True)
             town.delete("pods", f"{gang}-1", 0)
-            make(town, f"{gang}-next", 2, 8, own)
+            make_owned_pod(town, f"{gang}-next", 2, 8, own)
         await asyncio.sleep(30)
-        assert running(town) == {"x-0", "y-0", "z-0"}
+        assert running_pods(town) == {"x-0", "y-0", "z-0"}
         town.delete("pods", "z-0", 0)
         await asyncio.sleep(30)
-        assert running(town) == {"x-0", "y-0", "y-next"}
+        assert running_pods(town) == {"x-0", "y-0", "y-next"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=5")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=5")

@@ -4,7 +4,6 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
-import orjson
 import pytest
 
 from scheduler.common.apiserver import client, paths
@@ -12,34 +11,14 @@ from scheduler.lifecycle import overdue_pods, patience
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import leader_worker_sets
 from tests.demo import jobset
-from tests.kueue import test_kueue_whole
 from tests.patience import until
-from tests.scenarios.starting.test_members_and_bindings import status
-from tests.support import live
+from tests.support import fake_kueue, live
+from tests.support.owner_objects import created, define_sets, member
+from tests.support.statuses import status
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 
 PODS = paths.of("v1", "pods", "default")
-
-
-async def define_sets(home: live.Cluster) -> None:
-    """Have the API server know LeaderWorkerSets."""
-    text = orjson.dumps(jobset.DEFINITION).decode().replace(jobset.VERSION, "v1")
-    text = text.replace("jobset", "leaderworkerset").replace("JobSet", well_known.LWS)
-    await home.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), orjson.loads(text))
-
-
-async def created(home: live.Cluster, api: str, kind: str, spec: dict[str, Any], **notes: str) -> dict[str, Any]:
-    """Create an owner called "first", and return the reference to it."""
-    body = {"apiVersion": api, "kind": kind, "metadata": {"name": "first", "annotations": notes}, "spec": spec}
-    made = await home.api.create(paths.of(api, f"{kind.lower()}s", "default"), body)
-    return {"apiVersion": api, "kind": kind, "name": "first", "uid": made["metadata"]["uid"], "controller": True}
-
-
-def member(name: str, owner: dict[str, Any], labels: dict[str, str]) -> dict[str, Any]:
-    pod = live.pod(name)
-    pod["metadata"] |= {"labels": labels, "ownerReferences": [owner]}
-    return pod
 
 
 async def test_a_leader_worker_set_is_not_given_the_pause_of_a_job(tmp_path: Path) -> None:
@@ -109,7 +88,7 @@ async def test_a_gang_whose_owner_has_ended_is_not_said_to_wait(
         await home.api.delete(f"{PODS}/last", grace_s=live.LONG_S)
         if end == "deleted":
             await home.api.delete(job)
-        tracked = test_kueue_whole.shell(home).tracked
+        tracked = fake_kueue.shell(home).tracked
         await until(lambda: tracked["default/job-first"].said.startswith("the gang ends: 1 pod still has its devices"))
 
 

@@ -8,10 +8,8 @@ import pytest
 from scheduler.model import names
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import batch_pod_groups
-from tests.scenarios.operators import test_kinds_live
-from tests.scenarios.waiting import test_later_runs
-from tests.scenarios.waiting.test_causes import said
-from tests.support import live, towns, truths
+from tests.support import custom_resources, live, scenarios, towns, truths
+from tests.support.scenarios import last_event
 from tests.support.towns import Gang
 
 
@@ -34,7 +32,7 @@ def test_devices_are_kept_for_the_next_pods(tmp_path: Path, monkeypatch: pytest.
         town.delete("pods", deleted)
         await asyncio.sleep(30)
         assert not running(town, "next")
-        assert "are kept for the next pod" in said(town, "group", "GangIncomplete")
+        assert "are kept for the next pod" in last_event(town, "group", "GangIncomplete")
         for _ in range(2 if then == "successors" else 0):
             town._make(group)
             await asyncio.sleep(5)
@@ -46,7 +44,7 @@ def test_devices_are_kept_for_the_next_pods(tmp_path: Path, monkeypatch: pytest.
         short = "the gang runs with 1 of 3 pods; more join it when they are made" if then == "nothing" else ""
         assert (record["status"]["phase"], record["status"].get("message", "")) == ("Running", short)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_pods_that_wait_for_a_stale_minimum_are_told_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -79,7 +77,7 @@ def test_pods_that_wait_for_a_stale_minimum_are_told_so(tmp_path: Path, monkeypa
         assert "waiting for 2 of 3 pods" in text and "lower spec.minMember of PodGroup default/group" in text
         assert "an operator that made it may undo that" in text
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_a_group_that_is_resumed_below_its_minimum_is_told_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -96,7 +94,7 @@ def test_a_group_that_is_resumed_below_its_minimum_is_told_so(tmp_path: Path, mo
         text = truths.records(town)["sigs-podgroup-group"][2]
         assert "are kept for the next pod" in text and "lower spec.minMember of PodGroup default/group" in text
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 @pytest.mark.parametrize("stops", [False, True])
@@ -112,14 +110,14 @@ def test_a_late_event_says_only_of_a_group_with_pods_that_it_runs(
         town.delete("pods", town.pods("group")[0]["metadata"]["name"])
         await asyncio.sleep(95)
         assert "runs with 1 of 3" in truths.records(town)["sigs-podgroup-group"][2]
-        assert "runs with" not in said(town, "group", "GangIncomplete")
+        assert "runs with" not in last_event(town, "group", "GangIncomplete")
         if stops:
             town.delete("pods", town.pods("group")[0]["metadata"]["name"])
             town._make(group)
         await asyncio.sleep(8)
-        assert ("runs with 1 of 3" in said(town, "group", "GangIncomplete")) != stops
+        assert ("runs with 1 of 3" in last_event(town, "group", "GangIncomplete")) != stops
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 @pytest.mark.parametrize(("least", "phase"), [(1, "Failed"), (2, "Succeeded")])
@@ -134,7 +132,7 @@ def test_nothing_is_kept_for_a_pod_that_is_not_needed(
         await asyncio.sleep(10)
         assert running(town, "next")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize(
@@ -166,7 +164,7 @@ def test_devices_are_kept_while_an_operator_makes_the_pod_group_anew(
 
     async def play(town: towns.Town) -> None:
         if kind != well_known.SIGS_POD_GROUP:
-            await test_kinds_live.install(town.home, version, "PodGroup")
+            await custom_resources.install(town.home, version, "PodGroup")
             await town.restart()
         make(town, "a", "b")
         await asyncio.sleep(5)
@@ -183,7 +181,7 @@ def test_devices_are_kept_while_an_operator_makes_the_pod_group_anew(
         await asyncio.sleep(10 if remade else 120)
         assert (running(town, "group"), running(town, "next")) == ((2, 0) if remade else (1, 1))
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_the_group_of_a_replica_set_learns_what_holds_a_rolling_update_up(
@@ -202,7 +200,7 @@ def test_the_group_of_a_replica_set_learns_what_holds_a_rolling_update_up(
         await asyncio.sleep(70)
         assert "maxSurge: 100%" in truths.records(town)["sigs-podgroup-group"][2]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 @pytest.mark.parametrize("case", ["gone", "ending", "elastic", "restart"])
@@ -229,7 +227,7 @@ def test_pods_that_are_made_anew_one_by_one_keep_their_gang_even(
             assert [nodes.count(node) for node in set(nodes)] == [3, 3]
 
     monkeypatch.setattr(towns, "END_S", 3.0)
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize(("size", "gpus", "busy"), [(2, 2, 2), (4, 2, 2), (5, 2, 1)])
@@ -240,7 +238,7 @@ def test_a_successor_takes_gpus_that_are_linked_to_those_of_its_gang(
 
     async def play(town: towns.Town) -> None:
         def speed() -> int:
-            return test_later_runs.machine(town).held["default/sigs-podgroup-group"].placement.bandwidth_mb_s
+            return scenarios.machine(town).held["default/sigs-podgroup-group"].placement.bandwidth_mb_s
 
         names = [node["metadata"]["name"] for node in town.of("nodes")]
         others = [Gang(f"{node}-{number}", "bare", 1, 2, node=node) for node in names for number in range(busy)]
@@ -258,7 +256,7 @@ def test_a_successor_takes_gpus_that_are_linked_to_those_of_its_gang(
             await asyncio.sleep(10)
             assert speed() >= first > 6000
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "dgx-1v=3")
+    scenarios.run(tmp_path, monkeypatch, play, "dgx-1v=3")
 
 
 def test_successors_come_when_deleted_nodes_have_renumbered_the_fleet(
@@ -277,4 +275,4 @@ def test_successors_come_when_deleted_nodes_have_renumbered_the_fleet(
         nodes = [pod["spec"].get("nodeName") for pod in town.pods("job") if truths.alive(pod)]
         assert sorted(nodes) == [half] * 2 + [stays] * 4
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")

@@ -1,45 +1,23 @@
 """A user deletes the owner of a gang that runs: its pods end a moment later."""
 
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.model import names
-from scheduler.workloads import well_known
 from scheduler.workloads.operators import jobsets
 from tests.demo import jobset
-from tests.kueue import test_kueue_whole
 from tests.patience import until
-from tests.service.test_verifier import told
-from tests.support import live
+from tests.support import fake_kueue, live
+from tests.support.owner_objects import jobset_member, replicated
+from tests.support.statuses import events_with_reason
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 
 POOL = "example.com/pool"
 JOBSETS = paths.of(jobsets.API, "jobsets", "default")
 PODS, NODES = paths.of("v1", "pods", "default"), paths.of("v1", "nodes")
-
-
-def replicated(name: str, count: int, **fields: Any) -> dict[str, Any]:
-    template = {"spec": {"containers": [{"name": "main", "image": "none"}]}}
-    spec = {"completionMode": "Indexed", "parallelism": count, "completions": count, "template": template}
-    return {"name": name, "replicas": 1, "template": {"spec": spec}, **fields}
-
-
-def member(role: str, index: int) -> dict[str, Any]:
-    """Return a pod as JobSet and the Job controller make it."""
-    pod = live.pod(f"train-{role}-0-{index}")
-    labels = {
-        well_known.JOBSET_NAME: "train",
-        well_known.JOBSET_ROLE: role,
-        well_known.JOBSET_JOB: "0",
-        well_known.JOBSET_ATTEMPT: "0",
-    }
-    labels["batch.kubernetes.io/job-completion-index"] = str(index)
-    pod["metadata"] |= {"labels": labels}
-    return pod
 
 
 async def test_the_second_stage_of_a_deleted_jobset_is_no_conflict(tmp_path: Path) -> None:
@@ -51,7 +29,7 @@ async def test_the_second_stage_of_a_deleted_jobset_is_no_conflict(tmp_path: Pat
         await home.api.create(
             JOBSETS, {"apiVersion": jobsets.API, "kind": "JobSet", "metadata": {"name": "train"}, "spec": spec}
         )
-        await home.create(*(member("workers", index) for index in range(2)))
+        await home.create(*(jobset_member("workers", index) for index in range(2)))
         await home.bound("train-workers-0-0", "train-workers-0-1")
         await home.api.delete(f"{JOBSETS}/train")
         await home.create(live.pod("other"))
@@ -60,7 +38,7 @@ async def test_the_second_stage_of_a_deleted_jobset_is_no_conflict(tmp_path: Pat
             await home.api.delete(f"/api/v1/namespaces/default/pods/train-workers-0-{index}", grace_s=0)
         await home.create(live.pod("last", claim="eight"), live.pod("last-too", claim="eight"))
         await home.bound("last", "last-too")
-        assert not await told(home, "DeviceConflict")
+        assert not await events_with_reason(home, "DeviceConflict")
 
 
 async def test_a_jobset_that_is_resumed_while_its_old_leader_ends_goes_where_all_of_it_fits(tmp_path: Path) -> None:
@@ -81,7 +59,7 @@ async def test_a_jobset_that_is_resumed_while_its_old_leader_ends_goes_where_all
             """Make the leader, then the follower, and return the pool that both are in."""
             nodes: dict[str, str] = {}
             for index in range(2):
-                pod = member("workers", index)
+                pod = jobset_member("workers", index)
                 name = pod["metadata"]["name"] = f"train-workers-0-{index}-{attempt}"
                 pod["metadata"]["finalizers"] = ["test/slow"] if index == 0 else []
                 await home.create(pod)
@@ -108,7 +86,7 @@ async def test_pods_that_outlive_their_owner_count_for_its_tenant_at_the_next_sc
         spec = {"replicatedJobs": [replicated("workers", 2)]}
         body = {"apiVersion": jobsets.API, "kind": "JobSet", "metadata": {"name": "train"}, "spec": spec}
         await home.api.create(JOBSETS, body)
-        pods = [member("workers", index) for index in range(2)]
+        pods = [jobset_member("workers", index) for index in range(2)]
         for pod in pods:
             pod["metadata"]["labels"][names.TENANT] = "research"
         await home.create(*pods)
@@ -152,7 +130,7 @@ async def test_pods_that_outlive_their_job_run_on_without_a_conflict(tmp_path: P
         await home.api.delete(f"{path}/old")
         await home.create(*(live.pod(f"next-{index}", "next", 2) for index in range(2)))
         await home.bound("next-0", "next-1")
-        assert not await told(home, "DeviceConflict")
+        assert not await events_with_reason(home, "DeviceConflict")
         assert set(await home.pods()) == {"old-0", "old-1", "next-0", "next-1"}
 
 
@@ -165,7 +143,7 @@ async def test_the_evicted_stages_of_a_jobset_start_again_only_with_room_for_bot
             stage["template"]["spec"]["template"]["spec"] = live.pod("any", gated=False)["spec"]
         body = {"apiVersion": jobsets.API, "kind": "JobSet", "metadata": {"name": "train"}}
         await home.api.create(JOBSETS, {**body, "spec": {"replicatedJobs": stages}})
-        train = [member(role, index) for role in ("data", "workers") for index in range(2)]
+        train = [jobset_member(role, index) for role in ("data", "workers") for index in range(2)]
         named = [pod["metadata"]["name"] for pod in train]
         await home.create(*train)
         await home.bound(*named)
@@ -175,7 +153,10 @@ async def test_the_evicted_stages_of_a_jobset_start_again_only_with_room_for_bot
         await home.create(*train)
 
         async def held_back() -> bool:
-            return any("the start of the first stage" in event["note"] for event in await told(home, "GangIncomplete"))
+            return any(
+                "the start of the first stage" in event["note"]
+                for event in await events_with_reason(home, "GangIncomplete")
+            )
 
         await home.until(held_back)
         for index in range(2):
@@ -197,13 +178,13 @@ async def test_a_stage_that_waits_leaves_the_queue_once_the_first_has_lost_its_p
             stage["template"]["spec"]["template"]["spec"] = live.pod("any", gated=False)["spec"]
         body = {"apiVersion": jobsets.API, "kind": "JobSet", "metadata": {"name": "train"}}
         await home.api.create(JOBSETS, {**body, "spec": {"replicatedJobs": stages}})
-        await home.create(member("data", 0))
+        await home.create(jobset_member("data", 0))
         await home.bound("train-data-0-0")
         urgent = [live.pod(f"urgent-{index}", "urgent", 3) for index in range(3)]
         await home.create(*({**pod, "spec": pod["spec"] | {"priority": 100}} for pod in urgent))
         await home.bound(*(pod["metadata"]["name"] for pod in urgent))
-        await home.create(*(member("workers", index) for index in range(2)))
-        loop, later = test_kueue_whole.shell(home), "default/jobset-train.workers"
+        await home.create(*(jobset_member("workers", index) for index in range(2)))
+        loop, later = fake_kueue.shell(home), "default/jobset-train.workers"
         await until(lambda: loop.machine.knows(later))
         await home.api.delete(f"{PODS}/train-data-0-0", grace_s=0)
         await until(lambda: loop.tracked[later].workload.unbindable)

@@ -12,8 +12,8 @@ from scheduler.lifecycle import patience
 from scheduler.model import names
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import batch_pod_groups
-from tests.scenarios.operators.test_kinds_live import SIGS, install
 from tests.support import live
+from tests.support.custom_resources import SIGS, install
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 

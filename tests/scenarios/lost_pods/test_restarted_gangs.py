@@ -14,19 +14,16 @@ from scheduler.model import levels
 from scheduler.workloads import identities, well_known
 from scheduler.workloads.operators import jobsets
 from tests.demo import jobset
-from tests.scenarios.lost_pods import test_owners_that_go
-from tests.scenarios.waiting import test_later_runs
-from tests.support import bodies, live, towns
+from tests.support import bodies, live, owner_objects, scenarios, towns
+from tests.support.owner_objects import JOBSETS, create_and_wait
 from tests.support.towns import Gang
 
 Live = Callable[[Callable[[towns.Town], Awaitable[None]]], None]
 
-JOBSETS = "jobsets.jobset.x-k8s.io"
-
 
 @pytest.fixture
 def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Live:
-    return lambda play: test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    return lambda play: scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
 
 async def apply_jobset(
@@ -36,7 +33,7 @@ async def apply_jobset(
     await jobset.define(town.home.api)
     await town.restart()
     seats = [("a", 0), ("a", 1)] if exclusive else [("a", 0), ("b", 0)]
-    roles = [test_owners_that_go.replicated(name, 2 if exclusive else 1) for name in dict(seats)]
+    roles = [owner_objects.replicated(name, 2 if exclusive else 1) for name in dict(seats)]
     for role in roles:
         role["template"]["spec"]["template"]["spec"] = live.pod("", claim=claim)["spec"]
     order = {} if exclusive else {"startupPolicy": {"startupPolicyOrder": "InOrder"}}
@@ -44,18 +41,13 @@ async def apply_jobset(
     spec = {"replicatedJobs": roles, **order}
     kind = {"apiVersion": jobsets.API, "kind": "JobSet"}
     uid = town.create(JOBSETS, kind | {"metadata": metadata, "spec": spec})["metadata"]["uid"]
-    members = [test_owners_that_go.member(*seat) for seat in seats]
+    members = [owner_objects.jobset_member(*seat) for seat in seats]
     for member in members:
         member["metadata"]["labels"]["gang"] = "train"
         member["spec"] = live.pod("", claim=claim)["spec"]
         member["metadata"]["ownerReferences"] = [kind | {"name": "train", "uid": uid, "controller": True}]
-        await make(town, member)
+        await create_and_wait(town, member)
     return members
-
-
-async def make(town: towns.Town, member: dict[str, Any], wait_s: float = 5) -> None:
-    town.create("pods", member | {"metadata": dict(member["metadata"])})
-    await asyncio.sleep(wait_s)
 
 
 async def lose_all(town: towns.Town) -> None:
@@ -79,12 +71,12 @@ def test_a_leader_that_is_made_anew_keeps_the_room_of_its_followers(lived: Live,
         leader, follower = await apply_jobset(town, exclusive)
         town.submit(Gang("next", "job", 1, 8))
         await lose_all(town)
-        await make(town, leader, wait_s=60)
+        await create_and_wait(town, leader, wait_s=60)
         assert (bound(town, "train"), bound(town, "next")) == (1, 0)
         [later] = (status for name, status in statuses(town).items() if "." in name)
         assert later["phase"] == "Waiting" and "kept for the next ones for up to 600 s" in later["message"]
         if then == "follower":
-            await make(town, follower)
+            await create_and_wait(town, follower)
             assert bound(town, "train") == 2
             assert [status["phase"] for name, status in statuses(town).items() if "train" in name] == ["Running"] * 2
             return
@@ -105,11 +97,11 @@ def test_a_follower_that_selects_another_domain_than_its_leader_has_is_told_so(
         town.delete("pods", follower["metadata"]["name"], grace_s=0)
         await asyncio.sleep(5)
         [other] = {node["metadata"]["name"] for node in town.of("nodes")} - {home}
-        await make(town, follower | {"spec": follower["spec"] | {"nodeSelector": {levels.HOSTNAME: other}}})
+        await create_and_wait(town, follower | {"spec": follower["spec"] | {"nodeSelector": {levels.HOSTNAME: other}}})
         message = statuses(town)["jobset-train.a.0"]["message"]
         assert f"its leader runs in {home}, and its pods select no node there: delete them" in message
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_evicted_followers_without_pods_do_not_wait_beside_their_leader(lived: Live) -> None:
@@ -117,7 +109,7 @@ def test_evicted_followers_without_pods_do_not_wait_beside_their_leader(lived: L
         leader, _ = await apply_jobset(town, exclusive=True)
         town.submit(Gang("urgent", "job", 2, 8, priority=10))
         await asyncio.sleep(5)
-        await make(town, leader, wait_s=10)
+        await create_and_wait(town, leader, wait_s=10)
         assert bound(town, "urgent") == 2 and set(statuses(town)) == {"job-urgent", "jobset-train"}
         town.end("urgent")
         await asyncio.sleep(10)
@@ -141,7 +133,7 @@ def test_an_annotated_gang_keeps_its_devices_while_its_controller_makes_all_pods
         for number in range(2):
             pod = live.pod(f"train-{attempt}-{number}", "train", 2)
             pod["metadata"] |= {"labels": {"gang": "train"}, "ownerReferences": [owner]}
-            await make(town, pod, wait_s=1)
+            await create_and_wait(town, pod, wait_s=1)
 
     async def play(town: towns.Town) -> None:
         town.create("jobs.batch", {"metadata": {"name": "train"}, "spec": {"parallelism": 2}})
@@ -162,7 +154,7 @@ def test_a_failed_leader_is_named_while_it_keeps_followers_from_being_made(lived
         name = leader["metadata"]["name"]
         await town.home.api.patch(f"/api/v1/namespaces/default/pods/{name}/status", {"status": {"phase": "Failed"}})
         town.delete("pods", follower["metadata"]["name"], grace_s=0)
-        await make(town, leader | {"metadata": leader["metadata"] | {"name": "second"}}, wait_s=30)
+        await create_and_wait(town, leader | {"metadata": leader["metadata"] | {"name": "second"}}, wait_s=30)
         assert f"delete the failed leader {name}" in statuses(town)["jobset-train.a.0"]["message"]
         town.delete("pods", name, grace_s=0)
         await asyncio.sleep(30)
@@ -181,7 +173,7 @@ def test_nothing_is_kept_for_a_jobset_that_has_no_restart_left(lived: Live, poli
     async def play(town: towns.Town) -> None:
         await jobset.define(town.home.api)
         await town.restart()
-        role, kind = test_owners_that_go.replicated("a", 2), {"apiVersion": jobsets.API, "kind": "JobSet"}
+        role, kind = owner_objects.replicated("a", 2), {"apiVersion": jobsets.API, "kind": "JobSet"}
         role["template"]["spec"]["template"]["spec"] = live.pod("")["spec"]
         status = {"restarts": restarts, "restartsCountTowardsMax": restarts}
         spec = {"replicatedJobs": [role], "failurePolicy": policy}
@@ -190,10 +182,10 @@ def test_nothing_is_kept_for_a_jobset_that_has_no_restart_left(lived: Live, poli
         metadata = {"name": "train-a-0", "labels": {well_known.JOBSET_ATTEMPT: "0"}, "ownerReferences": owners}
         town.create("jobs.batch", {"metadata": metadata, "spec": role["template"]["spec"]})
         for index in range(2):
-            member = test_owners_that_go.member("a", index) | {"spec": live.pod("")["spec"]}
+            member = owner_objects.jobset_member("a", index) | {"spec": live.pod("")["spec"]}
             member["metadata"]["labels"] |= {"gang": "train", well_known.JOBSET_ATTEMPT: "0"}
             member["metadata"]["ownerReferences"] = owners
-            await make(town, member)
+            await create_and_wait(town, member)
         town.submit(Gang("next", "job", 1, 8))
         for sub in ("", "status"):
             town.patch(JOBSETS, "train", {"status": status}, sub)

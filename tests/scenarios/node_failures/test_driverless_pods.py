@@ -6,11 +6,9 @@ from pathlib import Path
 import pytest
 
 from scheduler.objects import pods
-from tests.scenarios.lost_pods.test_futile_restarts import APART, make, running
-from tests.scenarios.starting.test_peer_volumes import node_of
-from tests.scenarios.waiting import test_later_runs
-from tests.scenarios.waiting.test_reserved_gpus import message
-from tests.support import towns
+from tests.support import scenarios, towns
+from tests.support.affinities import APART
+from tests.support.scenarios import make_owned_pod, message, node_of, running_pods
 from tests.support.towns import Gang
 
 
@@ -43,7 +41,7 @@ def test_the_driver_is_named_and_the_pod_is_evicted(
         assert [pod["metadata"]["name"] for pod in town.pods() if "deletionTimestamp" in pod["metadata"]] == ["web-0"]
         assert "the kubelet needs their driver to end it" in message(town, "gang-large")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_a_pod_that_gets_its_sandbox_again_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -58,7 +56,7 @@ def test_a_pod_that_gets_its_sandbox_again_stays(tmp_path: Path, monkeypatch: py
         await asyncio.sleep(600)
         assert (message(town, "gang-web"), len(town.pods())) == ("", 2)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_a_gang_without_gates_is_given_up_soon_after_a_claim_was_freed(
@@ -86,12 +84,12 @@ def test_a_gang_without_gates_is_given_up_soon_after_a_claim_was_freed(
         town.own_devices()
         spread = APART | {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
         for name in "ab":
-            make(town, name, 2, 8, {"schedulingGates": [], "topologySpreadConstraints": [spread]})
+            make_owned_pod(town, name, 2, 8, {"schedulingGates": [], "topologySpreadConstraints": [spread]})
         await asyncio.sleep(30)
         assert not town.pods()
         for name in "cd":
-            make(town, name, 2, 8, {})
+            make_owned_pod(town, name, 2, 8, {})
         await asyncio.sleep(15)
-        assert running(town) == {"c", "d"}
+        assert running_pods(town) == {"c", "d"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from tests.scenarios.preemption.test_hanging_victims import _hold, _play, _staying
 from tests.support import live, towns
+from tests.support.scenarios import count_running, delay_deletion, run_preempting
 
 
 def _reject(town, pod):
@@ -21,10 +21,10 @@ def test_a_refusal_counts_although_the_pod_is_deleted_at_once(size, tmp_path, mo
         _reject(town, refused)
         town.delete("pods", refused["metadata"]["name"], 0)
         await asyncio.sleep(20)
-        assert _staying(town, "job") == size
+        assert count_running(town, "job") == size
         assert refused["spec"]["nodeName"] not in [pod["spec"]["nodeName"] for pod in town.pods("job")]
 
-    _play(tmp_path, monkeypatch, 3, play)
+    run_preempting(tmp_path, monkeypatch, 3, play)
 
 
 @pytest.mark.parametrize(("rejected", "nodes", "within_s"), [(1, 1, 70), (4, 1, 70), (4, 2, 20)])
@@ -36,9 +36,9 @@ def test_pods_that_a_kubelet_refuses_may_share_a_node_again(rejected, nodes, wit
             _reject(town, pod)
             await asyncio.sleep(0.5)
         await asyncio.sleep(within_s)
-        assert _staying(town, "job") == 4
+        assert count_running(town, "job") == 4
 
-    _play(tmp_path, monkeypatch, nodes, play)
+    run_preempting(tmp_path, monkeypatch, nodes, play)
 
 
 def test_unbound_pods_that_need_one_node_get_another(tmp_path, monkeypatch):
@@ -52,9 +52,9 @@ def test_unbound_pods_that_need_one_node_get_another(tmp_path, monkeypatch):
             await asyncio.sleep(25)
         town.submit(towns.Gang("other", "bare", 1, 1))
         await asyncio.sleep(15)
-        assert (_staying(town, "job"), town.made["job"]) == (2, 4)
+        assert (count_running(town, "job"), town.made["job"]) == (2, 4)
 
-    _play(tmp_path, monkeypatch, 2, play)
+    run_preempting(tmp_path, monkeypatch, 2, play)
 
 
 def test_a_pod_that_no_kubelet_admits_does_not_empty_the_cluster(tmp_path, monkeypatch):
@@ -68,10 +68,10 @@ def test_a_pod_that_no_kubelet_admits_does_not_empty_the_cluster(tmp_path, monke
             for pod in town.pods("high"):
                 if pod["status"]["phase"] == "Running":
                     _reject(town, pod)
-        assert sum(_staying(town, name) for name in "abcd") == 2
+        assert sum(count_running(town, name) for name in "abcd") == 2
         assert any("nobody is evicted for it before" in str(pod["status"]) for pod in town.pods("high"))
 
-    _play(tmp_path, monkeypatch, 4, play)
+    run_preempting(tmp_path, monkeypatch, 4, play)
 
 
 @pytest.mark.parametrize("change", [{"metadata": {"labels": {"pool": "b"}}}, {"spec": {"taints": [towns.SERVICE]}}])
@@ -90,14 +90,14 @@ def test_no_pod_is_released_for_a_node_that_changed_while_its_victim_ended(chang
             await asyncio.sleep(3)
         town.patch("nodes", node, change)
         await asyncio.sleep(3)
-        _hold(town, "low", False)
+        delay_deletion(town, "low", False)
         await asyncio.sleep(10)
         assert town.pods("high")[0]["spec"].get("schedulingGates")
         town.patch("nodes", node, suiting)
         await asyncio.sleep(10)
-        assert _staying(town, "high") == 1
+        assert count_running(town, "high") == 1
 
-    _play(tmp_path, monkeypatch, 1, play)
+    run_preempting(tmp_path, monkeypatch, 1, play)
 
 
 def test_devices_are_not_kept_on_a_node_that_lost_its_label(tmp_path, monkeypatch):
@@ -113,4 +113,4 @@ def test_devices_are_not_kept_on_a_node_that_lost_its_label(tmp_path, monkeypatc
         await asyncio.sleep(10)
         assert town.pods("led")[0]["spec"].get("schedulingGates")
 
-    _play(tmp_path, monkeypatch, 1, play)
+    run_preempting(tmp_path, monkeypatch, 1, play)

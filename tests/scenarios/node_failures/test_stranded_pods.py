@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from tests.scenarios.starting.test_members_and_bindings import allocated, owned
 from tests.support import clocks, live
+from tests.support.cluster_pods import allocated, owned
 
 LONG_AGO = "2020-01-01T00:00:00Z"
 CLOSURES: dict[str, dict[str, Any]] = {

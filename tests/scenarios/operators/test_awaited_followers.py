@@ -11,9 +11,10 @@ from scheduler.common.apiserver import paths
 from scheduler.gang.reservations import short_gangs
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import leader_worker_sets
-from tests.scenarios.lost_pods.test_kept_devices import created, define_sets, member
-from tests.scenarios.starting.test_pods_beside_others import nodes, notes
 from tests.support import live
+from tests.support.cluster_nodes import nodes
+from tests.support.owner_objects import created, define_sets, member
+from tests.support.statuses import notes
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 

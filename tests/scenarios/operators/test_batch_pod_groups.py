@@ -3,9 +3,7 @@
 import asyncio
 import copy
 import json
-from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -14,17 +12,32 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.gang import queue_config
 from scheduler.model import names, requests
 from scheduler.objects import pods
-from scheduler.workloads import companions, observed_gangs, well_known
+from scheduler.workloads import companions, well_known
 from scheduler.workloads.operators import batch_pod_groups, labelled_groups
-from tests.scenarios.operators import test_kinds_live
-from tests.scenarios.waiting import test_later_runs
-from tests.support import bodies, live, towns, truths
+from tests.scenarios.operators.batch_groups import (
+    KAI,
+    PARTITION,
+    SIGS,
+    STORAGE,
+    VOLCANO,
+    Play,
+    group,
+    make,
+    marked,
+    needed,
+    of_subgroup,
+    of_tasks,
+    said,
+    serve,
+    started,
+    subgroup,
+    tier,
+)
+from tests.support import bodies, live, scenarios, towns, truths
 from tests.support.groups import job, running
 
-VOLCANO, KAI, SIGS = well_known.VOLCANO_POD_GROUP, well_known.KAI_POD_GROUP, well_known.SIGS_POD_GROUP
 KOORDINATOR = well_known.KOORDINATOR_POD_GROUP
 LABELS = {SIGS: well_known.SIGS_GROUP, KOORDINATOR: "pod-group.scheduling.sigs.k8s.io"}
-STORAGE = {kind: f"podgroups.{version.partition('/')[0]}" for kind, version in batch_pod_groups.VERSIONS.items()}
 TASKS: dict[str, JsonDict] = {
     VOLCANO: {"minMember": 3, "minTaskMember": {"a": 1, "b": 2}},
     KAI: {
@@ -32,27 +45,6 @@ TASKS: dict[str, JsonDict] = {
         "subGroups": [{"name": "all"}, {"name": "a", "parent": "all"}, {"name": "b", "minMember": 2, "parent": "All"}],
     },
 }
-
-
-def group(kind: str, spec: JsonDict, name: str = "g", **metadata: Any) -> JsonDict:
-    metadata = {"namespace": "ml", "name": name, "uid": f"uid-{name}", **metadata}
-    return {"apiVersion": batch_pod_groups.VERSIONS[kind], "kind": "PodGroup", "metadata": metadata, "spec": spec}
-
-
-def marked(kind: str, task: str = "") -> JsonDict:
-    if kind == KAI:
-        return {"annotations": {names.KAI_GROUP: "g"}, "labels": {well_known.KAI_SUBGROUP: task}}
-    return {"annotations": {names.VOLCANO_GROUPS[0]: "g", well_known.VOLCANO_TASK: task}, "labels": {}}
-
-
-def of_tasks(kind: str, tasks: str) -> list[pods.Pod]:
-    return [bodies.pod(f"{task}-{index}", **marked(kind, task)) for index, task in enumerate(tasks)]
-
-
-def needed(seen: observed_gangs.ObservedGang) -> str:
-    """Return the first letters of the pods without which a gang does not start."""
-    assert seen.complete and seen.gang, seen
-    return "".join(sorted(member.pod.name[0] for member in seen.members[: seen.gang.minimum]))
 
 
 def links(*groups: str) -> dict[str, str]:
@@ -171,32 +163,9 @@ def test_linked_pod_groups_are_one_gang_and_have_to_agree(kind: str) -> None:
     assert "a linked PodGroup has rack" in cluster("block").gang(*members).problem
 
 
-def make(town: towns.Town, name: str, metadata: JsonDict, gang: str = "g") -> None:
-    pod = live.pod(name)
-    pod["metadata"] |= metadata | {"labels": {"gang": gang, **metadata.get("labels", {})}}
-    town.create("pods", pod)
-
-
-def started(town: towns.Town, gang: str = "g") -> str:
-    bound = (pod for pod in town.pods(gang) if pod["spec"].get("nodeName") and truths.alive(pod))
-    return "".join(sorted(pod["metadata"]["name"][0] for pod in bound))
-
-
-def said(town: towns.Town) -> str:
-    return " ".join(event["message"] for event in town.of("events"))
-
-
-async def serve(town: towns.Town, kind: str) -> None:
-    await test_kinds_live.install(town.home, batch_pod_groups.VERSIONS[kind], "PodGroup")
-    await town.restart()
-
-
-Play = Callable[[Callable[[towns.Town], Awaitable[None]], int], None]
-
-
 @pytest.fixture
 def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Play:
-    return lambda play, nodes: test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")
+    return lambda play, nodes: scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")
 
 
 @pytest.mark.parametrize("kind", [VOLCANO, KAI])
@@ -513,7 +482,7 @@ def test_a_new_leader_starts_the_more_important_pod_group_first(
         await asyncio.sleep(10)
         assert started(town) == "a"
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize(("kind", "evicted"), [(VOLCANO, 2), (KAI, 4)])
@@ -661,14 +630,7 @@ def test_what_is_non_preemptible_in_the_words_of_kai_borrows_nothing(
         await asyncio.sleep(60)
         assert [started(town, name) for name in ("low", "second")] == ["l", "ss"]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute", queue=queue, patience_s=60.0)
-
-
-PARTITION = "volcano.sh/partition-id"
-
-
-def tier(name: str) -> JsonDict:
-    return {"networkTopology": {"mode": "hard", "highestTierName": name}}
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute", queue=queue, patience_s=60.0)
 
 
 def with_levels(kind: str, level: str, least: int = 4) -> JsonDict:
@@ -678,10 +640,6 @@ def with_levels(kind: str, level: str, least: int = 4) -> JsonDict:
         return {"subGroups": [{"name": name, "minMember": least // 2, **wanted} for name in "01"]}
     policy = {"name": "t", "labelSelector": {"matchLabels": {"app": "t"}}, "matchLabelKeys": [PARTITION]}
     return {"minMember": least, "minTaskMember": {"t": least}, "subGroupPolicy": [policy | tier(level)]}
-
-
-def of_subgroup(kind: str, name: str) -> JsonDict:
-    return marked(kind, name) if kind == KAI else marked(kind, "t") | {"labels": {"app": "t", PARTITION: name}}
 
 
 @pytest.mark.parametrize(
@@ -776,11 +734,6 @@ def test_each_subgroup_starts_and_stays_in_a_domain(lived: Play, kind: str) -> N
         assert started(town) == "0011", "the node of its subgroup is full"
 
     lived(play, 3)
-
-
-def subgroup(name: str, parent: str = "", level: str = "") -> JsonDict:
-    wanted = {"topologyConstraint": {"topology": "t", "requiredTopologyLevel": level}} if level else {}
-    return {"name": name, **({"parent": parent} if parent else {}), **wanted}
 
 
 @pytest.mark.parametrize(

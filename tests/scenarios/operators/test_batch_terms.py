@@ -9,9 +9,8 @@ import yaml
 
 from scheduler.model import names
 from scheduler.service import extender_preemption
-from tests.scenarios.operators.test_batch_pod_groups import STORAGE, VOLCANO, marked, said, serve, started
-from tests.scenarios.waiting import test_later_runs
-from tests.support import live, towns, truths
+from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, marked, said, serve, started
+from tests.support import live, scenarios, towns, truths
 from tests.support.groups import job
 
 
@@ -50,7 +49,7 @@ def test_a_gang_stays_until_its_cooldown_ends(
         await asyncio.sleep(90)
         assert started(town, "a") == "aa"
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
 
 def test_a_cooldown_that_is_no_time_protects_nobody_and_is_named(
@@ -63,7 +62,7 @@ def test_a_cooldown_that_is_no_time_protects_nobody_and_is_named(
         await asyncio.sleep(60)
         assert started(town, "a") and f"{names.VOLCANO_COOLDOWN} is not read" in said(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
 @pytest.mark.parametrize("key", ["sla-waiting-time", "volcano.sh/sla-waiting-time", "volcano.sh/jdb-min-available"])
@@ -81,7 +80,7 @@ def test_terms_without_effect_are_named(
         await asyncio.sleep(20)
         assert f"{key} is not read" in said(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize(
@@ -102,7 +101,7 @@ def test_a_job_starts_with_its_minimum_for_kai(
         await asyncio.sleep(60)
         assert len(started(town)) == 4
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 @pytest.mark.parametrize(("idle", "size", "named"), [(0, 1, True), (64, 1, True), (64, 2, False)])
@@ -129,4 +128,4 @@ def test_the_owner_of_a_quota_learns_which_borrower_stays(
         assert phase == "Waiting"
         assert ("borrow quota stay (they are more important, or not preemptible): default/job-second" in text) == named
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")

@@ -9,9 +9,8 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.gang import queue_config
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import batch_pod_groups
-from tests.scenarios.operators.test_batch_pod_groups import KAI, STORAGE, VOLCANO, make, marked, serve, started
-from tests.scenarios.waiting import test_later_runs
-from tests.support import bodies, towns
+from tests.scenarios.operators.batch_groups import KAI, STORAGE, VOLCANO, make, marked, serve, started
+from tests.support import bodies, scenarios, towns
 from tests.support.groups import job, running
 
 TERMS = "muster.dev/planned-group"
@@ -45,7 +44,7 @@ def test_the_pods_and_their_successors_count_for_the_queue(
         town.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2}})
         assert await used() == {"default": 16}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 @pytest.mark.parametrize(
@@ -75,7 +74,7 @@ def test_what_kept_the_pods_from_eviction_still_does(
         await asyncio.sleep(60)
         assert (started(town), running(town, "other")) == (("a", 0) if stays else ("", 1))
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"spec": 1}', '{"labels": {"muster.dev/tenant": [1]}}'])
@@ -116,4 +115,4 @@ def test_released_pods_follow_their_group_as_long_as_it_exists(tmp_path: Path, m
         town.delete(STORAGE[VOLCANO], "g")
         assert "second" in await kept()
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")

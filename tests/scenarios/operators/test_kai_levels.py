@@ -6,20 +6,8 @@ from pathlib import Path
 import pytest
 
 from scheduler.workloads.operators import labelled_groups
-from tests.scenarios.operators import test_kinds_live
-from tests.scenarios.operators.test_batch_pod_groups import (
-    KAI,
-    STORAGE,
-    group,
-    make,
-    marked,
-    of_tasks,
-    serve,
-    started,
-    subgroup,
-)
-from tests.scenarios.waiting import test_later_runs
-from tests.support import bodies, towns
+from tests.scenarios.operators.batch_groups import KAI, STORAGE, group, make, marked, of_tasks, serve, started, subgroup
+from tests.support import bodies, custom_resources, scenarios, towns
 
 
 @pytest.mark.parametrize("above", [[("p", "", "block")], [("top",), ("p", "top", "block")]])
@@ -38,7 +26,7 @@ def test_an_alias_means_its_node_label(tmp_path: Path, monkeypatch: pytest.Monke
         return {"spec": {"levels": [{"nodeLabel": "muster.dev/block"}, {"nodeLabel": label, "alias": "rack"}]}}
 
     async def play(town: towns.Town) -> None:
-        await test_kinds_live.install(town.home, "kai.scheduler/v1alpha1", "Topology", "Cluster", "topologies")
+        await custom_resources.install(town.home, "kai.scheduler/v1alpha1", "Topology", "Cluster", "topologies")
         await serve(town, KAI)
         town.create("topologies.kai.scheduler", {"metadata": {"name": "t"}, **levels("kubernetes.io/hostname")})
         own = subgroup("a", level="rack") | {"minMember": 2}
@@ -52,4 +40,4 @@ def test_an_alias_means_its_node_label(tmp_path: Path, monkeypatch: pytest.Monke
         await asyncio.sleep(40)
         assert started(town) == "aa"
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

@@ -11,9 +11,8 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import batch_pod_groups
-from tests.scenarios.operators.test_batch_pod_groups import KAI, STORAGE, VOLCANO, marked, said, serve, started
-from tests.scenarios.waiting import test_later_runs, test_stuck_pods
-from tests.support import bodies, live, towns
+from tests.scenarios.operators.batch_groups import KAI, STORAGE, VOLCANO, marked, said, serve, started
+from tests.support import affinities, bodies, live, scenarios, towns
 from tests.support.groups import job, running
 
 
@@ -43,7 +42,7 @@ def test_nobody_is_evicted_before_the_delay_ends(
         await asyncio.sleep(120)
         assert started(town) == "a"
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
 
 
 @pytest.mark.parametrize(("period", "wanted"), [("-1s", "a"), ("1h", "a"), ("1s", "")])
@@ -74,7 +73,7 @@ def test_a_gang_that_opts_out_stays_when_it_loses_a_pod(
         assert started(town) == wanted
         assert "does not read" not in said(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def _annotate(monkeypatch: pytest.MonkeyPatch, storage: str, notes: dict[str, str], drawn: bool = False) -> None:
@@ -86,7 +85,7 @@ def _annotate(monkeypatch: pytest.MonkeyPatch, storage: str, notes: dict[str, st
             if kind == storage:
                 item["metadata"]["annotations"] = item["metadata"].get("annotations", {}) | notes
             if drawn and kind == "pods":
-                item = test_stuck_pods._drawn(item, "train")
+                item = affinities.on_one_node(item, "train")
         return create(town, kind, item)
 
     monkeypatch.setattr(towns.Town, "create", annotated)
@@ -102,7 +101,7 @@ def test_the_delay_of_an_owner_holds(tmp_path: Path, monkeypatch: pytest.MonkeyP
         assert running(town, "train")
 
     _annotate(monkeypatch, "jobs.batch", {names.KAI_DELAY: "5m"})
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
 
 
 @pytest.mark.parametrize("tie", ["level", "affinity"])
@@ -115,7 +114,7 @@ def test_a_gang_moves_only_after_its_grace_period(
 
     async def play(town: towns.Town) -> None:
         def nodes() -> list[str]:
-            return sorted(test_stuck_pods._nodes(town, "train"))
+            return sorted(scenarios.nodes_of(town, "train"))
 
         town.submit(towns.Gang("train", "job", 2, 4, level="node" if tie == "level" else ""))
         await asyncio.sleep(10)
@@ -133,7 +132,7 @@ def test_a_gang_moves_only_after_its_grace_period(
         assert (first, second) == ("", home) if period == "-1s" else first == second not in ("", home)
 
     _annotate(monkeypatch, storage, {names.KAI_STALENESS: period}, drawn=tie == "affinity")
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize(("periods", "wanted"), [(["", "-1s"], math.inf), (["1m", "x", "90s"], 90), (["0s", ""], 0)])

@@ -8,9 +8,8 @@ import pytest
 
 import scheduler
 from scheduler.messages import annotation_advice
-from tests.scenarios.operators.test_batch_pod_groups import STORAGE, VOLCANO, group, marked, said, serve, started
-from tests.scenarios.waiting import test_later_runs
-from tests.support import bodies, live, towns
+from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, group, marked, said, serve, started
+from tests.support import bodies, live, scenarios, towns
 
 
 def named(**metadata: dict[str, str]) -> list[str]:
@@ -88,7 +87,7 @@ def test_the_event_names_a_wish_on_a_pod_group_but_not_the_source_of_its_minimum
         assert started(town, "a") and "volcano.sh/task-topology-affinity is not read" in said(town)
         assert "group-min-member" not in said(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize(("value", "stays"), [("true", True), ("false", False)])

@@ -13,39 +13,16 @@ from scheduler.objects import pods
 from scheduler.service.loop import control_loop
 from scheduler.workloads import identities, recognition
 from tests.patience import until
-from tests.service.test_verifier import told
 from tests.support import live
-
-SIGS, INFERENCE = "scheduling.x-k8s.io/v1alpha1", "inference.networking.k8s.io/v1"
-NATIVE = "scheduling.k8s.io/v1beta1"
+from tests.support.cluster_pods import labelled
+from tests.support.custom_resources import INFERENCE, NATIVE, SIGS, install
+from tests.support.statuses import events_with_reason
 
 
 @pytest.fixture
 async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
     async with live.cluster(tmp_path, "hgx-h100=2") as cluster:
         yield cluster
-
-
-async def install(home: live.Cluster, api_version: str, kind: str, scope: str = "Namespaced", plural: str = "") -> None:
-    """Install the definition of a kind, any fields allowed."""
-    group, _, version = api_version.partition("/")
-    plural = plural or f"{kind.lower()}s"
-    schema = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
-    served = {"name": version, "served": True, "storage": True, "schema": {"openAPIV3Schema": schema}}
-    names = {"plural": plural, "singular": kind.lower(), "kind": kind, "listKind": f"{kind}List"}
-    body = {
-        "apiVersion": "apiextensions.k8s.io/v1",
-        "kind": "CustomResourceDefinition",
-        "metadata": {"name": f"{plural}.{group}"},
-        "spec": {"group": group, "scope": scope, "names": names, "versions": [served]},
-    }
-    await home.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), body)
-
-
-def labelled(name: str, claim: str, **labels: str) -> dict[str, Any]:
-    made = live.pod(name, claim=claim)
-    made["metadata"]["labels"] = {key.replace("__", "/").replace("_", "."): value for key, value in labels.items()}
-    return made
 
 
 async def test_a_pod_group_of_coscheduling_is_a_gang_of_its_least_members(home: live.Cluster) -> None:
@@ -221,11 +198,13 @@ async def test_what_is_told_of_a_pod_is_told_on_the_inference_pool_that_it_serve
     await home.create(labelled("c-2", "eight", app="chat"))
 
     async def waiting() -> list[dict[str, Any]]:
-        return [event for event in await told(home, "GangWaiting", "InferencePool") if "c-2" in event["note"]]
+        return [
+            event for event in await events_with_reason(home, "GangWaiting", "InferencePool") if "c-2" in event["note"]
+        ]
 
     [event] = await home.until(waiting)
     assert (event["regarding"]["name"] == "chat" and "8 GPUs" in event["note"]) or "1 pods" in event["note"]
-    planned = await told(home, "GangPlanned", "InferencePool")
+    planned = await events_with_reason(home, "GangPlanned", "InferencePool")
     assert {event["regarding"]["name"] for event in planned} == {"chat"} and len(planned) == 2
     assert home.scheduler and home.scheduler.loop
     known = home.scheduler.loop.known
@@ -265,7 +244,7 @@ async def test_a_gang_that_loses_a_claim_while_it_waits_says_so_and_says_why_it_
     await home.until(lambda: reason("InsufficientGPUs"))
     await home.api.delete(paths.of(paths.RESOURCE, "resourceclaims", "default", "mine"))
     assert "there is no ResourceClaim mine" in await home.until(lambda: reason("Invalid"))
-    [event] = await home.until(lambda: told(home, "GangInvalid", "Pod"))
+    [event] = await home.until(lambda: events_with_reason(home, "GangInvalid", "Pod"))
     assert event["regarding"]["name"] == "late" and event["type"] == "Warning"
     await home.create(claim)
     await home.until(lambda: reason("InsufficientGPUs"))
@@ -288,10 +267,10 @@ async def test_a_gang_that_loses_a_pod_while_it_waits_says_so_and_says_why_it_wa
         return str(status["message"]) if status.get("reason") == reason else ""
 
     await home.until(lambda: message("InsufficientGPUs"))
-    assert not await told(home, "GangIncomplete")
+    assert not await events_with_reason(home, "GangIncomplete")
     await home.api.delete("/api/v1/namespaces/default/pods/w-1", grace_s=0)
     assert "1 of 2 pods" in await home.until(lambda: message("Incomplete"))
-    [event] = await home.until(lambda: told(home, "GangIncomplete", "Pod"))
+    [event] = await home.until(lambda: events_with_reason(home, "GangIncomplete", "Pod"))
     assert event["regarding"]["name"] == "w-0"
     await home.create(live.pod("w-1", "late", 2))
     await home.until(lambda: message("InsufficientGPUs"))
@@ -340,7 +319,7 @@ async def test_nothing_is_said_of_an_object_that_is_seen_a_moment_after_the_pod_
     await until(lambda: any(gang.unserved_since is not None for gang in tracked.values()))
     await home.api.create(paths.of(paths.RESOURCE, kind, "" if kind == "deviceclasses" else "default"), later)
     await home.bound("late")
-    assert not await told(home, "GangInvalid", "Pod")
+    assert not await events_with_reason(home, "GangInvalid", "Pod")
 
 
 async def test_a_pod_whose_claim_does_not_exist_is_told_and_runs_when_it_does(
@@ -351,7 +330,7 @@ async def test_a_pod_whose_claim_does_not_exist_is_told_and_runs_when_it_does(
     late = live.pod("late", "late", 1)
     late["spec"]["resourceClaims"] = [{"name": "devices", "resourceClaimName": "mine"}]
     await home.create(late)
-    [event] = await home.until(lambda: told(home, "GangInvalid", "Pod"))
+    [event] = await home.until(lambda: events_with_reason(home, "GangInvalid", "Pod"))
     assert "there is no ResourceClaim mine" in event["note"]
     await home.create(await made_claim(home))
     await home.bound("late")

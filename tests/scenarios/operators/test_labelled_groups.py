@@ -11,8 +11,7 @@ from scheduler.model import names
 from scheduler.objects import pods
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import labelled_groups
-from tests.scenarios.waiting import test_later_runs
-from tests.support import bodies, live, towns, truths
+from tests.support import bodies, live, scenarios, towns, truths
 from tests.support.groups import job, running
 
 EARLY, KOORDINATOR, YUNIKORN = (
@@ -170,7 +169,7 @@ def test_two_jobs_of_one_group_start_together(tmp_path: Path, monkeypatch: pytes
         await asyncio.sleep(60)
         assert running(town, "next")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_a_small_job_starts_beside_one_that_has_the_minimum(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -182,7 +181,7 @@ def test_a_small_job_starts_beside_one_that_has_the_minimum(tmp_path: Path, monk
         await asyncio.sleep(10)
         assert running(town) == 3
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 @pytest.mark.parametrize("workers", [0, 1])
@@ -211,7 +210,7 @@ def test_the_head_of_an_incomplete_group_starts_only_if_it_may_be_the_one_that_m
         await asyncio.sleep(10)
         assert running(town) == 2 and not is_gated()
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_jobs_that_an_older_release_started_apart_run_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -229,7 +228,7 @@ def test_jobs_that_an_older_release_started_apart_run_on(tmp_path: Path, monkeyp
         assert not running(town, "next")
         assert {name for name, record in truths.records(town).items() if "Running" in record} == {"group-g"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_executors_join_their_driver_as_it_makes_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -241,7 +240,7 @@ def test_executors_join_their_driver_as_it_makes_them(tmp_path: Path, monkeypatc
             await asyncio.sleep(30)
             assert running(town) == count
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 @pytest.mark.parametrize(
@@ -266,7 +265,7 @@ def test_executors_are_told_of_drivers_that_have_their_cpu_and_wait_too(
         [waits] = (event["message"] for event in town.of("events") if event["reason"] == "GangWaiting")
         assert "InsufficientCPU" in waits and words in waits and ("may never end" in waits) == bool(words)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
 
 @pytest.mark.parametrize(
@@ -290,7 +289,7 @@ def test_pods_of_one_group_with_different_minimums_are_told(
         messages = [event["message"] for event in town.of("events") if "min-available" in event["message"]]
         assert running(town) == started and bool(messages) == bool(words) and all(words in text for text in messages)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 @pytest.mark.parametrize(

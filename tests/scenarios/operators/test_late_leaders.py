@@ -6,9 +6,8 @@ from pathlib import Path
 import pytest
 
 from scheduler.model import names
-from tests.scenarios.operators.test_batch_pod_groups import STORAGE, VOLCANO, make, marked, serve, started
-from tests.scenarios.waiting import test_later_runs
-from tests.support import live, towns
+from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, make, marked, serve, started
+from tests.support import live, scenarios, towns
 from tests.support.groups import job, running
 
 
@@ -43,4 +42,4 @@ def test_a_late_leader_keeps_its_rank_and_leaves_last(
         await asyncio.sleep(60)
         assert started(town) == "eem" and ranks(town) == {"e-0": "0", "e-2": "1", "m": "2"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")

@@ -7,7 +7,7 @@ import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.workloads.operators import labelled_groups
-from tests.scenarios.operators.test_batch_pod_groups import (
+from tests.scenarios.operators.batch_groups import (
     KAI,
     STORAGE,
     group,
@@ -15,18 +15,13 @@ from tests.scenarios.operators.test_batch_pod_groups import (
     marked,
     needed,
     of_tasks,
+    pairs,
     said,
     serve,
     started,
 )
-from tests.scenarios.waiting import test_later_runs
-from tests.support import bodies, live, towns
+from tests.support import bodies, live, scenarios, towns
 from tests.support.groups import job
-
-
-def pairs(called: str, **more: str) -> list[JsonDict]:
-    return [{"name": name, "minMember": 2, **more} for name in called]
-
 
 ONE_OF_THREE: JsonDict = {"minSubGroup": 1, "subGroups": pairs("abc")}
 ONE_OF_EACH: JsonDict = {
@@ -96,7 +91,7 @@ def test_pods_above_a_minimum_do_not_start_before_their_subgroup(
         await asyncio.sleep(60)
         assert started(town) == wanted
 
-    test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={nodes}")
+    scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}")
 
 
 def test_an_important_gang_takes_no_subgroup_below_its_minimum(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -113,7 +108,7 @@ def test_an_important_gang_takes_no_subgroup_below_its_minimum(tmp_path: Path, m
         await asyncio.sleep(90)
         assert started(town, "urgent") == "u" and started(town) in ("", "aa", "bb")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
 
 def test_subgroups_join_whole_and_leave_without_the_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -142,7 +137,7 @@ def test_subgroups_join_whole_and_leave_without_the_others(tmp_path: Path, monke
         await asyncio.sleep(60)
         assert started(town) == "bbcc"
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
 
 def test_a_pod_without_devices_does_not_make_its_subgroup_needed(
@@ -165,7 +160,7 @@ def test_a_pod_without_devices_does_not_make_its_subgroup_needed(
         await asyncio.sleep(60)
         assert started(town) == "a"
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
 
 @pytest.mark.parametrize(

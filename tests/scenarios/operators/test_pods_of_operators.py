@@ -7,9 +7,8 @@ import pytest
 
 from scheduler.model import names
 from scheduler.workloads import identities, well_known
-from tests.scenarios.operators.test_batch_pod_groups import make, said, started
-from tests.scenarios.waiting import test_later_runs
-from tests.support import live, towns
+from tests.scenarios.operators.batch_groups import make, said, started
+from tests.support import live, scenarios, towns
 
 GANG = {names.GANG_NAME: "g", names.GANG_SIZE: "3"}
 
@@ -30,7 +29,7 @@ def test_a_gang_that_starts_in_part_has_its_head(
         await asyncio.sleep(30)
         assert started(town) == "ah", said(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize("more", [{}, {names.MIN_MEMBER: "2", names.RANK: "0", names.ROLE: "head"}])
@@ -42,7 +41,7 @@ def test_the_cleanup_of_a_ray_cluster_waits_for_no_workers(
         await asyncio.sleep(30)
         assert started(town) == "c", said(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
 
 def test_a_cleanup_without_devices_loses_its_gate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -55,7 +54,7 @@ def test_a_cleanup_without_devices_loses_its_gate(tmp_path: Path, monkeypatch: p
         [made] = town.pods("g")
         assert not made["spec"].get("schedulingGates") and names.GANG_SIZE not in said(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
 
 def test_the_workload_of_a_job_of_volcano_waits_for_no_job_of_kubernetes() -> None:
@@ -85,4 +84,4 @@ def test_pods_run_on_while_their_head_moves_up_and_back(
         ranks = {pod["metadata"]["annotations"].get(names.PLANNED_RANK) for pod in town.pods("g")}
         assert ranks - {None} == set(map(str, range(nodes)))
 
-    test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")

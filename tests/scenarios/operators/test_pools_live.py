@@ -11,9 +11,10 @@ from scheduler.explain import explain_gangs
 from scheduler.gang.constraints import pool_replicas
 from scheduler.model import names
 from scheduler.service import history
-from tests.scenarios.operators.test_kinds_live import INFERENCE, install, labelled
-from tests.service.test_verifier import told
 from tests.support import live
+from tests.support.cluster_pods import labelled
+from tests.support.custom_resources import INFERENCE, install
+from tests.support.statuses import events_with_reason
 
 nothing = explain_gangs.NodeVerdicts((), {})
 
@@ -66,7 +67,9 @@ async def replicas_are_apart_and_go_back_to_the_gpus_that_had_their_model(home: 
     assert set((await home.claims())["c-3"]) == set(before)
 
     async def said() -> list[dict[str, Any]]:
-        return [event for event in await told(home, "GangPlanned", "InferencePool") if "c-3" in event["note"]]
+        return [
+            event for event in await events_with_reason(home, "GangPlanned", "InferencePool") if "c-3" in event["note"]
+        ]
 
     [event] = await home.until(said)
     assert "replica of InferencePool default/chat: " in event["note"]
@@ -99,7 +102,7 @@ async def a_pool_says_how_many_replicas_stay_also_while_they_run(home: live.Clus
 
     await home.until(leave)
     await home.create(labelled("c-4", "one", app="chat"))
-    [event] = await home.until(lambda: told(home, "AnnotationNotRead", "InferencePool"))
+    [event] = await home.until(lambda: events_with_reason(home, "AnnotationNotRead", "InferencePool"))
     assert "annotation muster.dev/warm-replicas 'all' is no number" in event["note"]
     await home.api.delete(paths.of("v1", "pods", "default", "c-4"), grace_s=0)
 
@@ -121,7 +124,9 @@ async def prefill_goes_to_the_nodes_of_decode(home: live.Cluster) -> None:
     assert record and record["spec"]["pool"] == "InferencePool default/code"
 
     async def said() -> list[dict[str, Any]]:
-        return [event for event in await told(home, "GangPlanned", "InferencePool") if "p-0" in event["note"]]
+        return [
+            event for event in await events_with_reason(home, "GangPlanned", "InferencePool") if "p-0" in event["note"]
+        ]
 
     [event] = await home.until(said)
     assert "; prefill replica of InferencePool default/code: near decode in node" in event["note"]

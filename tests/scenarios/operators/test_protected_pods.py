@@ -8,9 +8,8 @@ import pytest
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from scheduler.workloads import well_known
-from tests.scenarios.operators.test_batch_pod_groups import STORAGE, VOLCANO, Play, make, marked, said, serve, started
-from tests.scenarios.waiting import test_later_runs
-from tests.support import towns
+from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, Play, make, marked, said, serve, started
+from tests.support import scenarios, towns
 from tests.support.groups import job, running
 
 MARK = {well_known.VOLCANO_PREEMPTABLE: "false"}
@@ -19,7 +18,7 @@ WORDS = "on some pods protects their gang's minimum and all earlier ranks"
 
 @pytest.fixture
 def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Play:
-    return lambda play, nodes: test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")
+    return lambda play, nodes: scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")
 
 
 async def start(town: towns.Town, protected: str, least: int, mark: JsonDict = MARK, tenant: str = "") -> None:
@@ -73,7 +72,7 @@ def test_other_marks_protect_the_whole_gang(
         await asyncio.sleep(60)
         assert started(town) == "abcd" and "(they are not preemptible)" in said(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
 
 @pytest.mark.parametrize(("workers", "size"), [("xya", 1), ("xyabc", 1), ("xyabc", 3)])
@@ -121,7 +120,7 @@ def test_they_leave_for_a_gang_that_waited_while_no_leader_evicted(
         await asyncio.sleep(60)
         assert started(town) == "acd" and running(town, "urgent")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="never")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="never")
 
 
 @pytest.mark.parametrize("lost", [False, True])
@@ -140,7 +139,7 @@ def test_they_leave_for_the_pod_that_a_running_gang_lacks(
         await asyncio.sleep(100)
         assert started(town) == "acd" and running(town, "urgent") == (2 if lost else 3)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=6", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6", preempt="execute")
 
 
 @pytest.mark.parametrize(("tenant", "size", "stay"), [("b", 1, "acd"), ("b", 3, "abcd"), ("a", 1, "acd")])
@@ -158,4 +157,4 @@ def test_they_give_back_quota(
         await asyncio.sleep(60)
         assert started(town) == stay and running(town, "urgent") == 4 - len(stay)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")

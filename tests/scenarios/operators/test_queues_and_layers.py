@@ -7,10 +7,8 @@ from pathlib import Path
 import pytest
 
 from scheduler.workloads import well_known
-from tests.scenarios.operators import test_kinds_live
-from tests.scenarios.operators.test_batch_pod_groups import STORAGE, VOLCANO, make, marked, said, serve, started
-from tests.scenarios.waiting import test_later_runs
-from tests.support import towns
+from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, make, marked, said, serve, started
+from tests.support import custom_resources, scenarios, towns
 from tests.support.groups import job, running
 
 QUEUES = "queues.scheduling.volcano.sh"
@@ -25,7 +23,7 @@ def test_no_gang_of_a_closed_queue_starts(tmp_path: Path, monkeypatch: pytest.Mo
             await town.home.api.patch(path, {"status": {"state": state}})
             await asyncio.sleep(30)
 
-        await test_kinds_live.install(town.home, "scheduling.volcano.sh/v1beta1", "Queue", "Cluster")
+        await custom_resources.install(town.home, "scheduling.volcano.sh/v1beta1", "Queue", "Cluster")
         await serve(town, VOLCANO)
         town.create(QUEUES, {"metadata": {"name": queue or "default"}})
         for name in ("first", "second"):
@@ -43,7 +41,7 @@ def test_no_gang_of_a_closed_queue_starts(tmp_path: Path, monkeypatch: pytest.Mo
             await become(state)
             assert started(town) == "a"
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def gather(*layers: str, **more: object) -> str:
@@ -67,7 +65,7 @@ def test_a_layer_that_must_be_gathered_is_a_required_level(
 ) -> None:
     async def play(town: towns.Town) -> None:
         plural, _, group = NETWORKS.partition(".")
-        await test_kinds_live.install(town.home, f"{group}/v1alpha1", "ClusterNetworkTopology", "Cluster", plural)
+        await custom_resources.install(town.home, f"{group}/v1alpha1", "ClusterNetworkTopology", "Cluster", plural)
         layers = [
             {"topologyLayer": "Host", "labelKey": ["kubernetes.io/hostname"], "parentTopologyLayer": "Rack"},
             {"topologyLayer": "NodeTopologyLayer", "parentTopologyLayer": "Host"},
@@ -88,4 +86,4 @@ def test_a_layer_that_must_be_gathered_is_a_required_level(
         await asyncio.sleep(40)
         assert (bool(started(town)), "network-topology-spec" in said(town)) == (starts, unread), said(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

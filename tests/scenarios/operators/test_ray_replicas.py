@@ -10,7 +10,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model.names import TASK_GROUP, TASK_GROUPS
 from scheduler.workloads import observed_gangs, well_known
 from scheduler.workloads.operators import task_minimums
-from tests.scenarios.operators.test_batch_pod_groups import (
+from tests.scenarios.operators.batch_groups import (
     KAI,
     SIGS,
     STORAGE,
@@ -22,8 +22,7 @@ from tests.scenarios.operators.test_batch_pod_groups import (
     serve,
     started,
 )
-from tests.scenarios.waiting import test_later_runs
-from tests.support import bodies, towns
+from tests.support import bodies, scenarios, towns
 from tests.support.groups import job, running
 
 
@@ -106,7 +105,7 @@ def test_replicas_of_a_task_group_come_whole(tmp_path: Path, monkeypatch: pytest
         await asyncio.sleep(40)
         assert started(town) == "bbh"
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 def test_a_cluster_waits_for_the_pods_of_a_replica() -> None:
@@ -136,7 +135,7 @@ def test_replicas_come_and_go_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         await create(town, "c0", "c1")
         assert started(town) in ("bbh", "cch")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
 
 @pytest.mark.parametrize("least", [1, 3])
@@ -154,7 +153,7 @@ def test_a_cluster_gives_up_a_replica_above_its_sum(
         await asyncio.sleep(60)
         assert started(town) in ("aah", "bbh") and running(town, "urgent")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=5", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=5", preempt="execute")
 
 
 @pytest.mark.parametrize("half", ["a", "c"])
@@ -176,7 +175,7 @@ def test_half_a_replica_that_an_earlier_release_has_started_leaves_before_a_whol
         await asyncio.sleep(60)
         assert started(town) == "bbh" and running(town, "urgent")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
 
 @pytest.mark.parametrize(("pods", "stay"), [("h a0 a1", "h"), ("h s0 a0 a1", "hs")])
@@ -193,4 +192,4 @@ def test_the_last_replica_leaves_before_the_head(
         await asyncio.sleep(60)
         assert started(town) == stay and running(town, "urgent")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={len(pods.split())}", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={len(pods.split())}", preempt="execute")

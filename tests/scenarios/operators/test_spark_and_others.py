@@ -8,12 +8,10 @@ from scheduler.lifecycle.phases import queued_groups
 from scheduler.model import levels, names
 from scheduler.objects import kueue
 from scheduler.workloads import well_known
-from tests.scenarios.lost_pods.test_futile_restarts import running
-from tests.scenarios.operators.test_batch_pod_groups import STORAGE, VOLCANO, make, marked, serve
-from tests.scenarios.preemption import test_nodeless_heads
-from tests.scenarios.waiting import test_later_runs
-from tests.scenarios.waiting.test_reserved_gpus import message
-from tests.support import live, towns
+from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, make, marked, serve
+from tests.scenarios.preemption import head_pods
+from tests.support import live, scenarios, towns
+from tests.support.scenarios import message, running_pods
 
 
 async def with_quota(town, tmp_path, gpus):
@@ -57,7 +55,7 @@ def test_the_executors_that_the_amounts_are_for_start_together(tmp_path, monkeyp
             member(town, f"e-{index}", "executor")
             await asyncio.sleep(index % 3 == 2)
         await asyncio.sleep(60)
-        first = running(town)
+        first = running_pods(town)
         assert len(first - {"driver"}) == started and "driver" in first
         assert started or "10 executors start together, by spec.minResources" in message(town, "group-g")
         if started:  # a driver gives up executors that it does not need
@@ -65,9 +63,9 @@ def test_the_executors_that_the_amounts_are_for_start_together(tmp_path, monkeyp
                 town.delete("pods", name, 0)
             await town.restart()
             await asyncio.sleep(300)
-            assert running(town) >= first - {"e-1", "e-2"}
+            assert running_pods(town) >= first - {"e-1", "e-2"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def test_later_executors_start_as_far_as_there_is_room(tmp_path, monkeypatch):
@@ -80,9 +78,9 @@ def test_later_executors_start_as_far_as_there_is_room(tmp_path, monkeypatch):
         for index in range(10, 20):
             member(town, f"e-{index}", "executor")
         await asyncio.sleep(20)
-        assert len(running(town)) == 9
+        assert len(running_pods(town)) == 9
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize("ends", [False, True])
@@ -103,9 +101,9 @@ def test_the_gpus_of_a_job_are_kept_for_its_next_pods_while_its_pod_group_exists
         for name in "" if ends else "ab":
             member(town, name, claim="gpus-4")
         await asyncio.sleep(10)
-        assert running(town) == ({"other"} if ends else {"a", "b"})
+        assert running_pods(town) == ({"other"} if ends else {"a", "b"})
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize("pause_s", [0, 1, 3])
@@ -122,9 +120,9 @@ def test_a_job_that_runs_in_part_gets_its_own_gpus_at_once_when_all_pods_are_mad
         for name in "abcd":
             member(town, name, claim="gpus-4")
         await asyncio.sleep(3)
-        assert len(running(town)) == 2
+        assert len(running_pods(town)) == 2
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def spark(town, application, role, gpus, **spec):
@@ -156,9 +154,9 @@ def test_drivers_are_held_back_also_beside_an_application_or_a_node_that_is_out_
             await asyncio.sleep(3)
             spark(town, name, "driver", driver)
         await asyncio.sleep(30)
-        assert running(town) == {f"{name}-driver" for name in started}
+        assert running_pods(town) == {f"{name}-driver" for name in started}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize(("quota", "gpus", "started"), [(2, 1, "a"), (16, 4, "a"), (3, 1, "ab")])
@@ -170,17 +168,17 @@ def test_a_driver_takes_no_gpus_that_the_executors_of_an_earlier_one_need(tmp_pa
             town.create(STORAGE[VOLCANO], {"metadata": {"name": name}, "spec": spec})
             spark(town, name, "driver", gpus)
         await asyncio.sleep(20)
-        assert running(town) == {f"{name}-driver" for name in started}
+        assert running_pods(town) == {f"{name}-driver" for name in started}
         assert "b" in started or "the executors of default/group-a need" in message(town, "group-b")
         spark(town, "a", "executor", gpus)
         await asyncio.sleep(20)
-        assert "a-executor" in running(town)
+        assert "a-executor" in running_pods(town)
         for role in ("driver", "executor"):
             town.delete("pods", f"a-{role}", 0)
         await asyncio.sleep(30)
-        assert running(town) == {"b-driver"}
+        assert running_pods(town) == {"b-driver"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize(("task", "started"), [("extra", {"b-0", "b-1"}), ("master", set())])
@@ -195,11 +193,11 @@ def test_an_important_pod_that_fits_no_node_holds_up_its_group_only_if_it_leads(
         for name in ("b-0", "b-1"):
             member(town, name)
         await asyncio.sleep(60)
-        assert running(town) == started
+        assert running_pods(town) == started
         ranks = [pod["metadata"]["annotations"].get(names.PLANNED_RANK) for pod in town.pods()]
         assert sorted(filter(None, ranks)) == ["0", "1"][: len(started)]
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def test_what_runs_on_of_a_failed_job_whose_pod_group_is_gone_says_so_for_good(tmp_path, monkeypatch):
@@ -214,7 +212,7 @@ def test_what_runs_on_of_a_failed_job_whose_pod_group_is_gone_says_so_for_good(t
         await asyncio.sleep(300)
         assert "pod master has failed, and the gang runs on without its PodGroup" in message(town, "group-g")
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize("conditions", [["QuotaReserved"], ["QuotaReserved", "Finished"]])
@@ -246,9 +244,9 @@ def test_the_gpus_of_an_operator_s_job_are_kept_while_its_workload_has_quota(tmp
         for name in "ab":
             worker(town, name)
         await asyncio.sleep(10)
-        assert running(town) == ({"other"} if "Finished" in conditions else {"a", "b"})
+        assert running_pods(town) == ({"other"} if "Finished" in conditions else {"a", "b"})
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def test_drivers_that_fill_the_pool_of_their_executors_are_counted_beside_other_work(tmp_path, monkeypatch):
@@ -263,7 +261,7 @@ def test_drivers_that_fill_the_pool_of_their_executors_are_counted_beside_other_
             await asyncio.sleep(20)
         assert any("2 drivers of Spark without a running executor" in event["message"] for event in town.of("events"))
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize(("pause_s", "started"), [(2, {"a", "b"}), (8, {"other"})])
@@ -285,9 +283,9 @@ def test_the_gpus_of_an_annotated_job_of_an_operator_are_kept_for_a_moment(tmp_p
         await asyncio.sleep(pause_s)
         workers(town)
         await asyncio.sleep(10)
-        assert running(town) == started
+        assert running_pods(town) == started
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def plain_driver(town, name, cpu, amounts, **spec):
@@ -310,7 +308,7 @@ def test_drivers_without_claims_leave_the_cpu_of_one_application_s_executors(tmp
     async def play(town):
         await serve(town, VOLCANO)
         town.patch("nodes", town.of("nodes")[0]["metadata"]["name"], {"metadata": {"labels": {"pool": "gpus"}}})
-        test_nodeless_heads.head_node(town)
+        head_pods.head_node(town)
         for name in "abcdefghij":
             plain_driver(town, name, 22, {"cpu": "66"}, nodeSelector={"pool": pool})
         await asyncio.sleep(30)
@@ -321,7 +319,7 @@ def test_drivers_without_claims_leave_the_cpu_of_one_application_s_executors(tmp
         await asyncio.sleep(10)
         assert ungated(town) == list("abcdefghij"[1 : free + 1])
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize("amounts", [{"cpu": "200"}, {"memory": "1e400"}])
@@ -335,7 +333,7 @@ def test_an_application_that_can_not_get_its_executors_anyway_holds_no_driver_ba
         await asyncio.sleep(30)
         assert ungated(town) == ["a", "b", "service"]
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def test_a_driver_leaves_the_gpus_of_its_pool_to_the_executors_of_an_earlier_one(tmp_path, monkeypatch):
@@ -347,12 +345,12 @@ def test_a_driver_leaves_the_gpus_of_its_pool_to_the_executors_of_an_earlier_one
             town.create(STORAGE[VOLCANO], {"metadata": {"name": name}, "spec": spec})
             spark(town, name, "driver", 4, nodeSelector={"pool": "a"})
             await asyncio.sleep(10)
-        assert running(town) == {"a-driver"}
+        assert running_pods(town) == {"a-driver"}
         spark(town, "a", "executor", 1, nodeSelector={levels.HOSTNAME: town.of("nodes")[1]["metadata"]["name"]})
         await asyncio.sleep(10)
-        assert "b-driver" in running(town), "its executors may run elsewhere"
+        assert "b-driver" in running_pods(town), "its executors may run elsewhere"
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 async def important_group(town, cpu):
@@ -371,8 +369,8 @@ async def important_group(town, cpu):
 def test_a_master_keeps_its_gate_while_it_would_displace_a_more_important_group(tmp_path, monkeypatch):
     async def play(town):
         await important_group(town, 110)
-        test_nodeless_heads.pod(town, "x-head", 2, 0, 8)
-        test_nodeless_heads.pod(town, "x-0", 2, 1)
+        head_pods.pod(town, "x-head", 2, 0, 8)
+        head_pods.pod(town, "x-0", 2, 1)
         await asyncio.sleep(60)
         assert ungated(town) == ["a", "b"] and "more important gang default/group-g" in message(town, "gang-x")
         [condition] = town.store.get("pods", "default", "x-head")["status"]["conditions"]
@@ -382,20 +380,20 @@ def test_a_master_keeps_its_gate_while_it_would_displace_a_more_important_group(
         await asyncio.sleep(20)
         assert ungated(town) == ["x-0", "x-head"]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
 def test_a_more_important_group_that_need_not_leave_keeps_no_gang_from_evicting_others(tmp_path, monkeypatch):
     async def play(town):
         await important_group(town, 1)
-        test_nodeless_heads.pod(town, "low-0", 1, 4, 200)
+        head_pods.pod(town, "low-0", 1, 4, 200)
         await asyncio.sleep(20)
-        test_nodeless_heads.pod(town, "x-head", 2, 0, 50)
-        test_nodeless_heads.pod(town, "x-0", 2, 4, 100)
+        head_pods.pod(town, "x-head", 2, 0, 50)
+        head_pods.pod(town, "x-0", 2, 4, 100)
         await asyncio.sleep(60)
         assert ungated(town) == ["a", "b", "x-0", "x-head"]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
 @pytest.mark.parametrize(("own", "other", "waits"), [(50, 100, True), (1, 200, False)])
@@ -405,24 +403,22 @@ def test_a_master_waits_if_kube_scheduler_would_spare_another_pod_rather_than_th
     async def play(town):
         await important_group(town, own)
         node = town.of("nodes")[0]["metadata"]["name"]
-        test_nodeless_heads.pod(town, "cpu-0", 1, 0, other, nodeName=node, schedulingGates=[], priority=5)
-        test_nodeless_heads.pod(town, "x-head", 2, 0, 50)
-        test_nodeless_heads.pod(town, "x-0", 2, 1)
+        head_pods.pod(town, "cpu-0", 1, 0, other, nodeName=node, schedulingGates=[], priority=5)
+        head_pods.pod(town, "x-head", 2, 0, 50)
+        head_pods.pod(town, "x-0", 2, 1)
         await asyncio.sleep(60)
         assert ("x-head" not in ungated(town)) == waits
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
 def test_a_group_is_told_that_its_priority_evicts_no_pods_without_devices(tmp_path, monkeypatch):
     async def play(town):
-        test_nodeless_heads.pod(
-            town, "cpu-0", 1, 0, 200, nodeName=town.of("nodes")[0]["metadata"]["name"], schedulingGates=[]
-        )
+        head_pods.pod(town, "cpu-0", 1, 0, 200, nodeName=town.of("nodes")[0]["metadata"]["name"], schedulingGates=[])
         await important_group(town, 50)
         assert "write a priorityClassName on them too" in message(town, "group-g")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
 @pytest.mark.parametrize(("api", "warned"), [("batch.volcano.sh/v1alpha1", False), ("example.com/v1", True)])
@@ -438,7 +434,7 @@ def test_nobody_is_warned_of_the_amounts_that_volcano_s_controller_always_writes
         await asyncio.sleep(20)
         assert any("spec.minResources" in event["message"] for event in town.of("events")) == warned
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize(

@@ -9,10 +9,8 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.objects import pods
 from scheduler.workloads.operators import batch_pod_groups, task_minimums
 from scheduler.writer import evictors
-from tests.scenarios.operators.test_batch_pod_groups import KAI, STORAGE, make, marked, said, serve, started
-from tests.scenarios.operators.test_optional_subgroups import pairs
-from tests.scenarios.waiting import test_later_runs
-from tests.support import bodies, live, towns
+from tests.scenarios.operators.batch_groups import KAI, STORAGE, make, marked, pairs, said, serve, started
+from tests.support import bodies, live, scenarios, towns
 from tests.support.groups import job, running
 
 
@@ -66,7 +64,7 @@ def test_the_rest_leaves_once_a_gang_waits(tmp_path: Path, monkeypatch: pytest.M
         await asyncio.sleep(60)
         assert started(town) == ("aabb" if recreated else "aa")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
 
 @pytest.mark.parametrize(
@@ -89,7 +87,7 @@ def test_the_rest_stays_in_its_grace_period_or_if_it_is_needed_or_protected(
         await asyncio.sleep(after_s)
         assert started(town) == "aab"
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
 
 @pytest.mark.parametrize(("preempt", "size", "priority"), [("offer", 1, 0), ("execute", 1, -1), ("execute", 2, 0)])
@@ -102,7 +100,7 @@ def test_the_rest_stays_for_a_gang_that_may_evict_nobody_or_needs_more(
         await asyncio.sleep(300)
         assert started(town) == "aab"
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt=preempt)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt=preempt)
 
 
 def test_the_reason_outlasts_that_of_the_eviction_api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -122,7 +120,7 @@ def test_the_reason_outlasts_that_of_the_eviction_api(tmp_path: Path, monkeypatc
         await asyncio.sleep(200)
         assert [(pod.disrupted, pod.evicted) for pod in seen] == [(task_minimums.STALE, "")]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
 
 
 @pytest.mark.parametrize(
@@ -147,4 +145,4 @@ def test_two_subgroups_leave_for_a_gang_that_needs_both(tmp_path: Path, monkeypa
         await asyncio.sleep(400)
         assert (started(town), running(town, "next")) == ("aa", 2)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=6", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6", preempt="execute")

@@ -10,10 +10,9 @@ from scheduler.common.apiserver import paths
 from scheduler.model import names
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import leader_worker_sets
-from tests.scenarios.lost_pods.test_kept_devices import created, member
-from tests.scenarios.starting.test_members_and_bindings import status
 from tests.support import bodies, clocks, live
-from tests.workloads.test_subgroups import POOL, pooled
+from tests.support.owner_objects import POOL, created, member, pooled
+from tests.support.statuses import status
 
 
 async def with_workers(home: live.Cluster, workers: int, level: str, claim: str = "eight") -> dict[str, Any]:

@@ -7,8 +7,9 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.workloads import well_known
-from tests.scenarios.starting.test_members_and_bindings import home
 from tests.support import live
+from tests.support.owner_objects import indexed
+from tests.support.statuses import home
 
 __all__ = ["home"]
 
@@ -19,12 +20,6 @@ async def job(home: live.Cluster, completions: int) -> dict[str, Any]:
     body = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "ring"}, "spec": spec}
     uid = (await home.api.create(paths.of("batch/v1", "jobs", "default"), body))["metadata"]["uid"]
     return {"apiVersion": "batch/v1", "kind": "Job", "name": "ring", "uid": uid, "controller": True}
-
-
-def indexed(name: str, owner: dict[str, Any], index: int) -> dict[str, Any]:
-    pod, mark = live.pod(name), {well_known.COMPLETION_INDEX: str(index)}
-    pod["metadata"] |= {"ownerReferences": [owner], "labels": mark, "annotations": mark}
-    return pod
 
 
 async def test_the_annotation_says_which_index_has_succeeded_as_for_the_job_controller(home: live.Cluster) -> None:

@@ -8,8 +8,7 @@ import pytest
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.workloads import observed_gangs, well_known
 from scheduler.workloads.operators import labelled_groups
-from tests.scenarios.operators import test_kinds_live
-from tests.scenarios.operators.test_batch_pod_groups import (
+from tests.scenarios.operators.batch_groups import (
     PARTITION,
     STORAGE,
     VOLCANO,
@@ -23,8 +22,7 @@ from tests.scenarios.operators.test_batch_pod_groups import (
     started,
     tier,
 )
-from tests.scenarios.waiting import test_later_runs
-from tests.support import bodies, towns
+from tests.support import bodies, custom_resources, scenarios, towns
 
 
 def sized(size: int, least: int, members: int = 1, **more: JsonDict) -> JsonDict:
@@ -100,7 +98,7 @@ def test_further_subgroups_join_whole(tmp_path: Path, monkeypatch: pytest.Monkey
         await asyncio.sleep(60)
         assert started(town) == "0011" and "does not read" not in said(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 @pytest.mark.parametrize(
@@ -134,7 +132,7 @@ def hyper_node(town: towns.Town, number: int, name: str) -> None:
 
 def test_a_gang_keeps_to_the_tier_that_hyper_nodes_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def play(town: towns.Town) -> None:
-        await test_kinds_live.install(town.home, "topology.volcano.sh/v1alpha1", "HyperNode", "Cluster")
+        await custom_resources.install(town.home, "topology.volcano.sh/v1alpha1", "HyperNode", "Cluster")
         await serve(town, VOLCANO)
         hyper_node(town, 1, "kubernetes.io/hostname")
         hyper_node(town, 3, "muster.dev/block")
@@ -148,7 +146,7 @@ def test_a_gang_keeps_to_the_tier_that_hyper_nodes_name(tmp_path: Path, monkeypa
         await asyncio.sleep(40)
         assert started(town) == "ab" and "does not read" not in said(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 TIER_1: JsonDict = {"networkTopology": {"mode": "hard", "highestTierAllowed": 1}}
@@ -156,7 +154,7 @@ TIER_1: JsonDict = {"networkTopology": {"mode": "hard", "highestTierAllowed": 1}
 
 async def submit(town: towns.Town, spec: JsonDict, tier_name: str) -> None:
     """Make a group of two pods, which each fill a node, in a cluster with one tier."""
-    await test_kinds_live.install(town.home, "topology.volcano.sh/v1alpha1", "HyperNode", "Cluster")
+    await custom_resources.install(town.home, "topology.volcano.sh/v1alpha1", "HyperNode", "Cluster")
     await serve(town, VOLCANO)
     hyper_node(town, 1, tier_name)
     town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 2, **spec}})
@@ -173,7 +171,7 @@ def test_a_number_whose_tier_is_no_level_refuses_no_gang(
         await submit(town, spec, "volcano.sh/tor")
         assert started(town) == "ab" and labelled_groups.TIER_REMEDY in said(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_number_holds_once_its_tier_is_a_level(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -191,4 +189,4 @@ def test_a_number_holds_once_its_tier_is_a_level(tmp_path: Path, monkeypatch: py
         await asyncio.sleep(60)
         assert not started(town) and "no accelerator can hold gang default/group-g" in said(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

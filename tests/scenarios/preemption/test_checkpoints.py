@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver.timestamps import timestamp
-from tests.service.test_verifier import told
 from tests.support import live
+from tests.support.statuses import events_with_reason
 
 KEY = "muster.dev/last-checkpoint"
 
@@ -16,7 +16,7 @@ async def says(home: live.Cluster, reason: str, text: str) -> None:
     """Wait for an Event with a reason and some words."""
 
     async def said() -> bool:
-        return any(text in event["note"] for event in await told(home, reason))
+        return any(text in event["note"] for event in await events_with_reason(home, reason))
 
     await home.until(said)
 

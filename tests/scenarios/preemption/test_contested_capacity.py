@@ -11,8 +11,7 @@ import pytest
 import yaml
 
 from scheduler.model import names
-from tests.scenarios.waiting import test_later_runs
-from tests.support import clocks, days, steps, towns, truths
+from tests.support import clocks, days, scenarios, steps, towns, truths
 from tests.support.live import template
 from tests.support.towns import Gang
 
@@ -37,7 +36,7 @@ def live(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Live:
             await play(town)
 
         settings = {"preempt": "execute", "queue": "quick"} | given
-        test_later_runs.live(tmp_path, monkeypatch, with_quotas, f"hgx-h100={nodes}", **settings)
+        scenarios.run(tmp_path, monkeypatch, with_quotas, f"hgx-h100={nodes}", **settings)
 
     return run
 

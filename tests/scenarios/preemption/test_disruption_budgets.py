@@ -1,38 +1,13 @@
 """Of equal gangs the one leaves whose eviction breaks the fewest PodDisruptionBudgets."""
 
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.lifecycle.views import disruption_budgets
 from tests.support import bodies, live
-
-OPEN = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
-VERSION = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": OPEN}}
-DEFINITION = {
-    "apiVersion": "apiextensions.k8s.io/v1",
-    "kind": "CustomResourceDefinition",
-    "metadata": {"name": "poddisruptionbudgets.policy"},
-    "spec": {
-        "group": "policy",
-        "scope": "Namespaced",
-        "names": {"plural": "poddisruptionbudgets", "kind": "PodDisruptionBudget"},
-        "versions": [VERSION],
-    },
-}
-
-
-def budget(app: str, allowed: int) -> dict[str, Any]:
-    selector = {"matchExpressions": [{"key": "app", "operator": "In", "values": [app]}]}
-    return {
-        "apiVersion": "policy/v1",
-        "kind": "PodDisruptionBudget",
-        "metadata": {"name": app},
-        "spec": {"selector": selector},
-        "status": {"disruptionsAllowed": allowed, "observedGeneration": 1},
-    }
+from tests.support.disruption_budgets import DEFINITION, budget
 
 
 async def test_a_budget_counts_pods_that_left_before_its_controller_does(tmp_path: Path) -> None:

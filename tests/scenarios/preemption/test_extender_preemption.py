@@ -7,8 +7,7 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.common.http import extender_messages
-from tests.service import test_verifier
-from tests.support import live
+from tests.support import cluster_pods, live, statuses
 
 
 @pytest.fixture
@@ -19,8 +18,8 @@ async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
 
 async def test_preempt_frees_what_the_victims_hold(home: live.Cluster) -> None:
     await home.start()
-    await test_verifier.stranger(home, "alone", "two", "gpu-0", "gpu-1")
-    await home.until(lambda: test_verifier.true(test_verifier.free(home) == 6))
+    await cluster_pods.stranger(home, "alone", "two", "gpu-0", "gpu-1")
+    await home.until(lambda: statuses.true(statuses.free_gpus(home) == 6))
     await home.create(*(live.pod(f"g-{i}", "train", 2, "two") for i in range(2)))
     await home.create(live.pod("firm", "firm", 1, "two", preemptible="false"))
     [node] = set((await home.bound("g-0", "g-1", "firm")).values())
@@ -37,7 +36,7 @@ async def test_preempt_frees_what_the_victims_hold(home: live.Cluster) -> None:
     uid = {name: pod["metadata"]["uid"] for name, pod in (await home.pods()).items()}
     assert home.scheduler and home.scheduler.loop
     now = home.scheduler.loop
-    assert test_verifier.free(home) == 0
+    assert statuses.free_gpus(home) == 0
 
     def helps(name: str, *victims: str) -> bool:
         deciding = home.scheduler and home.scheduler.decisions()
@@ -47,9 +46,9 @@ async def test_preempt_frees_what_the_victims_hold(home: live.Cluster) -> None:
         assert answer in ({}, {node: [uid[victim] for victim in victims]})
         return bool(answer)
 
-    await home.until(lambda: test_verifier.true(f"pod/{uid['plain']}" in now.foreign.told))
-    await home.until(lambda: test_verifier.true(all(uid[name] in now.known.by_uid for name in uid)))
-    await home.until(lambda: test_verifier.true(len(now.tracked) >= 2 and helps("late", "alone")))
+    await home.until(lambda: statuses.true(f"pod/{uid['plain']}" in now.foreign.told))
+    await home.until(lambda: statuses.true(all(uid[name] in now.known.by_uid for name in uid)))
+    await home.until(lambda: statuses.true(len(now.tracked) >= 2 and helps("late", "alone")))
     before = now.machine.snapshot.version
     assert not helps("late")
     assert not helps("late", "plain"), "it has no devices"

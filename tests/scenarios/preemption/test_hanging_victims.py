@@ -7,6 +7,7 @@ import pytest
 
 from scheduler.writer import evictors
 from tests.support import clocks, days, steps, towns, truths
+from tests.support.scenarios import count_running, delay_deletion, run_preempting
 
 
 async def _contest(town):
@@ -45,39 +46,21 @@ def test_the_gang_of_the_pod_waits_for_no_room(tmp_path, monkeypatch):
     assert "should have ended" in message
 
 
-def _staying(town, gang):
-    return sum(truths.alive(pod) and bool(pod["spec"].get("nodeName")) for pod in town.pods(gang))
-
-
-def _hold(town, gang, held=True):
-    for pod in town.pods(gang):
-        town.patch("pods", pod["metadata"]["name"], {"metadata": {"finalizers": [towns.SLOW] if held else None}})
-
-
-def _play(folder, monkeypatch, nodes, play):
-    async def live_through():
-        async with days.lived_in(folder, f"hgx-h100={nodes}", {"preempt": "execute"}) as town:
-            await play(town)
-
-    towns.quiet_scheduler(monkeypatch)
-    clocks.run(live_through(), monkeypatch)
-
-
 def test_others_leave_only_for_what_pods_that_end_do_not_free(tmp_path, monkeypatch):
     async def play(town):
         town.submit(towns.Gang("done", "bare", 1, 8, 0))
         town.submit(towns.Gang("low", "bare", 3, 8, 0, least=1))
         await asyncio.sleep(10)
-        _hold(town, "done")
+        delay_deletion(town, "done")
         town.end("done")
         await asyncio.sleep(5)
         town.submit(towns.Gang("high", "job", 2, 8, 100))
         await asyncio.sleep(10)
-        _hold(town, "done", False)
+        delay_deletion(town, "done", False)
         await asyncio.sleep(10)
-        assert (_staying(town, "low"), _staying(town, "high")) == (2, 2)
+        assert (count_running(town, "low"), count_running(town, "high")) == (2, 2)
 
-    _play(tmp_path, monkeypatch, 4, play)
+    run_preempting(tmp_path, monkeypatch, 4, play)
 
 
 @pytest.mark.parametrize(("priority", "ends"), [(50, True), (200, True), (200, False)])
@@ -86,19 +69,19 @@ def test_nobody_leaves_in_the_place_of_pods_that_their_operator_deletes(priority
         town.submit(towns.Gang("done", "owned", 2, 8, priority))
         town.submit(towns.Gang("low", "bare", 2, 8, 0))
         await asyncio.sleep(10)
-        _hold(town, "done")
+        delay_deletion(town, "done")
         del town.gangs["done"]
         for pod in town.pods("done"):
             town.delete("pods", pod["metadata"]["name"])
         await asyncio.sleep(2)
         town.submit(towns.Gang("high", "job", 2, 8, 100))
         await asyncio.sleep(20)
-        assert _staying(town, "low") == 2
-        _hold(town, "done", not ends)
+        assert count_running(town, "low") == 2
+        delay_deletion(town, "done", not ends)
         await asyncio.sleep(10 if ends else 200)
-        assert (_staying(town, "low"), _staying(town, "high")) == (2 if ends else 0, 2)
+        assert (count_running(town, "low"), count_running(town, "high")) == (2 if ends else 0, 2)
 
-    _play(tmp_path, monkeypatch, 4, play)
+    run_preempting(tmp_path, monkeypatch, 4, play)
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -106,19 +89,19 @@ def test_a_gang_whose_pods_hang_on_two_nodes_is_not_shrunk_again(restarts, tmp_p
     async def play(town):
         town.submit(towns.Gang("low", "bare", 5, 8, 0, least=1))
         await asyncio.sleep(10)
-        _hold(town, "low")
+        delay_deletion(town, "low")
         town.submit(towns.Gang("high", "job", 2, 8, 100))
         await asyncio.sleep(200)
         if restarts:
             await town.restart()
         await asyncio.sleep(100)
-        assert _staying(town, "low") == 3
+        assert count_running(town, "low") == 3
         assert "should have ended" in truths.records(town)["job-high"][2]
-        _hold(town, "low", False)
+        delay_deletion(town, "low", False)
         await asyncio.sleep(10)
-        assert (_staying(town, "low"), _staying(town, "high")) == (3, 2)
+        assert (count_running(town, "low"), count_running(town, "high")) == (3, 2)
 
-    _play(tmp_path, monkeypatch, 5, play)
+    run_preempting(tmp_path, monkeypatch, 5, play)
 
 
 @pytest.mark.parametrize("then", ["ends", "restart", "room appears", "node fails", "never ends"])
@@ -137,7 +120,7 @@ def test_one_victim_that_hangs_causes_no_second_eviction(then, tmp_path, monkeyp
             await town.restart()
         await asyncio.sleep(50)
         said = truths.records(town)["job-high"][2]
-        assert _staying(town, "low") == 2
+        assert count_running(town, "low") == 2
         assert f"{name} should have ended" in said and "no other pod has to leave in its place before" in said
         if then == "room appears":
             town.end("other")
@@ -146,10 +129,10 @@ def test_one_victim_that_hangs_causes_no_second_eviction(then, tmp_path, monkeyp
         elif then != "never ends":
             town.delete("pods", name, 0)
         await asyncio.sleep(450 if then == "never ends" else 20)
-        assert _staying(town, "high") == 2
-        assert _staying(town, "low") == (1 if then in ("node fails", "never ends") else 2)
+        assert count_running(town, "high") == 2
+        assert count_running(town, "low") == (1 if then in ("node fails", "never ends") else 2)
 
-    _play(tmp_path, monkeypatch, 5, play)
+    run_preempting(tmp_path, monkeypatch, 5, play)
 
 
 @pytest.mark.parametrize("other", [False, True])
@@ -165,9 +148,9 @@ def test_nobody_waits_for_ever_behind_a_gang_whose_pods_hang(other, tmp_path, mo
         for pod in [pod for pod in town.pods("low") if not truths.alive(pod)]:
             town._ended_at[pod["metadata"]["uid"]] = math.inf
         await asyncio.sleep(650 if other else 1250)
-        assert [_staying(town, gang) for gang in ("low", "other", "high")] == ([3, 0, 2] if other else [1, 2, 2])
+        assert [count_running(town, gang) for gang in ("low", "other", "high")] == ([3, 0, 2] if other else [1, 2, 2])
 
-    _play(tmp_path, monkeypatch, 7, play)
+    run_preempting(tmp_path, monkeypatch, 7, play)
 
 
 @pytest.mark.parametrize("kind", ["bare", "job"])
@@ -181,10 +164,10 @@ def test_a_new_leader_counts_pods_that_a_gang_has_given_up_as_leaving(kind, tmp_
         await town.restart()
         await asyncio.sleep(60)
         assert len(before & {pod["metadata"]["uid"] for pod in town.pods("low") if truths.alive(pod)}) == 2
-        assert _staying(town, "high") == 2
+        assert count_running(town, "high") == 2
 
     monkeypatch.setattr(towns, "END_S", 28.0)
-    _play(tmp_path, monkeypatch, 4, play)
+    run_preempting(tmp_path, monkeypatch, 4, play)
 
 
 @pytest.mark.parametrize("elastic", [False, True])
@@ -205,11 +188,11 @@ def test_a_victim_counts_as_leaving_before_the_api_shows_it(elastic, tmp_path, m
             town.submit(towns.Gang(f"high{index}", "bare", 1, 1, 100))
             await asyncio.sleep(2)
         await asyncio.sleep(60)
-        assert sum(_staying(town, gang.name) for gang in low) == 2
-        assert all(_staying(town, f"high{index}") for index in range(3))
+        assert sum(count_running(town, gang.name) for gang in low) == 2
+        assert all(count_running(town, f"high{index}") for index in range(3))
 
     monkeypatch.setattr(evictors.Evictor, "_mark", slowly)
-    _play(tmp_path, monkeypatch, 3, play)
+    run_preempting(tmp_path, monkeypatch, 3, play)
 
 
 @pytest.mark.parametrize(("size", "least"), [(1, 0), (2, 0), (2, 1)])
@@ -221,18 +204,18 @@ def test_a_gang_that_waits_long_for_its_victim_asks_for_nodes(size, least, tmp_p
     async def play(town):
         town.submit(towns.Gang("low", "bare", 1, 8, 0))
         await asyncio.sleep(10)
-        _hold(town, "low")
+        delay_deletion(town, "low")
         town.submit(towns.Gang("high", "job", size, 8, 100, least=least))
         await asyncio.sleep(32)
         assert not shown(town), "a victim with the usual grace period costs no node"
         await asyncio.sleep(20)
         assert len(shown(town)) == size - _bound(town, "high") > 0
         assert all("low" in text for text in shown(town))
-        _hold(town, "low", False)
+        delay_deletion(town, "low", False)
         await asyncio.sleep(10)
-        assert _staying(town, "high") == size
+        assert count_running(town, "high") == size
 
-    _play(tmp_path, monkeypatch, size, play)
+    run_preempting(tmp_path, monkeypatch, size, play)
 
 
 def test_a_successor_goes_farther_away_if_its_predecessor_takes_long(tmp_path, monkeypatch):
@@ -241,12 +224,12 @@ def test_a_successor_goes_farther_away_if_its_predecessor_takes_long(tmp_path, m
         await asyncio.sleep(5)
         town.delete("pods", "job-0", 3600)
         await asyncio.sleep(100)
-        assert _staying(town, "job") == 1
+        assert count_running(town, "job") == 1
         await asyncio.sleep(40)
-        assert (_staying(town, "job"), town.made["job"]) == (2, 3)
+        assert (count_running(town, "job"), town.made["job"]) == (2, 3)
 
     monkeypatch.setattr(towns, "END_S", 3600.0)
-    _play(tmp_path, monkeypatch, 2, play)
+    run_preempting(tmp_path, monkeypatch, 2, play)
 
 
 def test_a_gang_takes_a_wider_place_if_its_victim_takes_long(tmp_path, monkeypatch):
@@ -256,7 +239,7 @@ def test_a_gang_takes_a_wider_place_if_its_victim_takes_long(tmp_path, monkeypat
         for node in others:
             town.submit(towns.Gang(f"on-{node}", "bare", 1, 4, 200, node=node))
         await asyncio.sleep(5)
-        _hold(town, "low")
+        delay_deletion(town, "low")
         for node in others:
             town.taint(node, towns.CORDONED, True)
         await asyncio.sleep(5)
@@ -265,6 +248,6 @@ def test_a_gang_takes_a_wider_place_if_its_victim_takes_long(tmp_path, monkeypat
         for node in others:
             town.taint(node, towns.CORDONED, False)
         await asyncio.sleep(80)
-        assert _staying(town, "high") == 2
+        assert count_running(town, "high") == 2
 
-    _play(tmp_path, monkeypatch, 3, play)
+    run_preempting(tmp_path, monkeypatch, 3, play)

@@ -5,10 +5,8 @@ import asyncio
 import pytest
 
 from scheduler.model import levels, names
-from tests.scenarios.lost_pods.test_futile_restarts import running
-from tests.scenarios.waiting import test_later_runs
-from tests.scenarios.waiting.test_reserved_gpus import message
-from tests.support import live
+from tests.support import live, scenarios
+from tests.support.scenarios import message, running_pods
 
 
 def pod(town, name, gang, gpus, cpu, node=""):
@@ -37,7 +35,7 @@ def lived(tmp_path, monkeypatch):
             await town.restart()
             await play(town, *sorted(node["metadata"]["name"] for node in town.of("nodes")))
 
-        test_later_runs.live(tmp_path, monkeypatch, with_quotas, f"hgx-h100={nodes}", preempt="execute")
+        scenarios.run(tmp_path, monkeypatch, with_quotas, f"hgx-h100={nodes}", preempt="execute")
 
     return live_with
 
@@ -49,7 +47,7 @@ def test_a_borrower_leaves_whose_head_has_the_cpu(lived):
         await asyncio.sleep(20)
         pod(town, "wanted", "own", 8, 100)
         await asyncio.sleep(60)
-        assert running(town) == {"wanted"}
+        assert running_pods(town) == {"wanted"}
 
     lived(play, 1)
 
@@ -61,7 +59,7 @@ def test_a_borrower_stays_beside_a_pod_that_keeps_the_cpu_and_the_status_says_so
         await asyncio.sleep(20)
         pod(town, "wanted", "own", 8, 100)
         await asyncio.sleep(60)
-        assert running(town) == {"other", "worker"}
+        assert running_pods(town) == {"other", "worker"}
         assert "nobody is evicted for it" in message(town, "gang-own") and "lack 76 CPUs" in message(town, "gang-own")
 
     lived(play, 1)
@@ -77,7 +75,7 @@ def test_a_borrower_leaves_whole_of_which_only_the_head_is_in_the_way(lived):
         await asyncio.sleep(20)
         pod(town, "wanted", "own", 8, 100, first)
         await asyncio.sleep(60)
-        assert running(town) == {"wanted"}
+        assert running_pods(town) == {"wanted"}
 
     lived(play, 2)
 
@@ -101,7 +99,7 @@ async def contest_a_waiting_gang(town, node, head_cpu, wanted_cpu):
 def test_a_head_leaves_too_whose_worker_still_waits_for_its_gpus(lived):
     async def play(town, node):
         await contest_a_waiting_gang(town, node, 200, 100)
-        assert running(town) == {"wanted"}
+        assert running_pods(town) == {"wanted"}
 
     lived(play, 1)
 
@@ -109,6 +107,6 @@ def test_a_head_leaves_too_whose_worker_still_waits_for_its_gpus(lived):
 def test_a_waiting_gang_stays_whose_head_is_in_nobody_s_way(lived):
     async def play(town, node):
         await contest_a_waiting_gang(town, node, 1, 1)
-        assert running(town) == {"head", "wanted"} and len(town.pods("low")) == 2
+        assert running_pods(town) == {"head", "wanted"} and len(town.pods("low")) == 2
 
     lived(play, 1)

@@ -5,31 +5,11 @@ import asyncio
 import pytest
 
 from scheduler.model import names
-from tests.scenarios.lost_pods.test_futile_restarts import running
-from tests.scenarios.waiting import test_later_runs
-from tests.scenarios.waiting.test_reserved_gpus import message
-from tests.support import live, towns
+from tests.scenarios.preemption.head_pods import head_node, pod
+from tests.support import live, scenarios, towns
+from tests.support.scenarios import message, running_pods
 
 IN_POOL = {"nodeSelector": {"pool": "heads"}}
-
-
-def pod(town, name, size, gpus, cpu=1, **spec):
-    """Make a pod of the gang that the first part of its name says; those of x and y are important."""
-    gang = name.partition("-")[0]
-    item = live.pod(name, gang, size, f"gpus-{gpus}")
-    item["metadata"]["labels"] = {"gang": gang, names.TENANT: "owner" if gang == "own" else "guest"}
-    item["spec"]["containers"][0]["resources"]["requests"]["cpu"] = str(cpu)
-    if not gpus:
-        del item["spec"]["resourceClaims"]
-        item["spec"]["schedulerName"] = "nobody"
-    item["spec"] |= {"priority": 10 * (gang in "xy")} | spec
-    town.create("pods", item)
-
-
-def head_node(town, **spec):
-    status = town.of("nodes")[0]["status"]
-    town.create("nodes", {"metadata": {"name": "cpu", "labels": {"pool": "heads"}}, "spec": spec, "status": status})
-    town.patch("nodes", "cpu", {"status": status}, "status")
 
 
 def is_gated(town, name):
@@ -56,10 +36,10 @@ def test_nobody_leaves_and_the_head_shows_to_autoscalers(tmp_path, monkeypatch, 
         pod(town, f"{gang}-head", 2, 0, 100, **({} if cause == "equal" else IN_POOL))
         pod(town, f"{gang}-0", 2, 4)
         await asyncio.sleep(60)
-        assert running(town) == {"y-0", "low-0"} and not is_gated(town, f"{gang}-head")
+        assert running_pods(town) == {"y-0", "low-0"} and not is_gated(town, f"{gang}-head")
         assert f"pod {gang}-head, which needs no devices; no eviction would" in message(town, f"gang-{gang}")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
 async def queue_with_head(town):
@@ -80,7 +60,7 @@ def test_a_restart_leaves_the_gate_on_a_head_that_has_room(tmp_path, monkeypatch
         await asyncio.sleep(60)
         assert is_gated(town, "x-head")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
 
 def test_a_gang_whose_head_was_refused_for_a_while_starts_before_a_later_one(tmp_path, monkeypatch):
@@ -104,9 +84,9 @@ def test_a_gang_whose_head_was_refused_for_a_while_starts_before_a_later_one(tmp
         await asyncio.sleep(60)
         town.delete("pods", "top-0", 0)
         await asyncio.sleep(60)
-        assert running(town) == {"x-head", "x-0", "x-1"}
+        assert running_pods(town) == {"x-head", "x-0", "x-1"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
 
 @pytest.mark.parametrize("gates", [[], [{"name": names.GATE}]])
@@ -119,9 +99,9 @@ def test_a_gang_takes_no_free_gpus_without_its_head_also_after_a_restart(tmp_pat
         await asyncio.sleep(60)
         await town.restart()
         await asyncio.sleep(60)
-        assert running(town) == {"low-0"}
+        assert running_pods(town) == {"low-0"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
 BESIDE_CACHE = {"labelSelector": {"matchLabels": {"gang": "cache"}}, "topologyKey": "kubernetes.io/hostname"}
@@ -145,9 +125,9 @@ def test_nobody_leaves_for_a_head_whose_affinity_finds_no_pod(tmp_path, monkeypa
         )
         pod(town, "x-0", 2, 4)
         await asyncio.sleep(60)
-        assert ("low-0" in running(town)) != cached
+        assert ("low-0" in running_pods(town)) != cached
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
 
 
 @pytest.mark.parametrize(("cpu", "evicts"), [(210, False), (150, True)])
@@ -158,9 +138,9 @@ def test_nobody_leaves_for_a_head_that_fits_only_without_its_worker(tmp_path, mo
         pod(town, "x-head", 2, 0, cpu)
         pod(town, "x-0", 2, 4, 20)
         await asyncio.sleep(60)
-        assert ("low-0" in running(town)) != evicts
+        assert ("low-0" in running_pods(town)) != evicts
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
 
 
 def test_a_gang_keeps_its_gpus_while_its_large_head_is_being_bound(tmp_path, monkeypatch):
@@ -179,9 +159,9 @@ def test_a_gang_keeps_its_gpus_while_its_large_head_is_being_bound(tmp_path, mon
             town.target("pods", "x-head", "binding"), {"target": {"kind": "Node", "name": other}}, "test"
         )
         await asyncio.sleep(20)
-        assert "x-0" in running(town)
+        assert "x-0" in running_pods(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
 
 async def with_launcher(town, gang, **spec):
@@ -205,11 +185,11 @@ def test_a_gang_takes_the_cpu_of_another_one_s_launcher_only_where_that_gang_lea
     async def play(town):
         await with_launcher(town, "low")
         await with_launcher(town, "x")
-        workers = {name for name in running(town) if not name.endswith("head")}
+        workers = {name for name in running_pods(town) if not name.endswith("head")}
         assert workers == ({"x-0", "x-1"} if preempt == "execute" else {"low-0", "low-1"})
         assert preempt == "execute" or is_gated(town, "x-0")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt=preempt)
+    scenarios.run(tmp_path, monkeypatch, play, preempt=preempt)
 
 
 def test_a_gang_that_may_evict_waits_for_the_cpu_that_its_launcher_takes(tmp_path, monkeypatch):
@@ -217,9 +197,9 @@ def test_a_gang_that_may_evict_waits_for_the_cpu_that_its_launcher_takes(tmp_pat
         pod(town, "low-0", 1, 1, 126)
         await asyncio.sleep(5)
         await with_launcher(town, "x")
-        assert running(town) == {"x-head", "x-0", "x-1"}
+        assert running_pods(town) == {"x-head", "x-0", "x-1"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
 def test_a_gang_that_less_important_ones_overtake_is_told_for_how_long(tmp_path, monkeypatch):
@@ -233,7 +213,7 @@ def test_a_gang_that_less_important_ones_overtake_is_told_for_how_long(tmp_path,
         await asyncio.sleep(60)
         assert "nodes are kept for it after 5 h of waiting" in message(town, "gang-x")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, queue="quick")
+    scenarios.run(tmp_path, monkeypatch, play, queue="quick")
 
 
 def test_a_gang_leaves_whole_for_the_cpu_of_its_head_alone(tmp_path, monkeypatch):
@@ -246,9 +226,9 @@ def test_a_gang_leaves_whole_for_the_cpu_of_its_head_alone(tmp_path, monkeypatch
         for rank in range(2):
             pod(town, f"x-{rank}", 2, 4, 120)
         await asyncio.sleep(60)
-        assert running(town) == {"small-head", "small-0", "x-0", "x-1"}
+        assert running_pods(town) == {"small-head", "small-0", "x-0", "x-1"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
 
 @pytest.mark.parametrize("order", [1, -1])
@@ -264,9 +244,9 @@ def test_the_least_important_gang_whose_head_is_in_the_way_leaves_alone(tmp_path
         await asyncio.sleep(20)
         pod(town, "x-0", 1, 4, 100)
         await asyncio.sleep(60)
-        assert running(town) == {"mid-head", "mid-0", "bymid-0", "bylow-0", "x-0"}
+        assert running_pods(town) == {"mid-head", "mid-0", "bymid-0", "bylow-0", "x-0"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
 
 def test_an_elastic_gang_only_shrinks_beside_a_gang_that_leaves_for_its_head(tmp_path, monkeypatch):
@@ -282,9 +262,9 @@ def test_an_elastic_gang_only_shrinks_beside_a_gang_that_leaves_for_its_head(tmp
         await asyncio.sleep(20)
         pod(town, "x-0", 1, 2, 100, **here)
         await asyncio.sleep(60)
-        assert running(town) == {"e-0", "e-1", "e-2", "x-0"}
+        assert running_pods(town) == {"e-0", "e-1", "e-2", "x-0"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
 
 def test_no_gang_leaves_for_cpu_that_less_important_pods_have(tmp_path, monkeypatch):
@@ -295,6 +275,6 @@ def test_no_gang_leaves_for_cpu_that_less_important_pods_have(tmp_path, monkeypa
         await asyncio.sleep(20)
         pod(town, "x-0", 1, 4, 56)
         await asyncio.sleep(20)
-        assert "low-0" not in running(town) and "mid-0" in running(town) and not is_gated(town, "x-0")
+        assert "low-0" not in running_pods(town) and "mid-0" in running_pods(town) and not is_gated(town, "x-0")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")

@@ -8,24 +8,16 @@ from typing import Any
 
 import pytest
 
-from scheduler.common.apiserver import errors, paths
-from tests.service.test_verifier import free, told, true
+from scheduler.common.apiserver import errors
 from tests.support import live
+from tests.support.cluster_pods import replica
+from tests.support.statuses import events_with_reason, free_gpus, true
 
 
 @pytest.fixture
 async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
     async with live.cluster(tmp_path, "hgx-h100=2") as cluster:
         yield cluster
-
-
-async def owned(home: live.Cluster, name: str) -> dict[str, Any]:
-    """Return a pod of four GPUs that some controller has made."""
-    owner = await home.api.get(paths.of(paths.RESOURCE, "resourceclaimtemplates", "default", "four"))
-    made = live.pod(name, name, 1, "four")
-    reference = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": name, "controller": True}
-    made["metadata"]["ownerReferences"] = [reference | {"uid": owner["metadata"]["uid"]}]
-    return made
 
 
 @contextlib.asynccontextmanager
@@ -55,7 +47,7 @@ async def delete(home: live.Cluster, name: str) -> None:
 
 async def scattered(home: live.Cluster) -> list[dict[str, Any]]:
     """Leave four GPUs of each node to a gang that could be on the other as well."""
-    first, last = await owned(home, "first"), await owned(home, "last")
+    first, last = await replica(home, "first"), await replica(home, "last")
     await home.create(live.pod("a", "a", 1, "four"))
     await home.bound("a")
     await home.create(first)
@@ -64,7 +56,7 @@ async def scattered(home: live.Cluster) -> list[dict[str, Any]]:
     where = await home.bound("a", "first", "last")
     assert where["a"] == where["first"] != where["last"]
     await delete(home, "a")
-    await home.until(lambda: true(free(home) == 8))
+    await home.until(lambda: true(free_gpus(home) == 8))
     return [first, last]
 
 
@@ -78,7 +70,7 @@ async def test_gangs_move_where_that_is_allowed_and_all_run(home: live.Cluster) 
     small = await scattered(home)
     async with made_anew(home, *small):
         await home.create(live.pod("big", "big", 1, "eight"))
-        await home.until(lambda: told(home, "GangEvicted", "Pod"))
+        await home.until(lambda: events_with_reason(home, "GangEvicted", "Pod"))
         await home.create(live.pod("rival", "rival", 1, "four"))  # the devices are kept for the gang that moves
         await home.bound("big")
 
@@ -92,17 +84,17 @@ async def test_gangs_move_where_that_is_allowed_and_all_run(home: live.Cluster) 
     claims = await home.claims()
     devices = [device for claim in claims.values() for device in claim]
     assert len(devices) == len(set(devices)) == 16
-    moved = await told(home, "GangEvicted", "Pod")
+    moved = await events_with_reason(home, "GangEvicted", "Pod")
     assert len(moved) == 1 and "put elsewhere" in moved[0]["note"]
     assert home.scheduler and home.scheduler.loop and not home.scheduler.loop.verifier.conflicts
-    await home.until(lambda: true(free(home) == 0))
+    await home.until(lambda: true(free_gpus(home) == 0))
 
 
 async def test_moves_are_offered_where_that_is_the_policy(home: live.Cluster) -> None:
     await home.start(defragment="offer", move_after_s=0)
     await scattered(home)
     await home.create(live.pod("big", "big", 1, "eight"))
-    [event] = await home.until(lambda: told(home, "RoomOffered", "Pod"))
+    [event] = await home.until(lambda: events_with_reason(home, "RoomOffered", "Pod"))
     assert event["regarding"]["name"] == "big" and "--defragment execute" in event["note"]
 
     async def offered() -> str:
@@ -137,7 +129,7 @@ async def test_victims_are_offered_and_the_offer_goes_when_it_does_not_hold_any_
     high = live.pod("high", "high", 1, "eight")
     high["spec"]["priority"] = 1000
     await home.create(high)
-    [event] = await home.until(lambda: told(home, "RoomOffered", "Pod"))
+    [event] = await home.until(lambda: events_with_reason(home, "RoomOffered", "Pod"))
     assert "default/gang-low (priority 0)" in event["note"] and "--preempt execute" in event["note"]
     assert "gang-firm" not in event["note"]
     await delete(home, "low")
@@ -175,7 +167,7 @@ async def test_nothing_is_offered_where_that_is_the_policy(home: live.Cluster) -
     await home.create(high)
     await home.until(lambda: message(home, "gang-high"))
     await turns(home, 3)
-    assert not await told(home, "RoomOffered") and set(await home.pods()) == {"low", "low-1", "high"}
+    assert not await events_with_reason(home, "RoomOffered") and set(await home.pods()) == {"low", "low-1", "high"}
 
 
 async def test_what_a_gang_lacks_is_renewed_when_a_node_opens(home: live.Cluster) -> None:

@@ -5,9 +5,8 @@ import asyncio
 import pytest
 
 from scheduler.common.apiserver import paths
-from tests.scenarios.preemption import test_disruption_budgets
-from tests.scenarios.preemption.test_hanging_victims import _play, _staying
-from tests.support import towns
+from tests.support import disruption_budgets, towns
+from tests.support.scenarios import count_running, run_preempting
 
 MARKS = [
     {"labels": {"app": "head"}},
@@ -27,12 +26,8 @@ def _mark_driver(town, mark):
 def test_another_gang_leaves(mark, tmp_path, monkeypatch):
     async def play(town):
         create = town.home.api.create
-        await create(
-            paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), test_disruption_budgets.DEFINITION
-        )
-        await create(
-            paths.of("policy/v1", "poddisruptionbudgets", "default"), test_disruption_budgets.budget("head", 0)
-        )
+        await create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), disruption_budgets.DEFINITION)
+        await create(paths.of("policy/v1", "poddisruptionbudgets", "default"), disruption_budgets.budget("head", 0))
         await town.restart()
         town.submit(towns.Gang("older", "bare", 1, 8))
         await asyncio.sleep(10)
@@ -41,9 +36,9 @@ def test_another_gang_leaves(mark, tmp_path, monkeypatch):
         await asyncio.sleep(10)
         town.submit(towns.Gang("high", "bare", 1, 8, 100))
         await asyncio.sleep(10)
-        assert [_staying(town, gang) for gang in ("older", "led", "high")] == [0, 2, 1]
+        assert [count_running(town, gang) for gang in ("older", "led", "high")] == [0, 2, 1]
 
-    _play(tmp_path, monkeypatch, 2, play)
+    run_preempting(tmp_path, monkeypatch, 2, play)
 
 
 def test_with_volcanos_mark_the_gang_still_shrinks(tmp_path, monkeypatch):
@@ -53,6 +48,6 @@ def test_with_volcanos_mark_the_gang_still_shrinks(tmp_path, monkeypatch):
         await asyncio.sleep(10)
         town.submit(towns.Gang("high", "bare", 1, 8, 100))
         await asyncio.sleep(10)
-        assert [_staying(town, gang) for gang in ("led", "high")] == [3, 1]
+        assert [count_running(town, gang) for gang in ("led", "high")] == [3, 1]
 
-    _play(tmp_path, monkeypatch, 3, play)
+    run_preempting(tmp_path, monkeypatch, 3, play)

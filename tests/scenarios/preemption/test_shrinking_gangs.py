@@ -10,10 +10,9 @@ from scheduler.common.apiserver import paths
 from scheduler.model import names
 from scheduler.record import gang_records, replays
 from scheduler.service import history
-from tests.scenarios.operators.test_kinds_live import SIGS, install
-from tests.scenarios.waiting import test_later_runs
-from tests.service.test_verifier import told
-from tests.support import live, towns
+from tests.support import live, scenarios, towns
+from tests.support.custom_resources import SIGS, install
+from tests.support.statuses import events_with_reason
 
 LOW = [f"low-{index}" for index in range(4)]
 
@@ -64,8 +63,8 @@ async def test_an_elastic_gang_gives_up_its_last_pods_and_grows_again(tmp_path: 
         await home.create(*(important(f"high-{index}", gang="high", size=2) for index in range(2)))
         await home.bound("high-0", "high-1")
         assert set(await home.pods()) == {*LOW[:2], "high-0", "high-1"}
-        await home.until(lambda: told(home, "GangShrunk"))
-        assert not await told(home, "GangEvicted")
+        await home.until(lambda: events_with_reason(home, "GangShrunk"))
+        assert not await events_with_reason(home, "GangEvicted")
 
         await home.create(*low[2:])
         await home.stop()
@@ -138,4 +137,4 @@ def test_a_gang_does_not_grow_into_what_it_has_given_up_when_the_leader_changes(
         await asyncio.sleep(20)
         assert running(town, "low") == staying and len(running(town, "high")) == 2
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=5", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=5", preempt="execute")

@@ -11,9 +11,10 @@ import pytest
 
 from scheduler.common.apiserver import client, paths
 from scheduler.model import names
-from tests.scenarios.starting.test_not_ours import all_bound, share, sharing
-from tests.scenarios.starting.test_pods_beside_others import nodes, notes
 from tests.support import live
+from tests.support.cluster_pods import delete, run
+from tests.support.shared_claim_pods import all_bound, share, sharing
+from tests.support.statuses import notes
 
 CLAIM = paths.of(paths.RESOURCE, "resourceclaims", "default", "common")
 
@@ -26,23 +27,8 @@ async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
         yield cluster
 
 
-async def run(home: live.Cluster, *pods: dict[str, Any]) -> None:
-    """Start pods one by one. The embedded server binds only pods that name their node."""
-    node = min(await nodes(home))
-    terms = [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]
-    for pod in pods:
-        required = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}
-        pod["spec"] |= {"affinity": {"nodeAffinity": required}}
-        await home.create(pod)
-        await home.bound(pod["metadata"]["name"])
-
-
 def with_priority(pod: dict[str, Any], priority: int) -> dict[str, Any]:
     return pod | {"spec": pod["spec"] | {"priority": priority}}
-
-
-async def delete(home: live.Cluster, name: str) -> None:
-    await home.api.delete(paths.of("v1", "pods", "default", name), grace_s=0)
 
 
 @pytest.mark.parametrize("first_stays", [True, False])

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import client, errors
-from tests.scenarios.waiting import test_later_runs
-from tests.support import live, towns, truths
+from tests.support import live, scenarios, towns
+from tests.support.scenarios import running_names
 
 
 def make(town: towns.Town, name: str, gpus: int, priority: int, finalizers: tuple[str, ...] = ()) -> None:
@@ -15,10 +15,6 @@ def make(town: towns.Town, name: str, gpus: int, priority: int, finalizers: tupl
     pod["metadata"] |= {"labels": {"gang": name}, "finalizers": list(finalizers)}
     pod["spec"]["priority"] = priority
     town.create("pods", pod)
-
-
-def running(town: towns.Town) -> list[str]:
-    return sorted(pod["metadata"]["name"] for pod in town.pods() if truths.alive(pod) and pod["spec"].get("nodeName"))
 
 
 def test_nothing_is_kept_for_a_victim_that_a_finalizer_keeps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -29,14 +25,14 @@ def test_nothing_is_kept_for_a_victim_that_a_finalizer_keeps(tmp_path: Path, mon
         await asyncio.sleep(3)
         town.patch("pods", "victim", {"status": {"phase": "Failed"}}, "status")
         await asyncio.sleep(10)
-        assert running(town) == ["big"]
+        assert running_names(town) == ["big"]
         town.delete("pods", "big", 0)
         await asyncio.sleep(5)
         make(town, "next", 8, 1)
         await asyncio.sleep(10)
-        assert running(town) == ["next"]
+        assert running_names(town) == ["next"]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
 @pytest.mark.parametrize("owner", ["", "ReplicaSet"])
@@ -52,9 +48,9 @@ def test_a_victim_that_will_not_come_back_keeps_no_node_while_it_ends(tmp_path, 
         make(town, "next", 8, 1)
         town.delete("pods", "equal", 0)
         await asyncio.sleep(5)
-        assert "next" in running(town)
+        assert "next" in running_names(town)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
 
 @pytest.mark.parametrize(("grace_s", "asks_at"), [(90, 110), (600, 50)])
@@ -79,7 +75,7 @@ def test_no_node_is_asked_for_that_would_come_after_the_victim_has_ended(
         assert asks(town)
 
     monkeypatch.setattr(towns, "END_S", 3600.0)
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
 @pytest.fixture
@@ -111,9 +107,9 @@ def test_a_victim_stays_beside_a_waiting_gang_that_would_not_fit_without_it(tmp_
         await asyncio.sleep(460)
         refuses.clear()
         await asyncio.sleep(120)
-        assert running(town) == ["top", "victim"]
+        assert running_names(town) == ["top", "victim"]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
 
 @pytest.mark.parametrize("needed", [False, True])
@@ -135,9 +131,9 @@ def test_a_victim_that_can_not_be_deleted_is_named_and_stays_once_nobody_needs_i
         await asyncio.sleep(360)  # longer than a plan waits for its devices
         refuses.clear()
         await asyncio.sleep(60)
-        assert running(town) == (["big", "equal"] if needed else ["big", "victim"])
+        assert running_names(town) == (["big", "equal"] if needed else ["big", "victim"])
         make(town, "next", 8, 100)
         await asyncio.sleep(60)
-        assert "victim" not in running(town) and ("next" in running(town)) != needed
+        assert "victim" not in running_names(town) and ("next" in running_names(town)) != needed
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")

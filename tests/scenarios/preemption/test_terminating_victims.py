@@ -8,10 +8,8 @@ import pytest
 
 from scheduler.model import levels
 from scheduler.workloads import well_known
-from tests.scenarios.lost_pods.test_futile_restarts import in_racks_of_two, make, running
-from tests.scenarios.waiting import test_later_runs
-from tests.scenarios.waiting.test_reserved_gpus import message
-from tests.support import live, towns
+from tests.support import live, scenarios, towns
+from tests.support.scenarios import in_racks_of_two, make_owned_pod, message, running_pods
 from tests.testbed.embedded import controllers
 
 RACK = "muster.dev/rack"
@@ -46,21 +44,21 @@ def test_a_gang_starts_whole_when_its_victim_has_ended(
     async def play(town: towns.Town) -> None:
         await in_racks_of_two(town)
         for name, spec in (("gap-a", {}), ("old-a", victim)):
-            make(town, name, 1, 1, spec)
+            make_owned_pod(town, name, 1, 1, spec)
             await asyncio.sleep(5)
         town.delete("pods", "gap-a", 0)  # the gang gets this GPU, and none of its victim
         await asyncio.sleep(5)
         town.taint(town.pods("old")[0]["spec"]["nodeName"], towns.SERVICE, nodes > 2)
         for name in "ab":
-            make(town, name, 2, 1, own | {"priority": 100})
+            make_owned_pod(town, name, 2, 1, own | {"priority": 100})
         await asyncio.sleep(20)
         assert town.pods("old")[0]["metadata"]["deletionTimestamp"]
         assert all(pod["spec"]["schedulingGates"] for pod in town.pods("web"))
         assert message(town, "gang-web") == "waiting: its pods can run on their nodes when these have ended: pod old-a"
         await asyncio.sleep(10)
-        assert running(town) == {"a", "b"}
+        assert running_pods(town) == {"a", "b"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")
 
 
 def test_a_victim_that_hangs_keeps_a_gang_off_its_node_only(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -70,35 +68,35 @@ def test_a_victim_that_hangs_keeps_a_gang_off_its_node_only(tmp_path: Path, monk
         spare = min(node["metadata"]["name"] for node in town.of("nodes"))
         town.taint(spare, towns.SERVICE, True)
         await asyncio.sleep(5)
-        make(town, "old-a", 1, 1, {})
+        make_owned_pod(town, "old-a", 1, 1, {})
         await asyncio.sleep(10)
         for name in "ab":
-            make(town, name, 2, 1, apart("old", "web") | {"priority": 100})
+            make_owned_pod(town, name, 2, 1, apart("old", "web") | {"priority": 100})
         await asyncio.sleep(1800)
         assert all(pod["spec"]["schedulingGates"] for pod in town.pods("web"))
         assert "podAntiAffinity" in message(town, "gang-web")
         town.taint(spare, towns.SERVICE, False)
         await asyncio.sleep(15)
-        assert running(town) == {"a", "b"}
+        assert running_pods(town) == {"a", "b"}
         assert town.pods("old")[0]["spec"]["nodeName"] not in {pod["spec"]["nodeName"] for pod in town.pods("web")}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")
 
 
 def test_a_victim_that_has_nothing_of_a_pod_is_not_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(towns, "END_S", 3500.0)
 
     async def play(town: towns.Town) -> None:
-        make(town, "keep-a", 1, 4, {"priority": 200})
-        make(town, "old-a", 1, 4, {"terminationGracePeriodSeconds": 3600})
+        make_owned_pod(town, "keep-a", 1, 4, {"priority": 200})
+        make_owned_pod(town, "old-a", 1, 4, {"terminationGracePeriodSeconds": 3600})
         await asyncio.sleep(10)
-        make(town, "a", 1, 4, {"priority": 100})
+        make_owned_pod(town, "a", 1, 4, {"priority": 100})
         await asyncio.sleep(30)
         town.delete("pods", "keep-a", 0)
         await asyncio.sleep(30)
-        assert running(town) == {"a"}
+        assert running_pods(town) == {"a"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
 def test_a_gang_waits_for_the_pod_slot_of_its_victim(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -109,18 +107,18 @@ def test_a_gang_waits_for_the_pod_slot_of_its_victim(tmp_path: Path, monkeypatch
             "nodes", town.of("nodes")[0]["metadata"]["name"], {"status": {"allocatable": {"pods": "2"}}}, "status"
         )
         for name in ("gap-a", "old-a"):
-            make(town, name, 1, 2, {})
+            make_owned_pod(town, name, 1, 2, {})
             await asyncio.sleep(5)
         town.delete("pods", "gap-a", 0)
         await asyncio.sleep(5)
         for name in "ab":
-            make(town, name, 2, 1, {"priority": 100})
+            make_owned_pod(town, name, 2, 1, {"priority": 100})
         await asyncio.sleep(20)
         assert message(town, "gang-web").startswith("waiting: its pods can run on their nodes when")
         await asyncio.sleep(10)
-        assert running(town) == {"a", "b"}
+        assert running_pods(town) == {"a", "b"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
 @pytest.mark.parametrize("case", ["spare", "no spare", "victim is due", "rival"])
@@ -144,26 +142,26 @@ def test_a_gang_leaves_slow_victims_of_kube_scheduler_only_for_a_node_with_room(
         )
         await asyncio.sleep(5)
         for name in "ab":
-            make(town, name, 2, 8, cpus(100) | {"priority": 100})
+            make_owned_pod(town, name, 2, 8, cpus(100) | {"priority": 100})
         await asyncio.sleep(2)
-        [unbound] = {"a", "b"} - running(town)
+        [unbound] = {"a", "b"} - running_pods(town)
         town.patch("pods", unbound, {"status": {"nominatedNodeName": full}}, "status")
         town.taint(new, towns.SERVICE, case == "no spare")
         if case == "victim is due":
             town.delete("pods", "slow", 95)
         for name in ("big-0", "big-1") if case == "rival" else ():
-            make(town, name, 2, 8, {"priority": 200, "preemptionPolicy": "Never"})
+            make_owned_pod(town, name, 2, 8, {"priority": 200, "preemptionPolicy": "Never"})
         await asyncio.sleep(30)
-        assert len(running(town) - {"slow"}) == 1
+        assert len(running_pods(town) - {"slow"}) == 1
         await asyncio.sleep(60)
         assert sum("deletionTimestamp" not in pod["metadata"] for pod in town.pods("web")) == (0 if spare else 2)
         if spare:
             for name in "cd":
-                make(town, name, 2, 8, cpus(100) | {"priority": 100})
+                make_owned_pod(town, name, 2, 8, cpus(100) | {"priority": 100})
             await asyncio.sleep(5)
-            assert running(town) >= {"c", "d"}
+            assert running_pods(town) >= {"c", "d"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 @pytest.mark.parametrize("size", [0, 2], ids=["lone replicas", "gang"])
@@ -196,4 +194,4 @@ def test_a_rollout_reads_of_max_unavailable_only_while_no_old_pod_ends(
         said = " ".join(event["message"] for event in town.of("events") if event["reason"] == "GangWaiting")
         assert ("maxUnavailable" in said, "still ending" in said) == (not ends, ends), said
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

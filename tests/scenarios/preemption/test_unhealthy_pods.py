@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from tests.scenarios.preemption.test_disruption_budgets import DEFINITION, budget
 from tests.support import live
+from tests.support.disruption_budgets import DEFINITION, budget
 
 
 @pytest.mark.parametrize("crashing", ["a", "b"])

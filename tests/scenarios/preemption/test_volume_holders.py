@@ -7,9 +7,10 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from tests.scenarios.starting.test_members_and_bindings import owned
-from tests.scenarios.starting.test_pods_beside_others import notes, storage
 from tests.support import live
+from tests.support.cluster_pods import owned
+from tests.support.statuses import notes
+from tests.support.volumes import storage
 
 PODS = paths.of("v1", "pods", "default")
 

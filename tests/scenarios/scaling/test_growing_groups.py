@@ -7,10 +7,8 @@ from typing import Any
 import pytest
 
 from scheduler.workloads import well_known
-from tests.scenarios.lost_pods.test_futile_restarts import in_racks_of_two, running
-from tests.scenarios.waiting import test_later_runs
-from tests.scenarios.waiting.test_reserved_gpus import message
-from tests.support import live, towns
+from tests.support import live, scenarios, towns
+from tests.support.scenarios import in_racks_of_two, message, running_pods
 from tests.support.towns import Gang
 from tests.testbed.embedded import controllers
 
@@ -39,14 +37,14 @@ def test_the_pods_that_have_claims_start_if_they_are_the_minimum(
         fill_quota(town, CLAIMS, 5)
         town.submit(Gang("big", kind, 8, 1, least=least))
         await asyncio.sleep(60)
-        assert len(running(town)) == (5 if least == 3 else 0)
+        assert len(running_pods(town)) == (5 if least == 3 else 0)
         assert "ResourceQuota team" in message(town, f"{'job' if kind == 'job' else 'sigs-podgroup'}-big")
         while refused:
             town.patch("pods", refused.pop(), {"metadata": {"labels": {"tried": "again"}}})
         await asyncio.sleep(30)
-        assert len(running(town)) == 8
+        assert len(running_pods(town)) == 8
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize(("least", "runs"), [(0, 0), (3, 5), (6, 0)])
@@ -60,14 +58,14 @@ def test_a_job_starts_with_the_pods_that_its_quota_allows(
         fill_quota(town, "pods", 5)
         town.submit(Gang("big", "job", 8, 1, least=least))
         await asyncio.sleep(60)
-        assert len(running(town)) == runs
+        assert len(running_pods(town)) == runs
         assert "ResourceQuota team" in message(town, "job-big")
         most[0] = 8
         town.control()
         await asyncio.sleep(30)
-        assert len(running(town)) == 8
+        assert len(running_pods(town)) == 8
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def test_a_part_that_waits_starts_also_if_the_quota_has_room_by_then(
@@ -87,9 +85,9 @@ def test_a_part_that_waits_starts_also_if_the_quota_has_room_by_then(
         await asyncio.sleep(1)
         town.delete("pods", "first-0", 0)
         await asyncio.sleep(30)
-        assert len(running(town)) == 5
+        assert len(running_pods(town)) == 5
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize("masters", [0, 1, 2])
@@ -109,27 +107,27 @@ def test_a_group_waits_for_the_pod_that_makes_its_segment_whole(
             make(town, f"worker-{number}", role="worker", segment_size="2", segment_level="rack")
         town.create("podgroups.scheduling.x-k8s.io", {"metadata": {"name": "train"}, "spec": {"minMember": 4}})
         await asyncio.sleep(60)
-        assert not running(town)
+        assert not running_pods(town)
         assert "waiting for 1 more pod: segments of 2" in message(town, "sigs-podgroup-train")
         make(town, "worker-5", role="worker", segment_size="2", segment_level="rack")
         await asyncio.sleep(10)
-        assert len(running(town)) == masters + 6
+        assert len(running_pods(town)) == masters + 6
         make(town, "worker-6", role="worker", segment_size="2", segment_level="rack")
         await asyncio.sleep(900)
-        assert "worker-6" not in running(town)
+        assert "worker-6" not in running_pods(town)
         make(town, "zone-master", role="master")
         await asyncio.sleep(30)
-        assert "zone-master" in running(town)
+        assert "zone-master" in running_pods(town)
         town.delete("pods", "worker-0", 0)
         make(town, "worker-0", role="worker", segment_size="2", segment_level="rack")
         await asyncio.sleep(30)
-        assert {name for name in running(town) if "worker" in name} == {f"worker-{number}" for number in range(6)}
+        assert {name for name in running_pods(town) if "worker" in name} == {f"worker-{number}" for number in range(6)}
         town.delete("pods", "worker-6", 0)
         town.delete("pods", "worker-5", 0)
         await asyncio.sleep(300)
         assert "segments" not in message(town, "sigs-podgroup-train")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=6")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6")
 
 
 @pytest.mark.parametrize(("size", "never"), [(2, False), (3, True)])
@@ -144,7 +142,7 @@ def test_a_gang_says_that_it_can_never_be_whole(
         assert message(town, "sigs-podgroup-big").startswith("1 pod runs")
         assert ("pods can never run together" in message(town, "sigs-podgroup-big")) is never
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize("drivers", [1, 2])
@@ -163,7 +161,7 @@ def test_executors_read_that_drivers_have_their_gpus(
         [waits] = (event["message"] for event in town.of("events") if event["reason"] == "GangWaiting")
         assert ("2 drivers of Spark without a running executor" in waits, "never" in waits) == (drivers == 2,) * 2
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def test_a_group_below_its_minimum_says_how_many_pods_that_needs(
@@ -178,4 +176,4 @@ def test_a_group_below_its_minimum_says_how_many_pods_that_needs(
         await asyncio.sleep(60)
         assert message(town, "job-big").startswith("2 pods run, 2 more wait (1 for its minimum): ")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")

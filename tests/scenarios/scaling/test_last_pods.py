@@ -6,10 +6,8 @@ import pytest
 
 from scheduler.lifecycle import missing_pods
 from scheduler.writer import gang_reports
-from tests.scenarios.lost_pods.test_futile_restarts import make
-from tests.scenarios.waiting import test_later_runs
-from tests.scenarios.waiting.test_reserved_gpus import message
-from tests.support import live, towns
+from tests.support import live, scenarios, towns
+from tests.support.scenarios import make_owned_pod, message
 from tests.support.towns import Gang
 from tests.testbed.embedded import controllers
 
@@ -42,7 +40,7 @@ def test_the_gpus_of_pods_that_succeeded_are_not_kept_for_one_that_can_not_start
         assert bound(town, "next") == 3
         assert "3 living pods" in message(town, "podgroup-e")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", groups=True)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", groups=True)
 
 
 @pytest.fixture
@@ -76,7 +74,7 @@ def test_a_gang_whose_devices_another_has_got_is_tried_again_without_haste(tmp_p
         await asyncio.sleep(140)
         assert 2 < len(conflicts) < 10 and "others hold" in message(town, "podgroup-e")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", groups=True)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", groups=True)
 
 
 def test_a_released_pod_that_is_left_alone_keeps_only_its_own_gpus_and_not_for_ever(tmp_path, monkeypatch, conflicts):
@@ -92,21 +90,21 @@ def test_a_released_pod_that_is_left_alone_keeps_only_its_own_gpus_and_not_for_e
         await asyncio.sleep(120)
         assert bound(town, "one") == 1 and not conflicts
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", groups=True)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", groups=True)
 
 
 @pytest.mark.parametrize("ended", [(0,), (0, 1, 2)])
 def test_a_pod_is_told_when_it_starts_without_its_group(tmp_path, monkeypatch, ended):
     async def play(town):
         for rank in range(4):
-            make(town, f"e-{rank}", 3, 8, {})
+            make_owned_pod(town, f"e-{rank}", 3, 8, {})
             await asyncio.sleep(3)
         succeed(town, *ended)
         await asyncio.sleep(20)
         assert bound(town, "e") == 4
         assert any("3 pods of its gang have succeeded" in str(each) for each in town.of("events")) == (len(ended) == 3)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_a_successor_has_its_own_time_in_a_gang_that_has_long_lacked_pods(tmp_path, monkeypatch):
@@ -119,12 +117,12 @@ def test_a_successor_has_its_own_time_in_a_gang_that_has_long_lacked_pods(tmp_pa
 
     async def play(town):
         for rank in range(3):
-            make(town, f"e-{rank}", 3, 8, {})
+            make_owned_pod(town, f"e-{rank}", 3, 8, {})
         await asyncio.sleep(20)
         for rank in (1, 2):
             town.delete("pods", f"e-{rank}", 0)
         await asyncio.sleep(900)
-        make(town, "e-3", 3, 8, {})
+        make_owned_pod(town, "e-3", 3, 8, {})
         await asyncio.sleep(6)
         town.delete("pods", "e-0", 0)
         await asyncio.sleep(280)
@@ -132,7 +130,7 @@ def test_a_successor_has_its_own_time_in_a_gang_that_has_long_lacked_pods(tmp_pa
         await asyncio.sleep(30)
         assert not town.pods()
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 @pytest.mark.parametrize("cordoned", [False, True])
@@ -160,4 +158,4 @@ def test_a_successor_does_not_keep_a_shared_claim_on_a_closed_node(tmp_path, mon
         assert not town.store.get("pods", "default", "next")["spec"].get("schedulingGates")
 
     monkeypatch.setattr(towns, "END_S", 60.0)
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

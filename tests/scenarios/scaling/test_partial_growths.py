@@ -11,9 +11,8 @@ from scheduler.lifecycle.views import partial_growths
 from scheduler.model import gangs, requests
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, plans
-from tests.gang.test_machine_live import core, gang
-from tests.scenarios.waiting import test_later_runs
-from tests.support import bodies, live, towns, truths
+from tests.support import bodies, live, scenarios, towns, truths
+from tests.support.small_core import core, gang
 
 
 def seen(kind: str, roles: dict[str, str], least: int = 0) -> observed_gangs.ObservedGang:
@@ -115,4 +114,4 @@ def test_segments_join_one_by_one_and_a_lost_pod_comes_back_without_them(
         await asyncio.sleep(30)
         assert placed(town) == ["ab", "dx", "ef"]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")

@@ -1,7 +1,7 @@
 """Gangs on clusters of others: members without devices, pods that are not bound, and pods that are gone."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -10,62 +10,24 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.lifecycle import overdue_pods, patience
+from scheduler.lifecycle import overdue_pods
 from scheduler.lifecycle.phases import unplaced_members
 from scheduler.lifecycle.views import refused_nodes
 from scheduler.model import names
 from scheduler.service.loop import usage_updates
 from scheduler.workloads import plans
 from scheduler.writer import claim_writer, devices_free, pod_writer
-from tests.scenarios.operators import test_kinds_live
-from tests.support import live
+from tests.support import custom_resources, live
+from tests.support.cluster_nodes import nodes
+from tests.support.cluster_pods import allocated, bind, driver, owned
+from tests.support.statuses import free_gpus, home, status
 from tests.testbed.embedded import controllers
+
+__all__ = ["home"]  # fixtures
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 
 BROKEN = "ops.example/broken"
-OWNERS = paths.of("v1", "configmaps", "default")
-
-
-@pytest.fixture
-async def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[live.Cluster]:
-    monkeypatch.setattr(patience, "SAY_S", 0.2)
-    async with live.cluster(tmp_path) as cluster:
-        yield cluster
-
-
-def driver(name: str, gang: str, size: int, **annotations: str) -> dict[str, Any]:
-    """Return a member without devices, which the webhook gives no gate."""
-    pod = live.pod(name, gang, size, gated=False, **annotations)
-    del pod["spec"]["resourceClaims"]
-    return pod
-
-
-async def bind(home: live.Cluster, name: str, node: str) -> None:
-    """Do what kube-scheduler does with a pod that it need not ask anybody about."""
-    binding = {
-        "apiVersion": "v1",
-        "kind": "Binding",
-        "metadata": {"name": name},
-        "target": {"kind": "Node", "name": node},
-    }
-    await home.api.create(f"{paths.of('v1', 'pods', 'default', name)}/binding", binding)
-
-
-async def nodes(home: live.Cluster) -> list[str]:
-    return sorted(node["metadata"]["name"] for node in (await home.api.list("/api/v1/nodes"))[0])
-
-
-def status(home: live.Cluster, gang: str, text: str, whole: bool = False) -> Any:
-    """Return a question for `until`: the status of a gang once reason and message have some words, or only these."""
-
-    async def ask() -> Any:
-        placement = await home.placement(gang) or {}
-        status = placement.get("status") or {}
-        message = status.get("message", "")
-        return status if (message == text if whole else text in f"{status.get('reason')}: {message}") else None
-
-    return ask
 
 
 def said_once(home: live.Cluster, gang: str, text: str) -> Any:
@@ -80,12 +42,6 @@ def said_once(home: live.Cluster, gang: str, text: str) -> Any:
 
 async def true(value: bool) -> bool:
     return value
-
-
-def free_gpus(home: live.Cluster) -> int:
-    assert home.scheduler and home.scheduler.loop
-    home.scheduler.loop.machine.check_invariants()
-    return home.scheduler.loop.machine.snapshot.free_gpus
 
 
 @pytest.mark.parametrize("first", [True, False], ids=["bound-first", "bound-last"])
@@ -227,25 +183,6 @@ async def test_a_record_belongs_to_all_pods_of_a_plain_gang(home: live.Cluster) 
     assert {owner["name"] for owner in placement["metadata"]["ownerReferences"]} == {"ring-0", "ring-1"}
 
 
-async def owned(home: live.Cluster, name: str, **fields: Any) -> dict[str, Any]:
-    """Return a pod of an owner that recreates it, bound by no scheduler."""
-    owners, _ = await home.api.list(OWNERS)
-    made = owners or [
-        await home.api.create(OWNERS, {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "o"}})
-    ]
-    owner = {
-        "apiVersion": "v1",
-        "kind": "ConfigMap",
-        "name": "o",
-        "uid": made[0]["metadata"]["uid"],
-        "controller": True,
-    }
-    pod = live.pod(name, **fields)
-    pod["spec"]["schedulerName"] = "nobody"
-    pod["metadata"]["ownerReferences"] = [owner]
-    return pod
-
-
 async def test_pods_stay_while_their_scheduler_is_away(home: live.Cluster) -> None:
     """Others would fare no better, and a Job counts deleted pods as failures."""
     await home.start(bind_s=0.5)
@@ -356,18 +293,6 @@ async def attachable(home: live.Cluster) -> None:
         await home.api.replace(f"{collection}/{item['metadata']['name']}", item)
 
 
-async def allocated(home: live.Cluster, pod: str) -> dict[str, Any]:
-    """Wait until the claim of a pod has devices, and return it."""
-    path = paths.of(paths.RESOURCE, "resourceclaims", "default")
-
-    async def ask() -> Any:
-        claims = [item for item in (await home.api.list(path))[0] if (item.get("status") or {}).get("allocation")]
-        return next((item for item in claims if item["metadata"]["ownerReferences"][0]["name"] == pod), None)
-
-    claim: dict[str, Any] = await home.until(ask)
-    return claim
-
-
 async def report(home: live.Cluster, claim: dict[str, Any], kind: str) -> None:
     """Set a condition of all devices of a claim, as their driver does."""
     said = {"type": kind, "status": "True", "reason": "Fabric", "message": "so says the fabric"}
@@ -425,9 +350,9 @@ async def test_a_gang_whose_devices_are_not_attached_is_planned_elsewhere(home: 
 
 async def test_no_node_is_closed_to_pods_that_wait_for_others_of_their_group(home: live.Cluster) -> None:
     """kube-scheduler binds no pod of a PodGroup with too few living pods, and writes no reason on them."""
-    await test_kinds_live.install(home, test_kinds_live.NATIVE, "PodGroup")
-    path = paths.of(test_kinds_live.NATIVE, "podgroups", "default")
-    group = {"apiVersion": test_kinds_live.NATIVE, "kind": "PodGroup", "metadata": {"name": "g"}}
+    await custom_resources.install(home, custom_resources.NATIVE, "PodGroup")
+    path = paths.of(custom_resources.NATIVE, "podgroups", "default")
+    group = {"apiVersion": custom_resources.NATIVE, "kind": "PodGroup", "metadata": {"name": "g"}}
     await home.api.create(path, group | {"spec": {"schedulingPolicy": {"gang": {"minCount": 1}}}})
     await home.start(bind_s=3.0)
     pod = await owned(home, "w-0", gang="train", size=1)
@@ -458,10 +383,10 @@ async def test_no_gate_keeps_the_released_pods_of_its_group_from_their_nodes(
     home: live.Cluster, gang: str, tainted: bool
 ) -> None:
     """kube-scheduler looks at no pod of a PodGroup while one of them has a gate."""
-    await test_kinds_live.install(home, test_kinds_live.NATIVE, "PodGroup")
-    group = {"apiVersion": test_kinds_live.NATIVE, "kind": "PodGroup", "metadata": {"name": "g"}}
+    await custom_resources.install(home, custom_resources.NATIVE, "PodGroup")
+    group = {"apiVersion": custom_resources.NATIVE, "kind": "PodGroup", "metadata": {"name": "g"}}
     group["spec"] = {"schedulingPolicy": {"gang": {"minCount": 2}}}
-    await home.api.create(paths.of(test_kinds_live.NATIVE, "podgroups", "default"), group)
+    await home.api.create(paths.of(custom_resources.NATIVE, "podgroups", "default"), group)
     if tainted:
         await home.own()
     made = [*(live.pod(f"w-{i}") for i in range(4)), live.pod("w-4", gang, 2)]

@@ -18,10 +18,10 @@ from scheduler.service.loop import control_loop
 from scheduler.snapshot import snapshots
 from scheduler.workloads import plans
 from scheduler.writer import devices_free, pod_writer
-from tests.cluster.test_fleet import MUSTER, told
 from tests.patience import patient, until
-from tests.scenarios.starting.test_members_and_bindings import owned
 from tests.support import clocks, live
+from tests.support.cluster_pods import owned
+from tests.support.fleets import MUSTER, told
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 

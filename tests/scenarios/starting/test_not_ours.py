@@ -1,6 +1,5 @@
 """Pods that ask for GPUs in ways that no plan can serve, or for nothing of ours: left alone, or refused once with a remedy."""
 
-import uuid
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -9,8 +8,10 @@ import pytest
 
 from scheduler.common.apiserver import client, paths
 from scheduler.common.http import extender_messages
-from tests.scenarios.operators import test_kinds_live
-from tests.support import live
+from tests.support import custom_resources, live
+from tests.support.cluster_pods import bare, settled
+from tests.support.shared_claim_pods import all_bound, share, sharing
+from tests.support.statuses import event_counts, refused
 
 RESOURCE = "example.com/muster-gpu"
 
@@ -21,37 +22,6 @@ async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
         yield cluster
 
 
-def bare(name: str, gated: bool = True, **resources: str) -> dict[str, Any]:
-    """Return a pod without claims that asks for extended resources."""
-    body = live.pod(name, gated=gated)
-    del body["spec"]["resourceClaims"]
-    body["spec"]["containers"][0]["resources"] = {"requests": {"cpu": "1", **resources}, "limits": resources}
-    return body
-
-
-async def told(home: live.Cluster, pod: str) -> dict[str, int]:
-    """Return the words of the Events of a pod, with how often each was told."""
-    events, _ = await home.api.list(paths.of("events.k8s.io/v1", "events", "default"))
-    mine = [event for event in events if event["regarding"]["name"] == pod]
-    return {f"{result['reason']}: {result['note']}": (result.get("series") or {}).get("count", 1) for result in mine}
-
-
-async def refused(home: live.Cluster, pod: str, begin: str) -> None:
-    """Wait for an Event that begins with some words; another one may say first that the claim was not seen yet."""
-
-    async def ask() -> bool:
-        return any(text.startswith(begin) for text in await told(home, pod))
-
-    await home.until(ask)
-
-
-async def settled(home: live.Cluster) -> None:
-    """Wait until the scheduler has looked at everything that came before."""
-    name = f"settled-{uuid.uuid4().hex[:8]}"
-    await home.create(live.pod(name, claim="one"))
-    await home.bound(name)
-
-
 async def test_a_pod_that_asks_by_the_resource_of_a_class_is_refused_once_with_the_remedy(home: live.Cluster) -> None:
     path = f"{paths.of(paths.RESOURCE, 'deviceclasses')}/{live.GPU_CLASS}"
     await home.api.patch(path, {"spec": {"extendedResourceName": RESOURCE}}, client.MERGE)
@@ -59,14 +29,14 @@ async def test_a_pod_that_asks_by_the_resource_of_a_class_is_refused_once_with_t
     await home.start()
     for name, resource in (("named", RESOURCE), ("implicit", f"deviceclass.resource.kubernetes.io/{live.GPU_CLASS}")):
         await home.create(bare(name, gated=False, **{resource: "2"}))
-        [text] = await home.until(lambda name=name: told(home, name))
+        [text] = await home.until(lambda name=name: event_counts(home, name))
         assert text.startswith(
             f"GangInvalid: pod default/{name}: resources.requests {resource}: stands for DeviceClass"
         )
         assert "name a ResourceClaimTemplate with a request of class gpu.muster.dev in spec.resourceClaims" in text
         assert "make the pod anew in a namespace with the label muster.dev/managed=true" in text
     await settled(home)
-    assert [list((await told(home, name)).values()) for name in ("named", "implicit")] == [[1], [1]]
+    assert [list((await event_counts(home, name)).values()) for name in ("named", "implicit")] == [[1], [1]]
     assert await home.placement("pod-named") is None
 
 
@@ -76,7 +46,7 @@ async def test_a_name_of_nvidia_s_plugin_needs_the_option(home: live.Cluster) ->
     await home.own()
     await home.start()
     await home.create(bare("old", gated=False, **{"nvidia.com/gpu": "2"}))
-    [text] = await home.until(lambda: told(home, "old"))
+    [text] = await home.until(lambda: event_counts(home, "old"))
     assert "nvidia.com/gpu=gpu.muster.dev added to the scheduler's --extended-resources" in text
 
 
@@ -89,7 +59,7 @@ async def test_a_pod_that_is_left_to_kube_scheduler_is_not_called_invalid(home: 
     await home.create(live.pod("theirs", claim="odd", gated=False), live.pod("ours", claim="odd"))
     await refused(home, "ours", "GangInvalid")
     await settled(home)
-    assert not await told(home, "theirs")
+    assert not await event_counts(home, "theirs")
 
 
 @pytest.mark.parametrize("selects", [True, False])
@@ -107,7 +77,7 @@ async def test_a_pod_hears_why_the_free_gpus_of_a_device_plugin_are_not_for_it(
     pod = live.pod("w", claim="one")
     pod["spec"]["nodeSelector"] = {"pool": "old"} if selects else {}
     await home.create(pod)
-    said = " ".join(await home.until(lambda: told(home, "w")))
+    said = " ".join(await home.until(lambda: event_counts(home, "w")))
     assert "nvidia.com/gpu becomes a claim in namespaces with the label muster.dev/managed: plugged" in said
     assert "run a DRA driver there in the place of the plugin, or run the pod in a namespace without the label" in said
 
@@ -117,7 +87,7 @@ async def test_a_pod_that_the_webhook_missed_is_told_how_it_gets_its_devices(hom
     await home.start(extended_resources="nvidia.com/gpu=gpu.muster.dev")
     await home.create(bare("elsewhere", gated=False, **{"nvidia.com/gpu": "1"}))
     await settled(home)
-    assert await told(home, "elsewhere") == {}
+    assert await event_counts(home, "elsewhere") == {}
     label = {"metadata": {"labels": {"muster.dev/managed": "true"}}}
     await home.api.patch("/api/v1/namespaces/default", label, client.MERGE)
     await home.create(bare("missed", gated=False, **{"nvidia.com/gpu": "1"}))
@@ -142,7 +112,7 @@ async def test_a_pod_of_a_device_plugin_is_left_alone(home: live.Cluster, gated:
         return not (await home.pods())["plugin"]["spec"].get("schedulingGates")
 
     await home.until(free)
-    assert await told(home, "plugin") == {} and await home.placement("pod-plugin") is None
+    assert await event_counts(home, "plugin") == {} and await home.placement("pod-plugin") is None
 
 
 async def test_gpus_of_a_device_plugin_beside_claims_are_refused(home: live.Cluster) -> None:
@@ -150,22 +120,8 @@ async def test_gpus_of_a_device_plugin_beside_claims_are_refused(home: live.Clus
     both = live.pod("both")
     both["spec"]["containers"][0]["resources"]["limits"] = {"nvidia.com/gpu": "1"}
     await home.create(both)
-    [text] = await home.until(lambda: told(home, "both"))
+    [text] = await home.until(lambda: event_counts(home, "both"))
     assert "GPUs of a device plugin beside claims can't be planned by Muster: ask for all of them by claims" in text
-
-
-def sharing(name: str, **gang: Any) -> dict[str, Any]:
-    body = live.pod(name, **gang)
-    body["spec"]["resourceClaims"] = [{"name": "devices", "resourceClaimName": "common"}]
-    return body
-
-
-async def share(home: live.Cluster, **metadata: Any) -> None:
-    """Make the claim that pods share."""
-    spec = live.template("x", 8)["spec"]["spec"]
-    metadata = {"name": "common", **metadata}
-    body = {"apiVersion": paths.RESOURCE, "kind": "ResourceClaim", "metadata": metadata, "spec": spec}
-    await home.create(body)
 
 
 @pytest.mark.parametrize("together", [True, False])
@@ -192,11 +148,11 @@ async def test_pods_that_share_a_claim_run_on_its_devices(home: live.Cluster, to
 @pytest.mark.parametrize("early", [True, False], ids=["pods-first", "claim-first"])
 async def test_pods_run_on_the_devices_of_their_pod_group(home: live.Cluster, early: bool) -> None:
     """Kubernetes makes one claim for the group from the template that each of its pods names too."""
-    await test_kinds_live.install(home, test_kinds_live.NATIVE, "PodGroup")
+    await custom_resources.install(home, custom_resources.NATIVE, "PodGroup")
     entry = {"name": "devices", "resourceClaimTemplateName": "of-the-group"}
     spec = {"schedulingPolicy": {"gang": {"minCount": 2}}, "resourceClaims": [entry]}
-    group = {"apiVersion": test_kinds_live.NATIVE, "kind": "PodGroup", "metadata": {"name": "g"}, "spec": spec}
-    made = await home.api.create(paths.of(test_kinds_live.NATIVE, "podgroups", "default"), group)
+    group = {"apiVersion": custom_resources.NATIVE, "kind": "PodGroup", "metadata": {"name": "g"}, "spec": spec}
+    made = await home.api.create(paths.of(custom_resources.NATIVE, "podgroups", "default"), group)
     owner = {key: group[key] for key in ("apiVersion", "kind")} | {"name": "g", "uid": made["metadata"]["uid"]}
     await home.start()
     if not early:
@@ -229,7 +185,7 @@ async def test_a_pod_stays_while_one_that_stays_uses_its_devices(home: live.Clus
     for pod in high:
         pod["spec"]["priority"] = 1000
     await home.create(*high)
-    assert "GangWaiting" in " ".join(await home.until(lambda: told(home, "high-0")))
+    assert "GangWaiting" in " ".join(await home.until(lambda: event_counts(home, "high-0")))
     await settled(home)
     assert "deletionTimestamp" not in (await home.pods())["a"]["metadata"]
 
@@ -247,31 +203,6 @@ def large(name: str, cpu: str) -> dict[str, Any]:
     pod = sharing(name, gang="g", size=3)
     pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = cpu
     return pod
-
-
-async def all_bound(home: live.Cluster) -> str:
-    """Wait until the pod that was planned is bound, bind the others of its gang as kube-scheduler does, return their node."""
-
-    async def planned() -> str:
-        return next((name for name, pod in (await home.pods()).items() if "affinity" in pod["spec"]), "")
-
-    first = await home.until(planned)
-    node = (await home.bound(first))[first]
-    await bind(home, node, *({*"abc"} - {first}))
-    return node
-
-
-async def bind(home: live.Cluster, node: str, *names: str) -> None:
-    """Bind pods that use the shared claim."""
-    path = paths.of(paths.RESOURCE, "resourceclaims", "default", "common")
-    pods, item = await home.pods(), await home.api.get(path)
-    users = [{"resource": "pods", "name": name, "uid": pods[name]["metadata"]["uid"]} for name in names]
-    reserved = {"status": {"reservedFor": [*item["status"]["reservedFor"], *users]}}
-    await home.api.patch(f"{path}/status", reserved, client.MERGE)
-    for name in names:
-        target = {"apiVersion": "v1", "kind": "Node", "name": node}
-        binding = {"metadata": {"name": name}, "target": target}
-        await home.api.create(f"{paths.of('v1', 'pods', 'default', name)}/binding", binding)
 
 
 async def test_a_gang_that_shares_a_claim_needs_a_node_for_all_of_its_pods(tmp_path: Path) -> None:
@@ -348,7 +279,7 @@ async def test_pods_that_name_a_claim_which_has_devices_go_to_its_node_without_a
     await home.until(free)
     await settled(home)
     for name in ("first", "second", "third"):
-        assert not [text for text in await told(home, name) if text.startswith("GangInvalid")]
+        assert not [text for text in await event_counts(home, name) if text.startswith("GangInvalid")]
     item = await home.api.get(paths.of(paths.RESOURCE, "resourceclaims", "default", "common"))
     assert item["status"]["allocation"]["nodeSelector"], "it ties all of them to the node of the first"
     assert home.scheduler and home.scheduler.loop

@@ -6,26 +6,11 @@ from typing import Any
 
 import pytest
 
-from scheduler.common.apiserver import paths
 from scheduler.model import levels
-from tests.scenarios.starting.test_pods_beside_others import storage
-from tests.scenarios.waiting import test_later_runs
-from tests.support import live, towns
-from tests.support.towns import Gang
-
-ZONE = "topology.kubernetes.io/zone"
-
-
-async def disk(town: towns.Town, name: str, *places: str, key: str = ZONE) -> dict[str, Any]:
-    """Make a bound claim, and return the part of a pod's spec that names it."""
-    there = {"nodeSelectorTerms": [{"matchExpressions": [{"key": key, "operator": "In", "values": list(places)}]}]}
-    spec = {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "nodeAffinity": {"required": there}}
-    await town.home.api.create(paths.of("v1", "persistentvolumes"), storage("PersistentVolume", name, spec=spec))
-    claim = storage("PersistentVolumeClaim", name, spec={"volumeName": name}, status={"phase": "Bound"})
-    claim["metadata"]["annotations"] = {"pv.kubernetes.io/bind-completed": "yes"}
-    await town.home.api.create(paths.of("v1", "persistentvolumeclaims", "default"), claim)
-    await asyncio.sleep(2)
-    return {"volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": name}}]}
+from tests.support import live, scenarios, towns
+from tests.support.cluster_nodes import ZONE
+from tests.support.scenarios import node_of, zones
+from tests.support.volumes import disk
 
 
 def near(name: str, key: str = ZONE, **spec: Any) -> dict[str, Any]:
@@ -34,21 +19,6 @@ def near(name: str, key: str = ZONE, **spec: Any) -> dict[str, Any]:
     term = {"labelSelector": {"matchLabels": {"gang": "near"}}, "topologyKey": key}
     pod["spec"] |= {"affinity": {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}, **spec}
     return pod
-
-
-async def zones(town: towns.Town, values: str, busy: int = 0) -> list[str]:
-    """Put each node into a zone, and fill the last ones with a gang each that bears the node's name."""
-    names = sorted(node["metadata"]["name"] for node in town.of("nodes"))
-    for name, value in zip(names, values, strict=True):
-        town.patch("nodes", name, {"metadata": {"labels": {ZONE: value}}})
-    for name in names[len(names) - busy :]:
-        town.submit(Gang(name, "bare", 1, 8, node=name))
-    await asyncio.sleep(5)
-    return names
-
-
-def node_of(town: towns.Town, name: str) -> str:
-    return town.store.get("pods", "default", name)["spec"].get("nodeName", "")
 
 
 @pytest.mark.parametrize("case", ["zone", "own volume in both zones", "fellow asks for one node", "two fellows"])
@@ -71,7 +41,7 @@ def test_the_first_pod_waits_where_all_can_follow(tmp_path: Path, monkeypatch: p
         await asyncio.sleep(100)
         assert {pod["spec"].get("nodeName") for pod in town.pods("near")} == {home}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 @pytest.mark.parametrize("case", ["its selector", "its gate", "own selector", "claim is lost", "taint", "is drawn"])
@@ -98,7 +68,7 @@ def test_a_fellow_that_cannot_come_does_not_count(tmp_path: Path, monkeypatch: p
         assert node_of(town, "first") == other
         assert town.pods(home)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
 
 def test_the_first_pod_evicts_nobody_for_a_fellow(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -111,7 +81,7 @@ def test_the_first_pod_evicts_nobody_for_a_fellow(tmp_path: Path, monkeypatch: p
         assert node_of(town, "first") == other
         assert town.pods(home)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
 
 @pytest.mark.parametrize("both", [False, True])
@@ -127,4 +97,4 @@ def test_autoscalers_see_only_the_pods_that_know_the_zone(
         reasons = {pod["metadata"]["name"]: pod["status"]["conditions"][0]["reason"] for pod in town.pods("near")}
         assert reasons == {"disk": "Unschedulable", "first": "Unschedulable" if both else "SchedulingGated"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

@@ -7,8 +7,7 @@ from typing import Any
 import pytest
 
 from scheduler.model import levels
-from tests.scenarios.waiting import test_later_runs
-from tests.support import live, towns
+from tests.support import live, scenarios, towns
 
 
 def _wishing(pod: dict[str, Any], field: str, label: str) -> dict[str, Any]:
@@ -43,7 +42,7 @@ def test_a_preferred_affinity_to_other_pods_decides_where_there_is_a_choice(
         placed = {pod["metadata"]["name"]: pod["spec"].get("nodeName") for pod in town.pods("reader")}
         assert placed == {"reader-0": last, "reader-1": last, "reader-late": first}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_wish_follows_the_labels_of_namespaces(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -65,7 +64,7 @@ def test_a_wish_follows_the_labels_of_namespaces(tmp_path: Path, monkeypatch: py
         await asyncio.sleep(30)
         assert [pod["spec"].get("nodeName") for pod in town.pods("reader")] == [last, last]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_refusal_says_that_pods_with_one_claim_count_as_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -82,4 +81,4 @@ def test_a_refusal_says_that_pods_with_one_claim_count_as_one(tmp_path: Path, mo
         said = [event["message"] for event in town.of("events") if event["reason"] == "GangRejected"]
         assert said and all("2 pods share ResourceClaim" in text and "/common and so" in text for text in said)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

@@ -9,27 +9,19 @@ import yaml
 
 from scheduler.common.apiserver import client, paths
 from tests.support import live
+from tests.support.cluster_nodes import SLICES, ZONE, nodes
+from tests.support.statuses import notes
+from tests.support.volumes import disks, storage
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 
 EXAMPLE = Path(__file__).parents[3] / "deploy/driver/examples/gpu-and-nic.yaml"
-ZONE = "topology.kubernetes.io/zone"
-SLICES = paths.of(paths.RESOURCE, "resourceslices")
 
 
 @pytest.fixture
 async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
     async with live.cluster(tmp_path, "hgx-h100=2") as cluster:
         yield cluster
-
-
-async def nodes(home: live.Cluster) -> list[str]:
-    return sorted(node["metadata"]["name"] for node in (await home.api.list(paths.of("v1", "nodes")))[0])
-
-
-async def notes(home: live.Cluster, pod: str) -> list[str]:
-    events, _ = await home.api.list(paths.of("events.k8s.io/v1", "events", "default"))
-    return [f"{event['reason']}: {event['note']}" for event in events if event["regarding"]["name"] == pod]
 
 
 async def test_the_example_of_a_gpu_with_its_nic_runs_below_one_root(home: live.Cluster) -> None:
@@ -183,12 +175,6 @@ async def test_a_pod_goes_where_its_volume_is(home: live.Cluster) -> None:
     assert await home.bound("p-a", "p-b") == {"p-a": names[0], "p-b": names[1]}
 
 
-def storage(kind: str, name: str, **fields: Any) -> dict[str, Any]:
-    """Return an object that says something of storage."""
-    version = "v1" if kind.startswith("Persistent") else "storage.k8s.io/v1"
-    return {"apiVersion": version, "kind": kind, "metadata": {"name": name}, **fields}
-
-
 async def test_a_pod_waits_for_its_claims_and_goes_where_a_free_volume_is(home: live.Cluster) -> None:
     first, second = await nodes(home)
     disks = storage(
@@ -289,19 +275,6 @@ async def counts(home: live.Cluster, pod: str, cpu: int) -> bool:
     assert home.scheduler and home.scheduler.loop
     [grant] = home.scheduler.loop.machine.held[f"default/pod-{pod}"].placement.grants
     return grant.cpu_milli == 1000 * cpu
-
-
-async def disks(home: live.Cluster, modes: str = "ReadWriteOnce") -> list[dict[str, Any]]:
-    """Return pods of one GPU, each with a disk."""
-    made = storage("StorageClass", "disks", provisioner="ebs.csi.aws.com", volumeBindingMode="WaitForFirstConsumer")
-    await home.api.create(paths.of("storage.k8s.io/v1", "storageclasses"), made)
-    spec = {"accessModes": [modes], "resources": {"requests": {"storage": "1Gi"}}, "storageClassName": "disks"}
-    pods = [live.pod(f"w-{i}", claim="one") for i in range(3)]
-    for i, pod in enumerate(pods):
-        claim = storage("PersistentVolumeClaim", f"data-{i}", spec=spec)
-        await home.api.create(paths.of("v1", "persistentvolumeclaims", "default"), claim)
-        pod["spec"]["volumes"] = [{"name": "data", "persistentVolumeClaim": {"claimName": f"data-{i}"}}]
-    return pods
 
 
 async def limit(home: live.Cluster) -> None:

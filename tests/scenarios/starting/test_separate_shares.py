@@ -5,8 +5,7 @@ import asyncio
 import pytest
 
 from scheduler.model import names
-from tests.scenarios.waiting import test_later_runs
-from tests.support import live, towns
+from tests.support import live, scenarios, towns
 
 
 @pytest.mark.parametrize(
@@ -33,7 +32,7 @@ def test_shares_of_one_gang(tmp_path, monkeypatch, wish, shape, gpus, words):
         said = next(event["message"] for event in town.of("events") if event["reason"] == "GangPlanned")
         assert said.endswith(words) and ("shares of one GPU" in said) == bool(words)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_gang_that_evicts_gets_separate_gpus_too(tmp_path, monkeypatch):
@@ -48,4 +47,4 @@ def test_a_gang_that_evicts_gets_separate_gpus_too(tmp_path, monkeypatch):
         await asyncio.sleep(60)
         assert len({pod["metadata"]["annotations"][names.PLANNED_DEVICES] for pod in town.pods("g")}) == 3
 
-    test_later_runs.live(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")

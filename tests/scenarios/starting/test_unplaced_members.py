@@ -15,8 +15,10 @@ from scheduler.model import names
 from scheduler.web import admission
 from scheduler.workloads import well_known
 from scheduler.writer import fenced_client, pod_writer
-from tests.scenarios.starting.test_members_and_bindings import bind, driver, free_gpus, nodes, status
 from tests.support import clocks, live
+from tests.support.cluster_nodes import nodes
+from tests.support.cluster_pods import bind, driver
+from tests.support.statuses import free_gpus, status
 
 FULL = "0/4 nodes are available: 4 Insufficient cpu."
 BESIDE = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"role": "worker"}}}

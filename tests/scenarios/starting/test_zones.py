@@ -5,10 +5,9 @@ import asyncio
 import pytest
 
 from scheduler.model import levels
-from tests.scenarios.waiting import test_later_runs
-from tests.scenarios.waiting.test_causes import claim, disk_class, nodes, said
-from tests.scenarios.waiting.test_reserved_gpus import message
-from tests.support import live, towns
+from tests.support import live, scenarios, towns
+from tests.support.scenarios import last_event, message, nodes
+from tests.support.volumes import claim, disk_class
 from tests.testbed.embedded import controllers
 
 ZONE = levels.COARSE[1]
@@ -26,7 +25,7 @@ def lived(tmp_path, monkeypatch):
             await town.restart()
             await play(town, zones)
 
-        test_later_runs.live(tmp_path, monkeypatch, labelled, f"hgx-h100={3 * each}")
+        scenarios.run(tmp_path, monkeypatch, labelled, f"hgx-h100={3 * each}")
 
     return in_zones
 
@@ -90,7 +89,7 @@ def test_a_node_that_loses_a_selected_label_before_the_pod_is_bound_is_given_up_
         node = controllers.pinned(town.pods("s")[0])
         town.patch("nodes", node, {"metadata": {"labels": {"pool": None}}})
         await asyncio.sleep(15)
-        assert not town.pods("s") and f"{node} does not have pool=a any more" in said(town, "s-0", "GangNotBound")
+        assert not town.pods("s") and f"{node} does not have pool=a any more" in last_event(town, "s-0", "GangNotBound")
 
     lived(play, 1)
 

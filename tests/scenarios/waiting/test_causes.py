@@ -15,27 +15,22 @@ from scheduler.messages import gang_messages, true_reasons
 from scheduler.model import gangs, levels, node_admission, reasons, requests
 from scheduler.objects import volumes
 from scheduler.placement import placements
-from tests.gang.test_machine_live import NAMES, core, gang
-from tests.scenarios.lost_pods import test_futile_restarts
-from tests.scenarios.waiting import test_later_runs
-from tests.support import live, steps, towns, truths
+from tests.support import live, scenarios, steps, towns, truths
+from tests.support.scenarios import last_event, nodes
+from tests.support.small_core import NAMES, core, gang
 from tests.support.towns import Gang
+from tests.support.volumes import DISK, claim, disk_class
 from tests.testbed.embedded import controllers
 
 Play = Callable[[towns.Town], Awaitable[None]]
 Live = Callable[[Play], None]
 
-DISK = {"accessModes": ["ReadWriteOnce"], "storageClassName": "disks"}
 ALIKE = {"labelSelector": {"matchLabels": {"gang": "web"}}, "topologyKey": levels.HOSTNAME}
 
 
 @pytest.fixture
 def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Live:
-    return lambda play: test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
-
-
-def nodes(town: towns.Town) -> list[str]:
-    return sorted(node["metadata"]["name"] for node in town.of("nodes"))
+    return lambda play: scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def pod(town: towns.Town, name: str, group: str = "", size: int = 1, gpus: int = 1, **spec: Any) -> None:
@@ -45,31 +40,12 @@ def pod(town: towns.Town, name: str, group: str = "", size: int = 1, gpus: int =
     town.create("pods", item)
 
 
-def disk_class(town: towns.Town, provisioner: str = "kubernetes.io/no-provisioner", waits: bool = True) -> None:
-    mode = "WaitForFirstConsumer" if waits else "Immediate"
-    fields = {"provisioner": provisioner, "volumeBindingMode": mode}
-    town.create("storageclasses.storage.k8s.io", {"metadata": {"name": "disks"}, **fields})
-
-
 def disk(town: towns.Town, node: str) -> None:
     term = {"matchExpressions": [{"key": levels.HOSTNAME, "operator": "In", "values": [node]}]}
     where = {"local": {"path": "/x"}, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}
     town.create(
         "persistentvolumes", {"metadata": {"name": node}, "spec": DISK | {"capacity": {"storage": "1Gi"}} | where}
     )
-
-
-def claim(town: towns.Town, name: str) -> list[dict[str, Any]]:
-    """Create a PersistentVolumeClaim; return the volumes of a pod that uses it."""
-    spec = DISK | {"resources": {"requests": {"storage": "1Gi"}}}
-    town.create("persistentvolumeclaims", {"metadata": {"name": name}, "spec": spec})
-    return [{"name": "data", "persistentVolumeClaim": {"claimName": name}}]
-
-
-def said(town: towns.Town, name: str, reason: str = "GangWaiting") -> str:
-    """Return the last Event of a kind about an object, "" for none."""
-    about = (event for event in town.of("events") if event["involvedObject"]["name"] == name)
-    return str(["", *(event["message"] for event in about if event["reason"] == reason)][-1])
 
 
 def test_a_first_stage_lacks_the_gpus_of_the_later_ones() -> None:
@@ -107,8 +83,8 @@ def test_a_rule_that_keeps_a_pod_off_free_gpus_is_its_reason(lived: Live, rule: 
             pod(town, f"web-{number}", **rule)
         pod(town, "large", gpus=8, **rule)
         await asyncio.sleep(20)
-        assert said(town, "web-2").startswith(reason) and "the others lack 1 GPU" in said(town, "web-2")
-        assert said(town, "large").startswith("InsufficientGPUs")
+        assert last_event(town, "web-2").startswith(reason) and "the others lack 1 GPU" in last_event(town, "web-2")
+        assert last_event(town, "large").startswith("InsufficientGPUs")
 
     lived(play)
 
@@ -162,7 +138,7 @@ def test_the_next_pod_of_a_gang_that_runs_gets_the_true_reason_too(lived: Live, 
             await asyncio.sleep(5)
             member(town, number)
         await asyncio.sleep(20)
-        assert said(town, "w-2").startswith(f"2 pods run, 1 more waits: {reason}")
+        assert last_event(town, "w-2").startswith(f"2 pods run, 1 more waits: {reason}")
 
     lived(play)
 
@@ -179,7 +155,7 @@ def test_disks_are_the_reason_where_gpus_are_free(lived: Live, size: int, full: 
         for number in range(size):
             pod(town, f"w-{number}", "train", size, volumes=claim(town, f"data-{number}"))
         await asyncio.sleep(20)
-        assert said(town, "w-0").startswith(f"{reason}: ")
+        assert last_event(town, "w-0").startswith(f"{reason}: ")
 
     lived(play)
 
@@ -194,8 +170,8 @@ def test_closed_nodes_count_only_where_the_gang_would_go(lived: Live) -> None:
         town.submit(Gang("tied", "job", 1, 8, node=first))
         town.submit(Gang("free", "job", 1, 8))
         await asyncio.sleep(20)
-        assert said(town, "tied").endswith(f"take nothing new: 1 (is cordoned) [{first}]")
-        assert f"2 (is cordoned) [{first}, {second}]; GPUs that take nothing new: 1" in said(town, "free")
+        assert last_event(town, "tied").endswith(f"take nothing new: 1 (is cordoned) [{first}]")
+        assert f"2 (is cordoned) [{first}, {second}]; GPUs that take nothing new: 1" in last_event(town, "free")
 
     lived(play)
 
@@ -221,7 +197,7 @@ def test_a_gang_that_is_evicted_whole_has_no_pods_replaced(lived: Live) -> None:
         await asyncio.sleep(20)
         town.remove(town.pods("train")[0]["spec"]["nodeName"])
         await asyncio.sleep(200)
-        assert said(town, "train", "GangEvicted") and not said(town, "train", "PodsReplaced")
+        assert last_event(town, "train", "GangEvicted") and not last_event(town, "train", "PodsReplaced")
         assert [item["spec"].get("nodeName") in nodes(town) for item in town.pods("train")] == [True, True]
 
     lived(play)
@@ -240,8 +216,8 @@ def test_released_pods_that_are_not_bound_say_what_is_known(lived: Live, selecte
         notes = {volumes.SELECTED_NODE: truths.given(town)["w-0"][0].partition("/")[0]} if selected else {}
         town.patch("persistentvolumeclaims", "data-0", {"metadata": {"annotations": notes}})
         await asyncio.sleep(10)
-        assert words in said(town, "w-0", "GangNotBound")
-        assert truths.records(town)["gang-train"] == ("Waiting", "NotBound", said(town, "w-0", "GangNotBound"))
+        assert words in last_event(town, "w-0", "GangNotBound")
+        assert truths.records(town)["gang-train"] == ("Waiting", "NotBound", last_event(town, "w-0", "GangNotBound"))
         status = town.store.get(towns.RECORDS, "default", "gang-train")["status"]
         assert all(condition["status"] == "True" for condition in status["conditions"])
         for name, phase in (("w-1", "Waiting"), ("w-0", "Running")):
@@ -266,9 +242,9 @@ def test_a_scheduler_has_its_time_anew_once_the_volume_is_made(lived: Live) -> N
         bound = {"annotations": {"pv.kubernetes.io/bind-completed": "yes"}}
         town.patch("persistentvolumeclaims", "data", {"metadata": bound, "spec": {"volumeName": node}})
         await asyncio.sleep(5)
-        assert "to be made" in said(town, "w-0", "GangNotBound")
+        assert "to be made" in last_event(town, "w-0", "GangNotBound")
         await asyncio.sleep(10)
-        assert "slow has not said why" in said(town, "w-0", "GangNotBound")
+        assert "slow has not said why" in last_event(town, "w-0", "GangNotBound")
 
     lived(play)
 
@@ -278,17 +254,17 @@ def test_a_slow_volume_is_not_blamed_on_the_scheduler_and_its_node_opens_with_a_
     async def play(town: towns.Town) -> None:
         disk_class(town, "disks.example.com")
         spec = {"volumes": claim(town, "data"), "schedulerName": "slow"}
-        test_futile_restarts.make(town, "w-0", 1, 8, spec)
+        scenarios.make_owned_pod(town, "w-0", 1, 8, spec)
         await asyncio.sleep(5)
         node = truths.given(town)["w-0"][0].partition("/")[0]
         town.patch("persistentvolumeclaims", "data", {"metadata": {"annotations": {volumes.SELECTED_NODE: node}}})
         await asyncio.sleep(580)
-        assert town.pods() and "PersistentVolumeClaim default/data" in said(town, "w-0", "GangNotBound")
+        assert town.pods() and "PersistentVolumeClaim default/data" in last_event(town, "w-0", "GangNotBound")
         await asyncio.sleep(30)
-        assert not town.pods() and "PersistentVolumeClaim default/data" in said(town, "w-0", "GangNotBound")
-        test_futile_restarts.make(town, "w-1", 1, 8, spec)
+        assert not town.pods() and "PersistentVolumeClaim default/data" in last_event(town, "w-0", "GangNotBound")
+        scenarios.make_owned_pod(town, "w-1", 1, 8, spec)
         await asyncio.sleep(60)
-        assert "w-1" not in truths.given(town) and "default/data was not made" in said(town, "w-1")
+        assert "w-1" not in truths.given(town) and "default/data was not made" in last_event(town, "w-1")
         if mended == "volume":
             disk(town, node)
             bound = {"annotations": {"pv.kubernetes.io/bind-completed": "yes"}}
@@ -308,7 +284,7 @@ def test_the_first_node_of_a_pool_is_named_until_it_publishes_gpus(lived: Live) 
     async def play(town: towns.Town) -> None:
         pod(town, "w-0", "train", nodeSelector={"pool": "new"})
         await asyncio.sleep(10)
-        assert "driver" not in said(town, "w-0", "GangRejected")
+        assert "driver" not in last_event(town, "w-0", "GangRejected")
         node = {"metadata": {"name": "first", "labels": {"pool": "new"}}, "status": town.of("nodes")[0]["status"]}
         town.create("nodes", node)
         await asyncio.sleep(10)
@@ -323,7 +299,9 @@ def test_a_pod_whose_pod_group_does_not_exist_is_told_what_helps(lived: Live) ->
         item["metadata"]["labels"] = {"gang": "web", "scheduling.x-k8s.io/pod-group": "gone"}
         town.create("pods", item)
         await asyncio.sleep(40)
-        assert "PodGroup default/gone; it does not exist: if it was deleted" in said(town, "w-0", "GangIncomplete")
+        assert "PodGroup default/gone; it does not exist: if it was deleted" in last_event(
+            town, "w-0", "GangIncomplete"
+        )
 
     lived(play)
 
@@ -377,7 +355,7 @@ def test_a_refused_pod_names_the_node_that_was_closed_after_its_release(lived: L
         refusal = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "0/3 nodes."}
         town.patch("pods", "bare", {"status": {"conditions": [refusal]}}, "status")
         await asyncio.sleep(15)
-        text = said(town, "bare", "GangNotBound")
+        text = last_event(town, "bare", "GangNotBound")
         assert f"{node} has taint karpenter.sh/disrupted" in text and "can't go to another node" in text
 
     lived(play)
@@ -396,7 +374,7 @@ def test_selected_nodes_that_publish_no_devices_yet_are_named(lived: Live) -> No
         town.away[new][0]["metadata"]["labels"]["pool"] = "ml"
         town.bring_back(new)
         await asyncio.sleep(40)
-        text = said(town, "w-0", "GangRejected")
+        text = last_event(town, "w-0", "GangRejected")
         assert "1 of 2 nodes with such devices have pool=ml" in text and f"publishes no such devices: {new}" in text
 
     lived(play)
@@ -408,9 +386,11 @@ def test_closed_nodes_are_not_listed_where_the_quota_blocks(tmp_path: Path, monk
         for name, size in (("runs", 2), ("waits", 1)):
             town.submit(Gang(name, "job", size, 8, tenant="a"))
             await asyncio.sleep(20)
-        assert said(town, "waits").startswith("TenantQuotaExceeded") and "cordoned" not in said(town, "waits")
+        assert last_event(town, "waits").startswith("TenantQuotaExceeded") and "cordoned" not in last_event(
+            town, "waits"
+        )
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=4", quotas=True)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", quotas=True)
 
 
 def test_nodes_that_are_kept_show_in_the_status_of_both_gangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -424,7 +404,7 @@ def test_nodes_that_are_kept_show_in_the_status_of_both_gangs(tmp_path: Path, mo
         _, reason, text = truths.records(town)["job-small"]
         assert reason == "NodesClosed" and "nodes are kept for gang default/job-large" in text
 
-    test_later_runs.live(tmp_path, monkeypatch, play, queue="quick", patience_s=100.0)
+    scenarios.run(tmp_path, monkeypatch, play, queue="quick", patience_s=100.0)
 
 
 def test_a_gang_with_all_its_pods_soon_says_which_claim_is_not_bound(lived: Live) -> None:
@@ -433,7 +413,7 @@ def test_a_gang_with_all_its_pods_soon_says_which_claim_is_not_bound(lived: Live
         for number in range(2):
             pod(town, f"w-{number}", "train", 2, volumes=claim(town, f"data-{number}"))
         await asyncio.sleep(12)
-        assert "PersistentVolumeClaim default/data-0 to be bound" in said(town, "w-0", "GangIncomplete")
+        assert "PersistentVolumeClaim default/data-0 to be bound" in last_event(town, "w-0", "GangIncomplete")
         assert truths.records(town)["gang-train"][:2] == ("Waiting", "Incomplete")
 
     lived(play)
@@ -620,7 +600,7 @@ def test_kept_nodes_are_not_named_to_a_gang_that_selects_others(
         assert "nodes are kept" in truths.records(town)["job-small"][2]
         assert "nodes are kept" not in truths.records(town)["job-elsewhere"][2]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", queue="quick", patience_s=100.0)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", queue="quick", patience_s=100.0)
 
 
 def test_a_gang_across_all_levels_is_in_the_cluster() -> None:
@@ -702,7 +682,7 @@ def test_a_gang_does_not_run_while_none_of_its_pods_can_start(tmp_path: Path, mo
         assert await status({"running": {}}, {"running": {}}) == ("Running", "Running", {"True"})
 
     monkeypatch.setattr(towns.Town, "_kubelet", lambda *_: None)
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
 
 @pytest.mark.parametrize("level", ["", "rack"])

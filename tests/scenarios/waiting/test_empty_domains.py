@@ -5,9 +5,11 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from tests.node_rules.test_refusals_foreseen import HOSTNAME, MODES, SIZE, SPECIAL, label, spread, with_disk
-from tests.scenarios.starting.test_pods_beside_others import ZONE, nodes, notes, storage
 from tests.support import live
+from tests.support.affinities import spread
+from tests.support.cluster_nodes import HOSTNAME, SPECIAL, ZONE, label, nodes
+from tests.support.statuses import notes
+from tests.support.volumes import MODES, SIZE, storage, with_disk
 
 
 async def test_the_reason_names_the_tainted_node_that_stays_empty(tmp_path: Path) -> None:

@@ -14,20 +14,14 @@ import pytest
 
 from scheduler.common.apiserver import client, paths
 from scheduler.model import levels
-from tests.scenarios.starting.test_pods_beside_others import nodes, notes, storage
 from tests.support import clocks, live
+from tests.support.affinities import REQUIRED
+from tests.support.cluster_nodes import Item, change_all, nodes
+from tests.support.statuses import notes
+from tests.support.volumes import volume
 
-Item = dict[str, Any]
 Closer = Callable[[live.Cluster, list[str], list[str]], Awaitable[Item]]
 """Closes the first nodes and leaves the second open; returns what the spec of a pod has to say for that."""
-
-REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
-
-
-async def _change(home: live.Cluster, names: list[str], change: Item) -> Item:
-    for name in names:
-        await home.api.patch(paths.of("v1", "nodes", "", name), change, client.MERGE)
-    return {}
 
 
 async def _run(home: live.Cluster, names: list[str], app: str, container: Item | None = None) -> None:
@@ -44,27 +38,16 @@ def _term(app: str) -> Item:
 
 
 async def selector(home: live.Cluster, closed: list[str], others: list[str]) -> Item:
-    await _change(home, others, {"metadata": {"labels": {"pool": "mine"}}})
+    await change_all(home, others, {"metadata": {"labels": {"pool": "mine"}}})
     return {"nodeSelector": {"pool": "mine"}}
 
 
 async def taint(home: live.Cluster, closed: list[str], others: list[str]) -> Item:
-    return await _change(home, closed, {"spec": {"taints": [{"key": "theirs", "effect": "NoSchedule"}]}})
+    return await change_all(home, closed, {"spec": {"taints": [{"key": "theirs", "effect": "NoSchedule"}]}})
 
 
 async def cordon(home: live.Cluster, closed: list[str], others: list[str]) -> Item:
-    return await _change(home, closed, {"spec": {"unschedulable": True}})
-
-
-async def volume(home: live.Cluster, closed: list[str], others: list[str]) -> Item:
-    await _change(home, others, {"metadata": {"labels": {"shelf": "a"}}})
-    there = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "shelf", "operator": "In", "values": ["a"]}]}]}
-    spec = {"accessModes": ["ReadWriteMany"], "capacity": {"storage": "1Gi"}, "nodeAffinity": {"required": there}}
-    await home.api.create(paths.of("v1", "persistentvolumes"), storage("PersistentVolume", "disk", spec=spec))
-    claim = storage("PersistentVolumeClaim", "data", spec={"volumeName": "disk"}, status={"phase": "Bound"})
-    claim["metadata"]["annotations"] = {"pv.kubernetes.io/bind-completed": "yes"}
-    await home.api.create(paths.of("v1", "persistentvolumeclaims", "default"), claim)
-    return {"volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]}
+    return await change_all(home, closed, {"spec": {"unschedulable": True}})
 
 
 async def repulsion(home: live.Cluster, closed: list[str], others: list[str]) -> Item:

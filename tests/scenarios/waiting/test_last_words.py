@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from scheduler.writer import gang_reports
-from tests.scenarios.waiting.test_true_words import events, lived, submit
+from tests.scenarios.waiting.three_nodes import events, lived, submit
 from tests.support import clocks, days, live, towns, truths
 from tests.support.towns import Gang, Town
 

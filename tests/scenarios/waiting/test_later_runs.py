@@ -1,42 +1,14 @@
 """What a run says of later ones, and which place in the queue an evicted gang has: both take hours to show."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.support import clocks, days, steps, towns
+from tests.support import steps, towns
+from tests.support.scenarios import machine, run, running
 from tests.support.towns import Gang
-
-
-def live(
-    folder: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    play: Callable[[towns.Town], Awaitable[None]],
-    fleet: str = "hgx-h100=1",
-    **given: Any,
-) -> None:
-    """Have something happen on a cluster."""
-
-    async def lived() -> None:
-        async with days.lived_in(folder, fleet, given) as town:
-            await play(town)
-
-    towns.quiet_scheduler(monkeypatch)
-    clocks.run(lived(), monkeypatch)
-
-
-def machine(town: towns.Town) -> Any:
-    scheduler = town.home.scheduler
-    assert scheduler is not None and scheduler.loop is not None
-    return scheduler.loop.machine
-
-
-def running(town: towns.Town) -> set[str]:
-    """Return the gangs that have nodes."""
-    return {pod["metadata"]["labels"]["gang"] for pod in town.pods() if pod["spec"].get("nodeName")}
 
 
 def test_runs_that_failed_early_say_nothing_of_later_ones(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -54,7 +26,7 @@ def test_runs_that_failed_early_say_nothing_of_later_ones(tmp_path: Path, monkey
             await asyncio.sleep(30)
             assert machine(town).runs.learned == learned, (word, ran_s)
 
-    live(tmp_path, monkeypatch, play)
+    run(tmp_path, monkeypatch, play)
 
 
 def test_an_evicted_gang_keeps_its_place_while_its_job_makes_a_pause(
@@ -75,7 +47,7 @@ def test_an_evicted_gang_keeps_its_place_while_its_job_makes_a_pause(
         await asyncio.sleep(60)
         assert running(town) == {"first"}
 
-    live(tmp_path, monkeypatch, play, queue="quick", preempt="execute")
+    run(tmp_path, monkeypatch, play, queue="quick", preempt="execute")
 
 
 def test_nothing_is_kept_for_an_evicted_pod_that_nobody_makes_anew(
@@ -96,7 +68,7 @@ def test_nothing_is_kept_for_an_evicted_pod_that_nobody_makes_anew(
         await asyncio.sleep(10)
         assert running(town) >= {"urgent", "next"}
 
-    live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
 
 def test_a_new_leader_does_not_roll_back_a_job_whose_pods_still_end(
@@ -124,4 +96,4 @@ def test_a_new_leader_does_not_roll_back_a_job_whose_pods_still_end(
         await asyncio.sleep(60)
         assert running(town) == {"first"} and status(town, "job-first")["reason"] == "Running"
 
-    live(tmp_path, monkeypatch, play, "hgx-h100=2", quotas=True)
+    run(tmp_path, monkeypatch, play, "hgx-h100=2", quotas=True)

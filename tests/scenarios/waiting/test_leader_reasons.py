@@ -7,7 +7,7 @@ import pytest
 from scheduler.gang import effects, events
 from scheduler.messages import true_reasons
 from scheduler.model import gangs, reasons
-from tests.gang.test_machine_live import NAMES, core, gang, gpus
+from tests.support.small_core import NAMES, core, gang, gpus
 
 
 @pytest.mark.parametrize(

@@ -3,8 +3,7 @@
 import asyncio
 import copy
 
-from tests.scenarios.waiting import test_later_runs
-from tests.support import live, towns, truths
+from tests.support import live, scenarios, towns, truths
 
 
 def test_a_pod_without_suiting_devices_hears_which_nodes_are_left_out(tmp_path, monkeypatch):
@@ -24,7 +23,7 @@ def test_a_pod_without_suiting_devices_hears_which_nodes_are_left_out(tmp_path, 
         [said] = [event["message"] for event in town.of("events") if event["reason"] == "GangWaiting"]
         assert f"left out: {name} (" in said and "a pool must be named after its node" in said
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
 
 def test_a_gang_that_is_too_large_hears_of_a_node_whose_slices_can_not_be_read(tmp_path, monkeypatch):
@@ -42,4 +41,4 @@ def test_a_gang_that_is_too_large_hears_of_a_node_whose_slices_can_not_be_read(t
         said = [event["message"] for event in town.of("events") if event["reason"] == "GangRejected"]
         assert said and all("its slices disagree on resourceSliceCount" in each for each in said)
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=1")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")

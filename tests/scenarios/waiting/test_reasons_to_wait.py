@@ -16,11 +16,10 @@ from scheduler.model import node_admission
 from scheduler.objects import pods
 from scheduler.service.loop import capacity_offers
 from scheduler.workloads import identities, well_known
-from tests.gang import test_machine_live
 from tests.node_rules import growth
 from tests.patience import until
-from tests.scenarios.starting.test_pods_beside_others import notes
-from tests.support import live
+from tests.support import live, small_core
+from tests.support.statuses import notes
 
 PODS = "/api/v1/namespaces/default/pods"
 
@@ -211,8 +210,8 @@ async def test_more_nodes_that_do_not_suit_are_no_event(home: live.Cluster) -> N
 
 
 def test_a_gang_for_which_others_leave_at_once_is_told_of_no_domain_that_it_may_not_use() -> None:
-    machine, wide = test_machine_live.core(preempt=True), test_machine_live.gang("wide", 2, 4, required="rack")
-    chosen = node_admission.Requirement(node_admission.NAME, "In", tuple(test_machine_live.NAMES[3:5]), field=True)
+    machine, wide = small_core.core(preempt=True), small_core.gang("wide", 2, 4, required="rack")
+    chosen = node_admission.Requirement(node_admission.NAME, "In", tuple(small_core.NAMES[3:5]), field=True)
     role = replace(wide.roles[0], request=replace(wide.roles[0].request, nodes=node_admission.Admission((chosen,))))
     machine.handle(events.GangSubmitted(replace(wide, roles=(role,))), 0)
     urgent = events.GangSubmitted(replace(wide, name="urgent", roles=(role,), priority=5))

@@ -6,14 +6,9 @@ from pathlib import Path
 import pytest
 
 from scheduler.workloads import well_known
-from tests.scenarios.preemption import test_standalone_victims
-from tests.scenarios.waiting import test_later_runs
-from tests.support import steps, towns
+from tests.support import scenarios, steps, towns
+from tests.support.scenarios import message
 from tests.support.towns import Gang
-
-
-def message(town: towns.Town, name: str) -> str:
-    return next(str(item["status"]["message"]) for item in town.of(towns.RECORDS) if item["metadata"]["name"] == name)
 
 
 @pytest.mark.parametrize("lost", [1, 2])
@@ -33,10 +28,10 @@ def test_gpus_that_are_kept_for_lost_pods_are_named_until_their_successors_run(
         await asyncio.sleep(17)
         assert f"; {8 * lost} GPUs are kept for gang default/job-first, which lacks pods" in message(town, "job-second")
         await asyncio.sleep(20)
-        assert test_later_runs.running(town) == {"first"}
+        assert scenarios.running(town) == {"first"}
         assert "kept" not in message(town, "job-second")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_gang_says_why_successors_do_not_get_what_is_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -57,7 +52,7 @@ def test_a_gang_says_why_successors_do_not_get_what_is_kept(tmp_path: Path, monk
         assert f"no new pod can start on {node} (has taint ops.example/service" in said and "FailedCreate" not in said
         assert said.endswith(f"1 pod failed without a node: see the conditions of {successor}")
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize(("indexed", "lost", "runs"), [(False, 0, 2), (True, 1, 2), (True, 0, 1)])
@@ -78,12 +73,12 @@ def test_a_pod_that_had_no_room_takes_the_gpus_of_a_failed_one(
         monkeypatch.setattr(towns.Town, "create", numbered if indexed else create)
         town.submit(Gang("elastic", "job", 3, 8, least=1))
         await asyncio.sleep(60)
-        assert test_standalone_victims.running(town) == ["elastic-0", "elastic-1"]
+        assert scenarios.running_names(town) == ["elastic-0", "elastic-1"]
         steps.take(town, ("fail", "elastic", lost))
         await asyncio.sleep(30)
-        assert len(test_standalone_victims.running(town)) == runs
+        assert len(scenarios.running_names(town)) == runs
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_an_elastic_gang_says_that_its_next_pod_lacks_room_and_no_quota(
@@ -96,7 +91,7 @@ def test_an_elastic_gang_says_that_its_next_pod_lacks_room_and_no_quota(
         said = message(town, "job-elastic")
         assert "the quota of tenant a lacks" in said and "the next one has quota, and lacks room" in said
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", quotas=True)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", quotas=True)
 
 
 @pytest.mark.parametrize("case", [(8, 4, 4, 1, 4), (4, 1, 2, 1, 2), (9, 1, 4, 3, 4), (4, 3, 3, 2, 1)])
@@ -111,15 +106,15 @@ def test_only_pods_that_fit_stand_in_and_no_gpu_that_the_minimum_needs_is_lost(
         await asyncio.sleep(60)
         town.submit(Gang("other", "job", 1, 8))
         await asyncio.sleep(30)
-        for name in test_standalone_victims.running(town)[-failed:]:
+        for name in scenarios.running_names(town)[-failed:]:
             town.patch("pods", name, {"status": {"phase": "Failed"}}, "status")
         await asyncio.sleep(30)
-        assert len(test_standalone_victims.running(town)) == runs
-        assert "elastic-0" in test_standalone_victims.running(town)
+        assert len(scenarios.running_names(town)) == runs
+        assert "elastic-0" in scenarios.running_names(town)
         await asyncio.sleep(400)
-        assert [name.partition("-")[0] for name in test_standalone_victims.running(town)] == ["elastic"] * nodes
+        assert [name.partition("-")[0] for name in scenarios.running_names(town)] == ["elastic"] * nodes
 
-    test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={nodes}")
+    scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}")
 
 
 def test_only_a_job_that_is_too_large_is_told_how_its_pods_start_one_by_one(
@@ -134,6 +129,6 @@ def test_only_a_job_that_is_too_large_is_told_how_its_pods_start_one_by_one(
         assert "min-member" not in message(town, "job-wide") + message(town, "gang-meant")
         town.patch("jobs.batch", "many", {"metadata": {"annotations": {"muster.dev/min-member": "1"}}})
         await asyncio.sleep(10)
-        assert test_later_runs.running(town) == {"many"}
+        assert scenarios.running(town) == {"many"}
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

@@ -8,8 +8,8 @@ import pytest
 
 from scheduler.messages import gang_messages
 from scheduler.model import levels, names
-from tests.scenarios.starting.test_pods_beside_others import notes
 from tests.support import groups, live, towns
+from tests.support.statuses import notes
 
 
 @pytest.mark.parametrize("end", ["driver returns", "pod starts", "pod is deleted"])

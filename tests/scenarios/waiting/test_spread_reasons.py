@@ -6,8 +6,9 @@ import pytest
 
 from scheduler.common.apiserver import client, paths
 from scheduler.model import levels
-from tests.scenarios.starting.test_pods_beside_others import nodes, notes
 from tests.support import live
+from tests.support.cluster_nodes import nodes
+from tests.support.statuses import notes
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 

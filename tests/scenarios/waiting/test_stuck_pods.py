@@ -12,23 +12,12 @@ from scheduler.model import levels
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import jobsets
 from tests.demo import jobset
-from tests.scenarios.lost_pods import test_owners_that_go, test_restarted_gangs
-from tests.scenarios.starting.test_pods_beside_others import notes, storage
-from tests.scenarios.waiting import test_joint_reasons, test_later_runs
-from tests.support import live, towns, truths
+from tests.support import affinities, live, owner_objects, scenarios, towns, truths, volumes
+from tests.support.affinities import on_one_node
+from tests.support.scenarios import nodes_of
+from tests.support.statuses import notes
 from tests.support.towns import Gang
-
-
-def _drawn(pod: dict[str, Any], gang: str) -> dict[str, Any]:
-    """Return a pod that has to run on the node of those with its label."""
-    term = {"labelSelector": {"matchLabels": {"gang": gang}}, "topologyKey": levels.HOSTNAME}
-    pod["metadata"].setdefault("labels", {})["gang"] = gang
-    pod["spec"]["affinity"] = {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
-    return pod
-
-
-def _nodes(town: towns.Town, gang: str) -> list[str]:
-    return [pod["spec"].get("nodeName", "") for pod in town.pods(gang) if truths.alive(pod)]
+from tests.support.volumes import storage
 
 
 @pytest.mark.parametrize("case", ["replaced", "restart", "driver returns", "prepared", "no controller"])
@@ -57,7 +46,7 @@ def test_a_pod_whose_driver_has_gone_is_replaced(tmp_path: Path, monkeypatch: py
         assert bound == {"train-0", "train-2" if case in ("replaced", "restart") else "train-1"}
 
     monkeypatch.setattr(towns.Town, "_kubelet", hold)
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", bind_s=60)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", bind_s=60)
 
 
 @pytest.mark.parametrize(
@@ -96,25 +85,25 @@ def test_a_pod_that_can_not_start_is_named_and_its_like_evict_nobody(
             pod["spec"]["priority"] = 1000
             town.create("pods", pod)
         await asyncio.sleep(60)
-        assert test_later_runs.running(town) == {"low", "web"}
+        assert scenarios.running(town) == {"low", "web"}
         assert f"1 pod is bound and can't start, web-0: {words}" in said(town, "web-0")
         assert "nobody is evicted for it while pod web-0 can't start" in said(town, "web-1")
         broken = False
         town.control()
         await asyncio.sleep(60)
-        assert all(_nodes(town, "web")) and not town.pods("low")
+        assert all(nodes_of(town, "web")) and not town.pods("low")
 
     monkeypatch.setattr(towns.Town, "_kubelet", stall)
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
 
 def _member(owner: dict[str, Any], job: int, index: int) -> dict[str, Any]:
     """Return a pod of an exclusive Job; only the leader has the affinity."""
-    pod, gang = test_owners_that_go.member("a", index), "stays" if job else "train"
+    pod, gang = owner_objects.jobset_member("a", index), "stays" if job else "train"
     pod["metadata"] |= {"name": f"train-a-{job}-{index}", "ownerReferences": [owner]}
     pod["metadata"]["labels"] |= {"gang": gang, well_known.JOBSET_JOB: str(job)}
     pod["spec"] = live.pod("", claim="gpus-4")["spec"]
-    return pod if index else _drawn(pod, gang)
+    return pod if index else on_one_node(pod, gang)
 
 
 @pytest.mark.parametrize(("jobs", "pause_s"), [(1, 3), (1, 60), (2, 3)])
@@ -125,56 +114,54 @@ def test_an_exclusive_job_moves_whole_from_a_domain_that_is_closed_to_its_next_l
     async def play(town: towns.Town) -> None:
         await jobset.define(town.home.api)
         await town.restart()
-        role = test_owners_that_go.replicated("a", 2) | {"replicas": jobs}
+        role = owner_objects.replicated("a", 2) | {"replicas": jobs}
         role["template"]["spec"]["template"]["spec"] = live.pod("", claim="gpus-4")["spec"]
         kind = {"apiVersion": jobsets.API, "kind": "JobSet"}
         metadata = {"name": "train", "annotations": {well_known.JOBSET_EXCLUSIVE: levels.HOSTNAME}}
-        made = town.create(
-            test_restarted_gangs.JOBSETS, kind | {"metadata": metadata, "spec": {"replicatedJobs": [role]}}
-        )
+        made = town.create(owner_objects.JOBSETS, kind | {"metadata": metadata, "spec": {"replicatedJobs": [role]}})
         owner = kind | {"name": "train", "uid": made["metadata"]["uid"], "controller": True}
         members = [_member(owner, job, index) for index in range(2) for job in range(jobs)]
         for pod in members:
-            await test_restarted_gangs.make(town, pod)
+            await owner_objects.create_and_wait(town, pod)
         leader, follower, staying = members[0], members[jobs], town.pods("stays")
-        assert len(staying) == 2 * (jobs - 1) and all(_nodes(town, "stays"))
-        [home] = set(_nodes(town, "train"))
+        assert len(staying) == 2 * (jobs - 1) and all(nodes_of(town, "stays"))
+        [home] = set(nodes_of(town, "train"))
         if room == "later":
             town.submit(Gang("other", "bare", 1, 4))
         town.taint(home, towns.CORDONED, True)
         town.delete("pods", leader["metadata"]["name"])
         await asyncio.sleep(pause_s)
-        await test_restarted_gangs.make(town, leader, 10)
+        await owner_objects.create_and_wait(town, leader, 10)
         if room == "later":  # the leader alone would fit
-            assert sorted(_nodes(town, "train")) == ["", home]
+            assert sorted(nodes_of(town, "train")) == ["", home]
             town.end("other")
             await asyncio.sleep(45)
-        [there] = _nodes(town, "train")
+        [there] = nodes_of(town, "train")
         assert there not in ("", home)
-        await test_restarted_gangs.make(town, follower)
-        assert _nodes(town, "train") == [there, there] and town.pods("stays") == staying
+        await owner_objects.create_and_wait(town, follower)
+        assert nodes_of(town, "train") == [there, there] and town.pods("stays") == staying
 
-    test_later_runs.live(tmp_path, monkeypatch, play, f"hgx-h100={jobs + 1}")
+    scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={jobs + 1}")
 
 
 def test_a_gang_that_keeps_together_by_affinity_moves_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     create = towns.Town.create
 
     def drawn(town: towns.Town, storage: str, item: dict[str, Any]) -> dict[str, Any]:
-        return create(town, storage, _drawn(item, "train") if storage == "pods" else item)
+        return create(town, storage, on_one_node(item, "train") if storage == "pods" else item)
 
     async def play(town: towns.Town) -> None:
         town.submit(Gang("train", "job", 2, 4))
         await asyncio.sleep(10)
-        [home] = set(_nodes(town, "train"))
+        [home] = set(nodes_of(town, "train"))
         town.taint(home, towns.CORDONED, True)
         town.delete("pods", "train-0")
         await asyncio.sleep(60)
-        first, second = _nodes(town, "train")
+        first, second = nodes_of(town, "train")
         assert first == second not in ("", home)
 
     monkeypatch.setattr(towns.Town, "create", drawn)
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize(("count", "running"), [(3, 3), (5, 4)])
@@ -186,12 +173,12 @@ def test_the_first_lone_pod_goes_where_its_fellows_fit(
         await asyncio.sleep(10)
         await town.home.stop()
         for number in range(count):
-            town.create("pods", _drawn(live.pod(f"near-{number}", claim="gpus-2"), "near"))
+            town.create("pods", on_one_node(live.pod(f"near-{number}", claim="gpus-2"), "near"))
         await town.home.start(**town.settings)
         await asyncio.sleep(20)
-        assert sum(map(bool, _nodes(town, "near"))) == running
+        assert sum(map(bool, nodes_of(town, "near"))) == running
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize(("replicas", "tied"), [(3, False), (2, True)])
@@ -203,7 +190,7 @@ def test_the_first_pod_of_a_statefulset_goes_where_those_fit_that_are_not_made_y
         made = town.create("statefulsets.apps", {"metadata": {"name": "web"}, "spec": {"replicas": replicas}})
         owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "uid": made["metadata"]["uid"]}
         await asyncio.sleep(10)
-        [idle] = {node["metadata"]["name"] for node in town.of("nodes")} - set(_nodes(town, "busy"))
+        [idle] = {node["metadata"]["name"] for node in town.of("nodes")} - set(nodes_of(town, "busy"))
         for number in range(replicas if tied else 0):
             claim = storage("PersistentVolumeClaim", f"data-web-{number}", status={"phase": "Bound"})
             claim["metadata"]["annotations"] = {"pv.kubernetes.io/bind-completed": "yes"}
@@ -215,15 +202,15 @@ def test_the_first_pod_of_a_statefulset_goes_where_those_fit_that_are_not_made_y
             await town.home.api.create(paths.of("v1", "persistentvolumeclaims", "default"), claim)
         for number in range(replicas):
             await asyncio.sleep(10)
-            pod = _drawn(live.pod(f"web-{number}", claim="gpus-2"), "near")
+            pod = on_one_node(live.pod(f"web-{number}", claim="gpus-2"), "near")
             pod["metadata"]["ownerReferences"] = [owner | {"controller": True}]
             if tied:
                 pod["spec"]["volumes"] = [{"name": "d", "persistentVolumeClaim": {"claimName": f"data-web-{number}"}}]
             town.create("pods", pod)
         await asyncio.sleep(10)
-        assert _nodes(town, "near") == [idle] * replicas
+        assert nodes_of(town, "near") == [idle] * replicas
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize("replicas", [0, 1])
@@ -246,14 +233,14 @@ def test_the_pod_of_a_statefulset_counts_as_ending_if_no_other_follows(
         assert ("pods that are being deleted" in truths.records(town)["job-next"][2]) is (replicas == 0)
 
     monkeypatch.setattr(towns, "END_S", 28.0)
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def _of_set(town: towns.Town, name: str, claim: str, nodes: list[str]) -> dict[str, Any]:
     """Make a StatefulSet, and return its pod, which may use only some nodes."""
     made = town.create("statefulsets.apps", {"metadata": {"name": name}, "spec": {"replicas": 1}})
     owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": name, "uid": made["metadata"]["uid"]}
-    pod = _drawn(live.pod(f"{name}-0", claim=claim), "near")
+    pod = on_one_node(live.pod(f"{name}-0", claim=claim), "near")
     pod["metadata"]["ownerReferences"] = [owner | {"controller": True}]
     pod["spec"]["nodeSelector"] = {name: "yes"}
     for node in nodes:
@@ -272,7 +259,7 @@ def test_lone_pods_that_are_made_anew_meet_where_each_may_run(
         for pod in both:
             town.create("pods", copy.deepcopy(pod))
         await asyncio.sleep(10)
-        assert _nodes(town, "near") == [home, home]
+        assert nodes_of(town, "near") == [home, home]
         town.taint(home, towns.CORDONED, closed)
         for pod in both:
             town.delete("pods", pod["metadata"]["name"], grace_s=0)
@@ -280,9 +267,9 @@ def test_lone_pods_that_are_made_anew_meet_where_each_may_run(
         for pod in both:
             town.create("pods", copy.deepcopy(pod))
         await asyncio.sleep(30)
-        assert _nodes(town, "near") == [last if closed else home] * 2
+        assert nodes_of(town, "near") == [last if closed else home] * 2
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_a_successor_that_waits_stays_when_the_node_of_its_predecessor_goes(
@@ -303,9 +290,9 @@ def test_a_successor_that_waits_stays_when_the_node_of_its_predecessor_goes(
         assert [each["metadata"]["uid"] for each in town.pods("near")] == [uid]
         town.bring_back(home)
         await asyncio.sleep(60)
-        assert _nodes(town, "near") == [home]
+        assert nodes_of(town, "near") == [home]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize("label", [levels.HOSTNAME, "topology.kubernetes.io/zone", "pool"])
@@ -319,12 +306,12 @@ def test_a_pod_whose_fellow_came_first_and_runs_far_from_its_volume_hears_what_h
             town.patch("nodes", name, {"metadata": {"labels": {label: value}}})
         first, late = _of_set(town, "first", "gpus-2", names), _of_set(town, "late", "gpus-2", names)
         for pod in (first, late):
-            pod["spec"]["affinity"]["podAffinity"][test_joint_reasons.REQUIRED][0]["topologyKey"] = label
+            pod["spec"]["affinity"]["podAffinity"][affinities.REQUIRED][0]["topologyKey"] = label
         await asyncio.sleep(5)
         town.create("pods", copy.deepcopy(first))
         await asyncio.sleep(10)
-        [other] = set(names) - set(_nodes(town, "near"))
-        late["spec"] |= await test_joint_reasons.volume(town.home, [], [other])
+        [other] = set(names) - set(nodes_of(town, "near"))
+        late["spec"] |= await volumes.volume(town.home, [], [other])
         town.create("pods", late)
         await asyncio.sleep(30)
         said = (await notes(town.home, "late-0"))[-1]
@@ -333,9 +320,9 @@ def test_a_pod_whose_fellow_came_first_and_runs_far_from_its_volume_hears_what_h
         await asyncio.sleep(1)
         town.create("pods", first)
         await asyncio.sleep(60)
-        assert _nodes(town, "near") == [other, other]
+        assert nodes_of(town, "near") == [other, other]
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize("first", ["plain", "disk"])
@@ -352,13 +339,13 @@ def test_a_pod_without_a_volume_keeps_to_the_zone_of_its_fellow_with_one(
         for name in names:
             town.patch("nodes", name, own if name == home else {"metadata": {"labels": {zone: "b"}}})
         both = {name: _of_set(town, name, "gpus-2", names) for name in ("disk", "plain")}
-        both["disk"]["spec"] |= await test_joint_reasons.volume(town.home, [], [home])
+        both["disk"]["spec"] |= await volumes.volume(town.home, [], [home])
         for pod in both.values():
-            pod["spec"]["affinity"]["podAffinity"][test_joint_reasons.REQUIRED][0]["topologyKey"] = zone
+            pod["spec"]["affinity"]["podAffinity"][affinities.REQUIRED][0]["topologyKey"] = zone
             await asyncio.sleep(5)
             town.create("pods", copy.deepcopy(pod))
         await asyncio.sleep(10)
-        assert _nodes(town, "near") == [home, home]
+        assert nodes_of(town, "near") == [home, home]
         if then == "room":
             town.patch("nodes", spare, own)
         town.delete("nodes", home)
@@ -370,34 +357,34 @@ def test_a_pod_without_a_volume_keeps_to_the_zone_of_its_fellow_with_one(
             town.create("pods", copy.deepcopy(both[name]))
         await asyncio.sleep(120)
         if then != "room":
-            assert _nodes(town, "near") == ["", ""]
+            assert nodes_of(town, "near") == ["", ""]
             assert any("the volume of pod disk-0" in note for note in await notes(town.home, "plain-0"))
         if then == "a node comes":
             town.patch("nodes", spare, own)
         await asyncio.sleep(600 if then == "no node comes" else 40)
-        where = sorted(_nodes(town, "near"))
+        where = sorted(nodes_of(town, "near"))
         assert where in ([["", other], ["", spare]] if then == "no node comes" else [[spare, spare]])
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_a_pod_that_only_an_ending_one_ties_is_told_to_wait(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def play(town: towns.Town) -> None:
-        old = _drawn(live.pod("near-0", claim="gpus-2"), "near")
+        old = on_one_node(live.pod("near-0", claim="gpus-2"), "near")
         old["metadata"]["finalizers"] = ["example.com/slow"]
         town.create("pods", old)
         await asyncio.sleep(5)
-        [node] = _nodes(town, "near")
+        [node] = nodes_of(town, "near")
         town.patch("nodes", node, {"spec": {"unschedulable": True}})
         town.delete("pods", "near-0", grace_s=live.LONG_S)
         await asyncio.sleep(1)
-        town.create("pods", _drawn(live.pod("near-1", claim="gpus-2"), "near"))
+        town.create("pods", on_one_node(live.pod("near-1", claim="gpus-2"), "near"))
         await asyncio.sleep(5)
         said = (await notes(town.home, "near-1"))[-1]
         assert "are ending" in said
         assert "delete those" not in said
 
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_pod_that_gets_no_sandbox_is_named_until_it_has_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -424,4 +411,4 @@ def test_a_pod_that_gets_no_sandbox_is_named_until_it_has_one(tmp_path: Path, mo
         assert not await reported("True", 5)
 
     monkeypatch.setattr(towns.Town, "_kubelet", hold)
-    test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")

@@ -3,7 +3,6 @@
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,27 +12,17 @@ from scheduler.model import levels, names
 from scheduler.objects import pods
 from scheduler.workloads import well_known
 from scheduler.workloads.operators import batch_pod_groups
-from tests.scenarios.operators import test_kinds_live
-from tests.scenarios.waiting import test_later_runs
-from tests.support import clocks, days, live, towns, truths
+from tests.scenarios.waiting.three_nodes import events, lived, submit
+from tests.support import clocks, custom_resources, days, live, towns, truths
 from tests.support.towns import Gang, Town
 from tests.testbed.embedded import controllers
+
+__all__ = ["lived"]  # fixtures
 
 Play = Callable[[Town], Awaitable[None]]
 N0, N1, N2 = (f"sim-b00-r00-n0{number}" for number in range(3))
 OWN = {"labelSelector": {"matchLabels": {"gang": "w"}}}
 SPREAD = OWN | {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
-
-
-@pytest.fixture
-def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
-    return lambda play, **given: test_later_runs.live(tmp_path, monkeypatch, play, "hgx-h100=3", **given)
-
-
-async def submit(town: Town, *several: Gang) -> None:
-    for gang in several:
-        town.submit(gang)
-        await asyncio.sleep(10)
 
 
 async def waits(town: Town, size: int = 2, gpus: int = 8, cpu: str = "1", level: str = "", **spec: Any) -> str:
@@ -52,11 +41,6 @@ async def status(town: Town) -> str:
     record = town.store.get(towns.RECORDS, "default", "gang-w")
     assert record is not None
     return f"{record['status']['reason']} | {record['status']['message']}"
-
-
-def events(town: Town, reason: str) -> list[str]:
-    about = (event for event in town.of("events") if event["involvedObject"]["name"] == "w-0")
-    return [event["message"] for event in about if event["reason"] == reason]
 
 
 def test_a_gang_lacks_gpus_on_its_own_nodes_and_follows_their_labels(lived):
@@ -284,7 +268,7 @@ def test_a_gang_that_grows_pod_by_pod_gets_few_events_and_a_true_last_one(lived)
 
 def test_a_gang_learns_that_the_class_of_its_pod_group_evicts_nobody(lived):
     async def play(town: Town) -> None:
-        await test_kinds_live.install(town.home, batch_pod_groups.VERSIONS[well_known.VOLCANO_POD_GROUP], "PodGroup")
+        await custom_resources.install(town.home, batch_pod_groups.VERSIONS[well_known.VOLCANO_POD_GROUP], "PodGroup")
         await town.restart()
         await submit(town, Gang("a", "bare", 3, 8))
         polite = {"metadata": {"name": "polite"}, "value": 9, "preemptionPolicy": "Never"}

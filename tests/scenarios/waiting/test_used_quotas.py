@@ -12,9 +12,7 @@ from scheduler.common.apiserver import access, client, paths
 from scheduler.lifecycle.views import gang_views, used_quotas
 from scheduler.objects import claims, device_classes, pods
 from scheduler.workloads import observed_gangs
-from tests.scenarios.waiting import test_later_runs, test_reserved_gpus
-from tests.service import test_verifier
-from tests.support import clocks, live, towns, truths
+from tests.support import clocks, live, scenarios, statuses, towns, truths
 
 POD = pods.Pod("ml", "w-0", "u", "1", {}, {}, cpu_milli=1500, memory_mib=1024, extended=(("example.com/nic", 2),))
 
@@ -81,7 +79,7 @@ def test_a_gang_that_runs_names_the_quota_which_keeps_out_a_replacement(
         said = truths.records(town)["gang-train"][2]
         assert said.startswith("the gang runs") and f"ResourceQuota team has no room for another {what}" in said
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 CLAIMS = "count/resourceclaims.resource.k8s.io"
@@ -122,7 +120,7 @@ def test_nobody_is_told_to_wait_for_a_quota_that_is_too_small_for_the_gang_alone
         small = f"ResourceQuota team is too small for the gang's 4 pods, even without others ({resource}: {hard})"
         assert (small in said, "wait until others end" in said) == (is_too_small, not is_too_small), said
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize(("used", "is_alone"), [("3", True), ("3500m", False)])
@@ -148,7 +146,7 @@ def test_nobody_is_told_to_wait_for_others_where_only_the_gang_uses_the_quota(
             not is_alone,
         ), said
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize("is_shared", [False, True])
@@ -188,7 +186,7 @@ def test_another_gang_that_waits_is_named_only_if_it_has_a_part_of_the_quota(
         assert ("also by pods of default/gang-other" in said) == has_claims, said
         assert ("wait until others end" in said) != has_claims
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 OLD, DEVICES = "requests.nvidia.com/gpu", "gpu.muster.dev.deviceclass.resource.k8s.io/devices"
@@ -223,7 +221,7 @@ async def test_a_quota_of_a_resource_that_became_claims_is_warned(
         await home.create(live.pod("worker", claim=claim))
         await home.bound("worker")
         await asyncio.sleep(5)
-        said = [event["note"] for event in await test_verifier.told(home, "QuotaNotApplied", "ResourceQuota")]
+        said = [event["note"] for event in await statuses.events_with_reason(home, "QuotaNotApplied", "ResourceQuota")]
     assert [note.partition("; ")[2] for note in said] == ([f"limit {DEVICES} in {remedy}"] if remedy else [])
 
 
@@ -251,12 +249,12 @@ def test_a_quota_that_has_room_again_is_named_no_more(tmp_path: Path, monkeypatc
         pod["metadata"]["labels"] = {}
         town.create("pods", pod)
         await asyncio.sleep(60)
-        assert "ResourceQuota team has no room" in test_reserved_gpus.message(town, "gang-a")
+        assert "ResourceQuota team has no room" in scenarios.message(town, "gang-a")
         quota["status"]["used"]["pods"] = "1"
         await asyncio.sleep(15)
-        assert "ResourceQuota" not in test_reserved_gpus.message(town, "gang-a")
+        assert "ResourceQuota" not in scenarios.message(town, "gang-a")
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def test_finished_pods_that_fill_a_count_of_pods_are_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -276,4 +274,4 @@ def test_finished_pods_that_fill_a_count_of_pods_are_named(tmp_path: Path, monke
         said = truths.records(town)["gang-train"][2]
         assert "pods that have finished count too" in said and "wait until" not in said, said
 
-    test_later_runs.live(tmp_path, monkeypatch, play)
+    scenarios.run(tmp_path, monkeypatch, play)

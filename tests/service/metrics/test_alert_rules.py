@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.service.metrics import test_docs
+from tests.service.metrics import documented
 from tests.testbed import build
 from tests.testbed.machine import process
 from tests.testbed.parts import prometheus
@@ -110,7 +110,7 @@ def page() -> Iterator[Page]:
 
 def test_each_alert_fires_for_its_cause_and_not_before(page: Page, tmp_path: Path) -> None:
     build.binary("prometheus")
-    groups = [group for path in test_docs.ALERTS for group in yaml.safe_load(path.read_text())["groups"]]
+    groups = [group for path in documented.ALERTS for group in yaml.safe_load(path.read_text())["groups"]]
     alerts = {rule["alert"]: rule for group in groups for rule in group["rules"]}
     assert SAMPLES.keys() | {"MusterNoLeader"} == alerts.keys(), "test_prometheus.py stops the leader"
     for rule in alerts.values():

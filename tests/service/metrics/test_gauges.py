@@ -10,29 +10,14 @@ from prometheus_client import metrics_core
 
 from scheduler import policies
 from scheduler.gang import decision_machine, events, queue_config
-from scheduler.model import fabrics, gangs, requests
-from scheduler.model.machine_models import catalog
+from scheduler.model import gangs, requests
 from scheduler.placement import scorings
 from scheduler.placement.pricing import targets
 from scheduler.placement.score import fragmentation
 from scheduler.service.metrics import fleet, tenants, waste
-from scheduler.snapshot import snapshots, topologies
+from scheduler.snapshot import snapshots
 from tests.bench import large_fleets
-
-
-def compiled(kinds: list[str]) -> topologies.Topology:
-    """Return machines of some kinds, two in each rack."""
-    nodes = {f"n{i}": catalog.build(kind, f"n{i}") for i, kind in enumerate(kinds)}
-    return topologies.compile_topology(
-        fabrics.from_paths(nodes, {n: (f"r{int(n[1:]) // 2}",) for n in nodes}, ("rack",))
-    )
-
-
-def core(
-    kinds: list[str], wanted: targets.TargetWorkload | None = None, **settings: object
-) -> decision_machine.Machine:
-    scoring = scorings.compile_scoring(policies.load("muster"), compiled(kinds), wanted)
-    return decision_machine.Machine(scoring, queue_config.QueueConfig(**settings))
+from tests.support.catalog_core import core
 
 
 def gang(name: str, pods: int = 1, gpus: int = 8, tenant: str = "default", **more: object) -> gangs.Gang:

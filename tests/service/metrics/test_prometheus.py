@@ -14,10 +14,9 @@ from prometheus_client import metrics_core, registry
 from dra_driver.health import model, severity
 from dra_driver.metrics import dcgm, own, rows, users
 from tests.driver import host
-from tests.driver.metrics import test_metrics
 from tests.patience import patient
-from tests.service.metrics import test_docs, test_quotas
-from tests.support import live
+from tests.service.metrics import documented, quota_file
+from tests.support import driver_readings, live
 from tests.testbed import build
 from tests.testbed.machine import ports, process
 from tests.testbed.parts import prometheus
@@ -111,7 +110,7 @@ async def test_prometheus_reads_metrics_queries_and_alerts(home: live.Cluster, t
         running = prometheus.start(parts, tmp_path / "prometheus", scrape, [rules(tmp_path)])
         await until(lambda: running.value("sum(muster_leader)") == 2)
         assert await asyncio.to_thread(running.value, 'sum(muster_gpus{state="used"})') == 24
-        for row in test_docs.rows():
+        for row in documented.rows():
             await asyncio.to_thread(running.query, row.query)  # an error of syntax or of types is an HTTP 400
         await until(lambda: not firing(running))
         await home.create(*(live.pod(f"x-{i}", "h", 2) for i in range(2)))
@@ -128,11 +127,12 @@ class Devices(registry.Collector):
     """What the driver writes of a GPU with a fault that a tenant's pod uses."""
 
     def collect(self) -> Iterator[metrics_core.Metric]:
-        gpu, pod = test_metrics.GPU, test_metrics.pod("train-0", "claim-1", test_metrics.MACHINE.gpus[0].name)
+        gpu, pod = driver_readings.GPU, driver_readings.pod("train-0", "claim-1", driver_readings.MACHINE.gpus[0].name)
         faults = {"xid": model.Fault("xid", "79", severity.Severity.FATAL, 1.0, "XID 79")}
-        readings = test_metrics.seen(
+        readings = driver_readings.seen(
             used=users.users(
-                test_metrics.held(test_metrics.entry(1, test_metrics.whole(0))), test_metrics.containers(pod)
+                driver_readings.held(driver_readings.entry(1, driver_readings.whole(0))),
+                driver_readings.containers(pod),
             ),
             tenants={("ml", "train-0"): "default"},
             health={gpu: model.Health(gpu, faults)},
@@ -143,7 +143,7 @@ class Devices(registry.Collector):
 
 
 async def test_every_panel_shows_data(home: live.Cluster, tmp_path: Path) -> None:
-    port, quotas = home.settings["port"], test_quotas.give(tmp_path / "quotas.yaml", 64)
+    port, quotas = home.settings["port"], quota_file.give(tmp_path / "quotas.yaml", 64)
     devices = prometheus_client.CollectorRegistry()
     devices.register(Devices())
     [driver_port] = ports.free(1)

@@ -9,6 +9,7 @@ import pytest
 
 from scheduler.policies import quota_files
 from tests.explain import questions
+from tests.service.metrics.quota_file import give
 from tests.support import live
 
 
@@ -17,12 +18,6 @@ async def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator
     monkeypatch.setattr(quota_files, "REREAD_S", 0.05)
     async with live.cluster(tmp_path) as made:
         yield made
-
-
-def give(path: Path, gpus: int) -> str:
-    tenant = f"{{name: default, nominal: {gpus}}}"
-    path.write_text(f"apiVersion: muster.dev/v1alpha1\nkind: Quotas\nspec: {{tenants: [{tenant}]}}\n")
-    return str(path)
 
 
 async def test_a_tenant_gets_its_quota_and_more_when_the_file_says_so(home: live.Cluster, tmp_path: Path) -> None:

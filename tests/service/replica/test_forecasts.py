@@ -15,9 +15,9 @@ from scheduler.gang import decision_machine, events
 from scheduler.messages import true_reasons
 from scheduler.service.replica import forecast_workers, forecasts
 from tests.explain import questions
-from tests.gang.test_machine_live import core, gang
-from tests.service.test_verifier import told
 from tests.support import live
+from tests.support.small_core import core, gang
+from tests.support.statuses import events_with_reason
 
 
 @pytest.fixture
@@ -50,7 +50,7 @@ async def test_a_gang_that_waits_learns_when_it_starts_and_a_running_one_says_no
 
     await home.until(written)
     assert (await status())["starts"]["median"]
-    await home.until(lambda: told(home, "StartExpected", "Pod"))
+    await home.until(lambda: events_with_reason(home, "StartExpected", "Pod"))
     for name in ("now-0", "now-1"):
         await home.api.delete(f"/api/v1/namespaces/default/pods/{name}", grace_s=0)
     await home.bound("later-0", "later-1")

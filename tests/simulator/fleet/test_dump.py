@@ -11,7 +11,7 @@ from scheduler.common import bad_input, document
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
 from simulator.fleet import build, dump, export, fleet_documents, fleets
-from tests.simulator import test_cli
+from tests.simulator import command_line
 from tests.testbed.fleet import nodes, presets
 
 DATA = Path(__file__).parents[2] / "data"
@@ -135,7 +135,7 @@ def test_nodes_that_take_no_pods_are_left_out_and_named(tmp_path: Path) -> None:
     lost = node_object("c")
     lost["status"]["conditions"] = [{"type": "Ready", "status": "Unknown"}]
     (tmp_path / "nodes.json").write_bytes(dumped(node_object("a"), cordoned, lost))
-    code, out, err = test_cli.call("fleet", "validate", tmp_path / "nodes.json")
+    code, out, err = command_line.call("fleet", "validate", tmp_path / "nodes.json")
     assert (code, "valid, 1 nodes" in out) == (0, True)
     assert [line.rpartition(" ")[2] for line in err.splitlines()] == ["b", "c"]
 

@@ -1,53 +1,14 @@
 """Kueue's admission on cases that can be worked out by hand."""
 
-import json
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
 
-from tests.simulator import test_cli
-from tests.simulator.planning.test_plan import FLEET
-
-GPU = "nvidia.com/gpu"
-VERSION = "kueue.x-k8s.io/v1beta2"
-
-
-def queue(name: str, gpus: int | dict[str, int], cohort: str = "", **spec: Any) -> dict[str, Any]:
-    """Return a ClusterQueue with so many GPUs, of one flavor or of several."""
-    flavors = gpus if isinstance(gpus, dict) else {"any": gpus}
-    rows = [{"name": f, "resources": [{"name": GPU, "nominalQuota": n}]} for f, n in flavors.items()]
-    groups = [{"coveredResources": [GPU], "flavors": rows}]
-    own = {"namespaceSelector": {}, "resourceGroups": groups} | ({"cohortName": cohort} if cohort else {}) | spec
-    return {"apiVersion": VERSION, "kind": "ClusterQueue", "metadata": {"name": name}, "spec": own}
-
-
-def workload(name: str, queue: str, gpus: int, priority: int = 0, **spec: Any) -> dict[str, Any]:
-    """Return a Workload of one pod."""
-    container = {"name": "c", "resources": {"requests": {GPU: gpus}}}
-    pods = {"name": "main", "count": 1, "template": {"spec": {"containers": [container]}}}
-    own = {"queueName": queue, "priority": priority, "podSets": [pods]} | spec
-    return {"apiVersion": VERSION, "kind": "Workload", "metadata": {"name": name}, "spec": own}
-
-
-def admitted(made: dict[str, Any], queue: str, gpus: int) -> dict[str, Any]:
-    """Return a Workload that has its quota already."""
-    assigned = {"name": "main", "count": 1, "flavors": {GPU: "any"}, "resourceUsage": {GPU: str(gpus)}}
-    reserved = {"type": "QuotaReserved", "status": "True", "lastTransitionTime": "2026-12-01T00:00:00Z"}
-    return made | {
-        "status": {"conditions": [reserved], "admission": {"clusterQueue": queue, "podSetAssignments": [assigned]}}
-    }
-
-
-def run(folder: Path, objects: list[dict[str, Any]], *options: object) -> dict[str, Any]:
-    """Admit the workloads; return what happened as words, and who is left without quota or devices."""
-    (folder / "queues.yaml").write_text(yaml.safe_dump_all(objects))
-    code, out, err = test_cli.call("kueue", folder / "queues.yaml", "--json", *options)
-    assert code == 0, err
-    result = json.loads(out)
-    happened = [f"{each['what']} {each['workload'].removeprefix('default/')}" for each in result["happenings"]]
-    return result | {"happened": happened}
+from tests.simulator import command_line
+from tests.simulator.planning.kueue_objects import GPU, admitted, queue, run, workload
+from tests.simulator.planning.small_fleet import FLEET
 
 
 def test_a_workload_that_does_not_fit_is_overtaken_unless_the_queue_is_strict(tmp_path: Path) -> None:
@@ -110,7 +71,7 @@ def test_quota_without_devices_is_named(tmp_path: Path) -> None:
     made = run(tmp_path, [queue("q", 32), *jobs], "--fleet", tmp_path / "fleet.yaml", "--lasts", "1h")
     assert made["happened"] == ["admitted a", "admitted b", "admitted c", "finished a", "finished b", "finished c"]
     assert [each["time_s"] for each in made["happenings"][3:]] == [3600, 3600, 7200]
-    code, out, _ = test_cli.call("kueue", tmp_path / "queues.yaml", "--fleet", tmp_path / "fleet.yaml")
+    code, out, _ = command_line.call("kueue", tmp_path / "queues.yaml", "--fleet", tmp_path / "fleet.yaml")
     assert (code, out.splitlines()[0]) == (
         0,
         "3 of 3 waiting workloads get quota; 1 has quota but no devices.",
@@ -125,7 +86,7 @@ def test_quota_that_a_cohort_has_itself_is_shown(tmp_path: Path) -> None:
     (tmp_path / "queues.yaml").write_text(
         yaml.safe_dump_all([cohort, queue("a", 2, "all"), queue("b", 2, "all"), *jobs])
     )
-    _, out, _ = test_cli.call("kueue", tmp_path / "queues.yaml")
+    _, out, _ = command_line.call("kueue", tmp_path / "queues.yaml")
     rows = [line.replace("Cohort all", "all").split() for line in out.splitlines()[-3:]]
     assert [(row[0], *row[3:]) for row in rows] == [("a", "4", "2", "2"), ("b", "3", "2", "1"), ("all", "3", "4", "0")]
 
@@ -133,7 +94,7 @@ def test_quota_that_a_cohort_has_itself_is_shown(tmp_path: Path) -> None:
 def test_line_ends_of_other_systems_part_documents_too(tmp_path: Path) -> None:
     text = yaml.safe_dump_all([queue("q", 8), workload("a", "q", 8)])
     (tmp_path / "queues.yaml").write_bytes(text.replace("\n", "\r").encode())
-    code, out, _ = test_cli.call("kueue", tmp_path / "queues.yaml")
+    code, out, _ = command_line.call("kueue", tmp_path / "queues.yaml")
     assert (code, out.splitlines()[0]) == (0, "1 of 1 waiting workloads get quota.")
 
 
@@ -148,5 +109,5 @@ REFUSED = [
 @pytest.mark.parametrize(("objects", "words"), REFUSED)
 def test_refusals_say_what_is_wrong(tmp_path: Path, objects: list[Any], words: str) -> None:
     (tmp_path / "queues.yaml").write_text(yaml.safe_dump_all(objects))
-    code, _, err = test_cli.call("kueue", tmp_path / "queues.yaml")
+    code, _, err = command_line.call("kueue", tmp_path / "queues.yaml")
     assert (code, words in err) == (2, True), err

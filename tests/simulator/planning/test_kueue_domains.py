@@ -6,10 +6,21 @@ from typing import Any
 
 import pytest
 
-from tests.simulator import test_cli
-from tests.simulator.planning.test_kueue import GPU, admitted, queue, run, workload
-from tests.simulator.planning.test_kueue_fields import RACK, asking, flavor, job, named, settings
-from tests.simulator.planning.test_plan import FLEET
+from tests.simulator import command_line
+from tests.simulator.planning.kueue_objects import (
+    GPU,
+    RACK,
+    admitted,
+    asking,
+    flavor,
+    job,
+    named,
+    queue,
+    run,
+    settings,
+    workload,
+)
+from tests.simulator.planning.small_fleet import FLEET
 
 HOST = "kubernetes.io/hostname"
 RACKS = [named("Topology", "racks", levels=[{"nodeLabel": RACK}, {"nodeLabel": HOST}]), flavor(topologyName="racks")]
@@ -59,9 +70,9 @@ def test_levels_that_cannot_be_looked_at_are_named(tmp_path: Path) -> None:
     row = "example.com/row"
     topology = [named("Topology", "rows", levels=[{"nodeLabel": row}]), flavor(topologyName="rows")]
     run(tmp_path, [*topology, queue("q", 16), several("a", 2, required=row)])
-    _, _, notes = test_cli.call("kueue", tmp_path / "queues.yaml")
+    _, _, notes = command_line.call("kueue", tmp_path / "queues.yaml")
     assert "default/a shows only with --fleet" in notes
-    _, _, notes = test_cli.call("kueue", tmp_path / "queues.yaml", "--fleet", tmp_path / "fleet.yaml")
+    _, _, notes = command_line.call("kueue", tmp_path / "queues.yaml", "--fleet", tmp_path / "fleet.yaml")
     assert "the fleet has no level example.com/row" in notes
 
 

@@ -1,47 +1,31 @@
 """Fields of Kueue's objects that decide who gets quota, on cases that can be worked out by hand."""
 
-import copy
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.simulator import test_cli
-from tests.simulator.planning.test_kueue import GPU, admitted, queue, run, workload
-from tests.simulator.planning.test_plan import FLEET
-
-RACK = "example.com/rack"
-
-
-def named(kind: str, name: str, **spec: Any) -> dict[str, Any]:
-    return {"kind": kind, "metadata": {"name": name}, "spec": spec}
-
-
-def local(name: str, queue: str, **spec: Any) -> dict[str, Any]:
-    return named("LocalQueue", name, clusterQueue=queue, **spec)
-
-
-def flavor(name: str = "any", **spec: Any) -> dict[str, Any]:
-    return named("ResourceFlavor", name, **spec)
+from tests.simulator import command_line
+from tests.simulator.planning.kueue_objects import (
+    GPU,
+    RACK,
+    admitted,
+    asking,
+    flavor,
+    job,
+    local,
+    named,
+    queue,
+    run,
+    settings,
+    workload,
+)
+from tests.simulator.planning.small_fleet import FLEET
 
 
 def annotated(made: dict[str, Any], **annotations: str) -> dict[str, Any]:
     own = {f"kueue.x-k8s.io/{name.replace('_', '-')}": value for name, value in annotations.items()}
     return made | {"metadata": made["metadata"] | {"annotations": own}}
-
-
-def asking(made: dict[str, Any], **topology: Any) -> dict[str, Any]:
-    """Return a Workload with a topology request."""
-    made = copy.deepcopy(made)
-    made["spec"]["podSets"][0]["topologyRequest"] = topology
-    return made
-
-
-def job(name: str, queue: str, gpus: int, **metadata: Any) -> dict[str, Any]:
-    pods = {"containers": [{"name": "c", "resources": {"requests": {GPU: gpus}}}]}
-    labels = {"kueue.x-k8s.io/queue-name": queue}
-    template = {"metadata": metadata, "spec": pods}
-    return {"kind": "Job", "metadata": {"name": name, "labels": labels}, "spec": {"template": template}}
 
 
 def test_pods_that_have_ended_give_their_quota_back(tmp_path: Path) -> None:
@@ -156,10 +140,6 @@ def test_a_job_that_grows_needs_quota_for_the_new_pods_only(tmp_path: Path) -> N
     assert run(tmp_path, [queue("q", {"other": 16, "any": 8}), small, too_large])["happened"] == []
 
 
-def settings(**spec: Any) -> dict[str, Any]:
-    return {"apiVersion": "config.kueue.x-k8s.io/v1beta2", "kind": "Configuration", **spec}
-
-
 def test_the_local_queue_that_has_used_least_goes_first(tmp_path: Path) -> None:
     """`busy` has used 5 GPUs on average, and each new workload of `idle` counts by half of its 4 GPUs at once."""
     scope = {"admissionScope": {"admissionMode": "UsageBasedAdmissionFairSharing"}}
@@ -194,7 +174,7 @@ def test_resources_count_as_the_configuration_says(tmp_path: Path) -> None:
 def test_admission_checks_are_named_and_can_close_a_queue(tmp_path: Path) -> None:
     checked = queue("q", 8, admissionChecksStrategy={"admissionChecks": [{"name": "budget"}]})
     assert run(tmp_path, [checked, workload("a", "q", 1)])["happened"] == ["admitted a"]
-    _, _, notes = test_cli.call("kueue", tmp_path / "queues.yaml")
+    _, _, notes = command_line.call("kueue", tmp_path / "queues.yaml")
     assert "start when the admission check budget agrees" in notes
     other = named("AdmissionCheck", "other", controllerName="example.com/other")
     closed = run(tmp_path, [checked, other, workload("a", "q", 1)])

@@ -7,9 +7,8 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.simulator import test_cli
-from tests.simulator.planning.test_kueue import GPU, admitted, queue, run, workload
-from tests.simulator.planning.test_kueue_fields import flavor, job, local, named
+from tests.simulator import command_line
+from tests.simulator.planning.kueue_objects import GPU, admitted, flavor, job, local, named, queue, run, workload
 
 EARLY, LATE = (f"2026-12-01T0{hour}:00:00Z" for hour in (1, 2))
 
@@ -42,7 +41,7 @@ def test_jobs_with_a_generated_name_are_jobs_of_their_own(tmp_path: Path) -> Non
 )
 def test_objects_are_read_however_their_file_begins(tmp_path: Path, form: Any) -> None:
     (tmp_path / "queues.yaml").write_text(form([queue("q", 8), workload("a", "q", 6)]))
-    code, out, err = test_cli.call("kueue", tmp_path / "queues.yaml", "--json")
+    code, out, err = command_line.call("kueue", tmp_path / "queues.yaml", "--json")
     assert (code, [each["workload"] for each in json.loads(out or "{}").get("happenings", ())]) == (0, ["default/a"]), (
         err
     )
@@ -122,7 +121,7 @@ def test_a_local_queue_of_another_namespace_is_none(tmp_path: Path) -> None:
 def test_workloads_of_a_queue_that_is_not_there_are_left_out(tmp_path: Path) -> None:
     objects = [queue("q", 8), admitted(workload("a", "gone", 8), "gone", 8), workload("b", "q", 8)]
     assert run(tmp_path, objects)["happened"] == ["admitted b"]
-    _, _, notes = test_cli.call("kueue", tmp_path / "queues.yaml")
+    _, _, notes = command_line.call("kueue", tmp_path / "queues.yaml")
     assert "have quota in ClusterQueue gone, which isn't there" in notes
 
 
@@ -187,13 +186,13 @@ def test_what_the_api_server_refuses_is_refused_with_its_place(tmp_path: Path, w
     run(tmp_path, [queue("q", 8)])
     file = tmp_path / "wrong.json"
     file.write_text(json.dumps(wrong))
-    code, _, err = test_cli.call("kueue", tmp_path / "queues.yaml", file)
+    code, _, err = command_line.call("kueue", tmp_path / "queues.yaml", file)
     assert (code, said in err, "wrong.json, field spec." in err) == (2, True, True), err
 
 
 def test_fields_of_a_later_kueue_are_named(tmp_path: Path) -> None:
     assert run(tmp_path, [queue("q", 8, zones=3), workload("a", "q", 8)])["happenings"][0]["flavors"] == [{GPU: "any"}]
-    _, _, notes = test_cli.call("kueue", tmp_path / "queues.yaml")
+    _, _, notes = command_line.call("kueue", tmp_path / "queues.yaml")
     assert "ClusterQueue q: Kueue 0.19 has no field spec.zones" in notes
 
 

@@ -10,16 +10,9 @@ import pytest
 
 from simulator.fleet import fleets
 from simulator.planning import cases, demands, goals, plan_pages, purchases, searches
-from tests.simulator import runs, test_cli
+from tests.simulator import command_line, runs
+from tests.simulator.planning.small_fleet import FLEET
 
-FLEET = """\
-apiVersion: muster.dev/v1alpha1
-kind: Fleet
-metadata: {name: two}
-spec:
-  levels: [rack]
-  domains: [{name: rack, level: rack, count: 2, nodes: [{machine: hgx-h100}]}]
-"""
 JOBS = "name,submit_s,duration_s,gpus,tenant\n" + "".join(f"j{i},0,3600,8,{'ab'[i % 2]}\n" for i in range(4))
 QUOTAS = """\
 apiVersion: muster.dev/v1alpha1
@@ -40,7 +33,7 @@ def files(tmp_path: Path) -> Path:
 def planned(files: Path, *options: object) -> dict[str, Any]:
     """Return the answers, and the recorded figures of every case."""
     command = ("plan", files / "jobs.csv", "--fleet", files / "fleet.yaml", "--workers", 1, "--json", *options)
-    code, out, err = test_cli.call(*command)
+    code, out, err = command_line.call(*command)
     assert code == 0, err
     result = json.loads(out)
     return {"answers": result["answers"]} | {name: case["recorded"] for name, case in result["cases"].items()}
@@ -63,7 +56,7 @@ def test_plan_and_replay_have_the_same_figures(files: Path) -> None:
     rows = "".join(f"j{i},0,3600,8,2\n" for i in range(4))
     (files / "jobs.csv").write_text(f"name,submit_s,duration_s,gpus,pods\n{rows}")
     today = planned(files, "--price", 2.5)["today"]
-    code, out, err = test_cli.call("replay", files / "jobs.csv", "--fleet", files / "fleet.yaml", "--json")
+    code, out, err = command_line.call("replay", files / "jobs.csv", "--fleet", files / "fleet.yaml", "--json")
     assert code == 0, err
     measures = json.loads(out)["measures"]
     assert (today["wait, p50"], today["wait, p90"]) == (5400, 9720)
@@ -75,7 +68,7 @@ def test_plan_and_replay_have_the_same_figures(files: Path) -> None:
 def test_gpus_count_as_in_use_only_while_jobs_run(files: Path) -> None:
     """A burst fills both nodes for a tenth of the time until the last job; then an outage stops a job for half of its time."""
     (files / "jobs.csv").write_text("name,submit_s,duration_s,gpus,pods\na,0,1000,8,1\nb,1,1000,8,1\nc,10000,10,8,1\n")
-    code, out, err = test_cli.call("replay", files / "jobs.csv", "--fleet", files / "fleet.yaml", "--json")
+    code, out, err = command_line.call("replay", files / "jobs.csv", "--fleet", files / "fleet.yaml", "--json")
     assert code == 0, err
     assert json.loads(out)["measures"]["utilisation (%)"] == pytest.approx(10)
     assert planned(files)["today"]["utilisation while jobs arrive"] == pytest.approx(0.1)
@@ -128,9 +121,11 @@ def test_gpu_models_that_the_fleet_lacks_are_named(files: Path) -> None:
     """A short name is a model of its own, so the user has to see how the fleet calls it."""
     (files / "jobs.csv").write_text("name,submit_s,duration_s,gpus,gpu_models\na,0,60,1,H100\n")
     for command in ("plan", "replay"):
-        code, _, err = test_cli.call(command, files / "jobs.csv", "--fleet", files / "fleet.yaml")
+        code, _, err = command_line.call(command, files / "jobs.csv", "--fleet", files / "fleet.yaml")
         assert (code, "1 job needs H100, of which the fleet has none. It has H100-SXM5-80GB." in err) == (0, True), err
-        code, _, err = test_cli.call(command, files / "jobs.csv", "--fleet", files / "fleet.yaml", "--any-gpu-model")
+        code, _, err = command_line.call(
+            command, files / "jobs.csv", "--fleet", files / "fleet.yaml", "--any-gpu-model"
+        )
         assert (code, "needs H100" in err) == (0, False), err
 
 
@@ -182,7 +177,7 @@ def test_racks_are_bought_whole_and_take_jobs_that_no_tray_holds(files: Path) ->
 def test_a_document_says_the_same_as_options(files: Path) -> None:
     spec = {"trace": "jobs.csv", "fleet": "fleet.yaml", "cases": [{"name": "more", "add": {"hgx-h100": 2}, "load": 2}]}
     (files / "PLAN.YML").write_text(json.dumps({"apiVersion": "muster.dev/v1alpha1", "kind": "Plan", "spec": spec}))
-    code, out, err = test_cli.call("plan", files / "PLAN.YML", "--workers", 1)
+    code, out, err = command_line.call("plan", files / "PLAN.YML", "--workers", 1)
     assert code == 0, err
     assert "more" in out
     assert "30 min" in out
@@ -199,7 +194,7 @@ REFUSED = [
 
 @pytest.mark.parametrize(("options", "words"), REFUSED)
 def test_refusals_name_what_there_is(files: Path, options: tuple[str, ...], words: str) -> None:
-    code, _, err = test_cli.call("plan", files / "jobs.csv", "--fleet", files / "fleet.yaml", *options)
+    code, _, err = command_line.call("plan", files / "jobs.csv", "--fleet", files / "fleet.yaml", *options)
     assert code == 2
     assert words in err
 
@@ -207,7 +202,7 @@ def test_refusals_name_what_there_is(files: Path, options: tuple[str, ...], word
 def test_tenants_without_a_quota_are_refused_before_they_improve_the_waits(files: Path) -> None:
     (files / "typo.yaml").write_text(QUOTAS.format(a=8, b=8).replace("name: b", "name: c"))
     command = ("replay", files / "jobs.csv", "--fleet", files / "fleet.yaml", "--quota", files / "typo.yaml")
-    code, _, err = test_cli.call(*command)
+    code, _, err = command_line.call(*command)
     assert code == 2
     assert "tenants without a quota, got 'b'" in err
     assert "the trace has no c" in err

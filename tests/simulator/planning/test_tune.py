@@ -12,8 +12,8 @@ from scheduler import policies
 from scheduler.service import config
 from simulator import compare
 from simulator.planning import tunings
-from tests.simulator import runs, test_cli
-from tests.simulator.planning.test_plan import FLEET
+from tests.simulator import command_line, runs
+from tests.simulator.planning.small_fleet import FLEET
 
 HOUR, DAY = 3600, 86_400
 
@@ -32,7 +32,7 @@ def tuned(folder: Path, text: str, *options: object) -> dict[str, Any]:
     (folder / "jobs.csv").write_text(text)
     (folder / "fleet.yaml").write_text(FLEET)
     given = ("--fleet", folder / "fleet.yaml", "--runtime", "none", "--workers", 1, "--json", *options)
-    code, out, err = test_cli.call("tune", folder / "jobs.csv", *given)
+    code, out, err = command_line.call("tune", folder / "jobs.csv", *given)
     assert code == 0, err
     result: dict[str, Any] = json.loads(out)
     return result
@@ -59,7 +59,7 @@ def test_nothing_is_changed_where_nobody_waits(tmp_path: Path) -> None:
 
 def test_a_short_trace_is_refused(tmp_path: Path) -> None:
     (tmp_path / "jobs.csv").write_text(jobs(2, [(0, 1, 8)]))
-    code, _, err = test_cli.call("tune", tmp_path / "jobs.csv", "--fleet", "80x8")
+    code, _, err = command_line.call("tune", tmp_path / "jobs.csv", "--fleet", "80x8")
     assert (code, "at least four days" in err) == (2, True)
 
 

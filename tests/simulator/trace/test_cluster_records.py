@@ -9,7 +9,8 @@ import yaml
 
 from simulator.commands import inputs
 from simulator.trace import column_maps, jobs, traces
-from tests.simulator import test_cli
+from tests.simulator import command_line
+from tests.simulator.trace.record_files import JOB, JOB_SET, WORKLOAD, facts, fixed_width, item, pod, pod_spec, read
 
 SACCT = """\
 JobID|JobName|Account|Submit|Start|End|Elapsed|State|NNodes|AllocTRES
@@ -19,25 +20,6 @@ JobID|JobName|Account|Submit|Start|End|Elapsed|State|NNodes|AllocTRES
 1003|wait|nlp|2026-11-02T09:15:00|Unknown|Unknown|00:00:00|PENDING|1|
 1004|cpu|nlp|2026-11-02T09:15:00|2026-11-02T09:15:00|2026-11-02T09:25:00|00:10:00|COMPLETED|1|cpu=8,node=1
 """
-
-
-def read(folder: Path, content: Any, **options: Any) -> jobs.Trace:
-    path = folder / "records.txt"
-    path.write_text(content if isinstance(content, str) else json.dumps(content))
-    return traces.read(path, traces.Options(**options))
-
-
-def facts(trace: jobs.Trace) -> list[tuple[str, float, float, float, str]]:
-    columns = (trace.names.tolist(), trace.submit_s.tolist(), trace.duration_s.tolist(), trace.gpus().tolist())
-    return [(*row, trace.tenants[tenant]) for *row, tenant in zip(*columns, trace.tenant.tolist(), strict=True)]
-
-
-def fixed_width(records: str) -> str:
-    """Write records as ``sacct`` does for people."""
-    rows = [row.split("|") for row in records.splitlines()]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    rows.insert(1, ["-" * width for width in widths])
-    return "".join(" ".join(cell.rjust(width) for cell, width in zip(row, widths, strict=True)) + " \n" for row in rows)
 
 
 @pytest.mark.parametrize("form", [str, fixed_width, lambda text: text.replace("\n", "|\n")], ids=["P", "people", "p"])
@@ -52,7 +34,7 @@ def test_sacct_tells_jobs_in_all_its_forms(tmp_path: Path, form: Any) -> None:
 
 def test_a_summary_says_what_was_left_out(tmp_path: Path) -> None:
     (tmp_path / "jobs.txt").write_text(SACCT)
-    code, out, _ = test_cli.call("trace", "summary", tmp_path / "jobs.txt")
+    code, out, _ = command_line.call("trace", "summary", tmp_path / "jobs.txt")
     assert (code, "1 job left out: never ran" in out, "1 job left out: had no GPUs" in out) == (0, True, True)
 
 
@@ -91,61 +73,6 @@ def test_own_tables_may_begin_with_the_ids_of_jobs(tmp_path: Path, columns: str)
     assert facts(read(tmp_path, f"JobID;submitted;runtime;{columns};team\n" + "".join(rows))) == [
         ("1", 0, 3600, 16, "nlp")
     ]
-
-
-def pod_spec(gpus: int, **selector: str) -> dict[str, Any]:
-    container = {
-        "name": "t",
-        "resources": {"limits": {"nvidia.com/gpu": str(gpus), "memory": "8Gi"}, "requests": {"cpu": "4"}},
-    }
-    return {
-        "containers": [container],
-        "nodeSelector": {key.replace("_", "/"): value for key, value in selector.items()},
-    }
-
-
-def item(kind: str, name: str, spec: dict[str, Any], status: dict[str, Any], **metadata: Any) -> dict[str, Any]:
-    created = {"name": name, "namespace": "nlp", "creationTimestamp": "2026-11-02T09:00:00Z", "uid": f"{kind}/{name}"}
-    return {"kind": kind, "metadata": created | metadata, "spec": spec, "status": status}
-
-
-def condition(kind: str, time: str) -> dict[str, str]:
-    return {"type": kind, "status": "True", "lastTransitionTime": f"2026-11-02T{time}:00Z"}
-
-
-JOB = item(
-    "Job",
-    "train",
-    {"parallelism": 2, "template": {"spec": pod_spec(8)}},
-    {"startTime": "2026-11-02T09:05:00Z", "completionTime": "2026-11-02T13:05:00Z"},
-)
-JOB_SET = item(
-    "JobSet",
-    "train",
-    {
-        "replicatedJobs": [
-            {"name": "w", "replicas": 2, "template": {"spec": {"parallelism": 1, "template": {"spec": pod_spec(8)}}}}
-        ]
-    },
-    {
-        "conditions": [
-            {"type": "Suspended", "status": "False", "lastTransitionTime": "2026-11-02T09:05:00Z"},
-            condition("Completed", "13:05"),
-        ]
-    },
-)
-WORKLOAD = item(
-    "Workload",
-    "train",
-    {"podSets": [{"name": "main", "count": 2, "template": {"spec": pod_spec(8)}}]},
-    {"conditions": [condition("Admitted", "09:05"), condition("Finished", "13:05")]},
-)
-
-
-def pod(name: str, **labels: str) -> dict[str, Any]:
-    ended = [{"state": {"terminated": {"finishedAt": "2026-11-02T13:05:00Z"}}}]
-    status = {"phase": "Succeeded", "startTime": "2026-11-02T09:05:00Z", "containerStatuses": ended}
-    return item("Pod", name, pod_spec(8), status, labels=labels)
 
 
 FORMS = [
@@ -293,7 +220,7 @@ def test_a_summary_names_the_gpus_of_which_a_fleet_has_too_few(tmp_path: Path) -
     rows = "a,0,3600,8,2,L40S\nb,1800,3600,1,1,T4\nc,3600,60,1,1,\n"
     (tmp_path / "jobs.csv").write_text(f"name,submit_s,duration_s,gpus,pods,gpu_models\n{rows}")
     (tmp_path / "fleet.csv").write_text("name,machine\nn0,l40s-8\n")
-    code, out, err = test_cli.call(
+    code, out, err = command_line.call(
         "trace", "summary", tmp_path / "jobs.csv", "--fleet", tmp_path / "fleet.csv", "--json"
     )
     assert code == 0, err

@@ -6,17 +6,7 @@ from typing import Any
 import pytest
 
 from simulator.trace import jobs, summary
-from tests.simulator.trace.test_cluster_records import (
-    JOB,
-    JOB_SET,
-    WORKLOAD,
-    condition,
-    facts,
-    fixed_width,
-    item,
-    pod,
-    read,
-)
+from tests.simulator.trace.record_files import JOB, JOB_SET, WORKLOAD, condition, facts, fixed_width, item, pod, read
 
 HEADER = "JobID|JobName|Account|Submit|Elapsed|State|AllocTRES\n"
 

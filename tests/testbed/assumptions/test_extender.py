@@ -20,6 +20,7 @@ from aiohttp import web
 from scheduler.common.apiserver import client
 from tests.testbed import bodies, clusters
 from tests.testbed.assumptions import world
+from tests.testbed.assumptions.kube_scheduler import restart
 from tests.testbed.machine import ports
 
 GOLDEN = Path(__file__).parent / "golden"
@@ -72,11 +73,6 @@ async def extended(home: clusters.Cluster, **settings: Any) -> AsyncIterator[Ext
             restart(home, {})
         finally:
             await runner.cleanup()
-
-
-def restart(home: clusters.Cluster, settings: dict[str, Any]) -> None:
-    home.parts.stop("kube-scheduler")
-    home.control.start_scheduler(settings)
 
 
 @pytest.fixture

@@ -1,0 +1,13 @@
+"""What a JobSet does when one of its pods is lost."""
+
+from __future__ import annotations
+
+from tests.live import work
+
+WHOLE = {"machines": work.job_spec(8), "trays": work.job_spec(4, "four")}
+SURVIVES = {
+    "backoffLimitPerIndex": 6,
+    "maxFailedIndexes": 0,
+    "podFailurePolicy": {"rules": [{"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]}]},
+}
+"""Fields by which an eviction is no failure of a Job, as the examples have them."""

@@ -1,0 +1,23 @@
+"""Gangs whose head needs no GPU, and a node for such heads."""
+
+from scheduler.model import names
+from tests.support import live
+
+
+def pod(town, name, size, gpus, cpu=1, **spec):
+    """Make a pod of the gang that the first part of its name says; those of x and y are important."""
+    gang = name.partition("-")[0]
+    item = live.pod(name, gang, size, f"gpus-{gpus}")
+    item["metadata"]["labels"] = {"gang": gang, names.TENANT: "owner" if gang == "own" else "guest"}
+    item["spec"]["containers"][0]["resources"]["requests"]["cpu"] = str(cpu)
+    if not gpus:
+        del item["spec"]["resourceClaims"]
+        item["spec"]["schedulerName"] = "nobody"
+    item["spec"] |= {"priority": 10 * (gang in "xy")} | spec
+    town.create("pods", item)
+
+
+def head_node(town, **spec):
+    status = town.of("nodes")[0]["status"]
+    town.create("nodes", {"metadata": {"name": "cpu", "labels": {"pool": "heads"}}, "spec": spec, "status": status})
+    town.patch("nodes", "cpu", {"status": status}, "status")
