@@ -7,7 +7,7 @@ from dataclasses import replace
 import msgspec
 
 from scheduler.gang import deadlines, holdings, replacements
-from scheduler.gang.constraints import even_replacements, soft_constraints
+from scheduler.gang.constraints import soft_constraints, spread_replacements
 from scheduler.model import gangs
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots, topologies
@@ -49,7 +49,7 @@ def disliked(
 
 
 def evened(
-    fill: even_replacements.Fill,
+    fill: spread_replacements.Fill,
     room: snapshots.Snapshot,
     gang: gangs.Gang,
     kept: replacements.Kept,
@@ -58,16 +58,16 @@ def evened(
 ) -> placements.Placement:
     """Move new pods out of domains with too many, one domain after the other; return `first` where that fails.
 
-    `even_replacements.even` has replaced it, but needs a scoring, which this call does not have.
+    `spread_replacements.rebalance` has replaced it, but needs a scoring, which this call does not have.
     """
     answer, narrow = first, gang
-    for _ in range(even_replacements.MOVES + 1):
-        surplus = even_replacements._surplus(room.topology, gang, kept, answer, held)
+    for _ in range(spread_replacements.MOVES + 1):
+        surplus = spread_replacements._surplus(room.topology, gang, kept, answer, held)
         if surplus is None:
             return answer
         rank, role, domain = surplus
         narrow = gangs.closed_to(narrow, {domain}, role)
-        other = even_replacements._moved(fill, room, narrow, kept, answer, (rank,))
+        other = spread_replacements._moved(fill, room, narrow, kept, answer, (rank,))
         if not isinstance(other, placements.Placement):
             break
         answer = other

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from scheduler.gang import holdings
-from scheduler.gang.constraints import domain_counts, even_shares
+from scheduler.gang.constraints import domain_counts, spread_distribution
 from scheduler.model import gangs, topology_spread
 from scheduler.snapshot import topologies, trees
 
@@ -14,21 +14,25 @@ class Rule:
     """A constraint over one level, with its eligible domains and their pods as arrays."""
 
     level: int
-    domains: even_shares.Ints
-    pods: even_shares.Ints
+    domains: spread_distribution.Ints
+    pods: spread_distribution.Ints
     skew: int = 0
     most: int = 0
 
 
 def share(
-    tree: trees.CompiledTree, room: even_shares.Ints, size: int, rules: Sequence[Rule], runs: Sequence[even_shares.Runs]
+    tree: trees.CompiledTree,
+    room: spread_distribution.Ints,
+    size: int,
+    rules: Sequence[Rule],
+    runs: Sequence[spread_distribution.Runs],
 ) -> list[tuple[int, int]]:
-    """Do as `even_shares.distribute`."""
+    """Do as `spread_distribution.distribute`."""
     spreads = []
     for rule in rules:
         pods = dict(zip(rule.domains.tolist(), rule.pods.tolist(), strict=True))
         spreads.append((rule.level, topology_spread.SpreadCounter(pods, rule.skew, max_pods=rule.most)))
-    return even_shares.distribute(tree, room, size, spreads, runs)
+    return spread_distribution.distribute(tree, room, size, spreads, runs)
 
 
 def pods_by_domain(

@@ -6,7 +6,7 @@ from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Literal
 
 from scheduler.gang import effects, holdings, queue_config, quotas, shared_budgets
-from scheduler.gang.constraints import blocking_gangs, even_domains, pool_replicas, separate_roles
+from scheduler.gang.constraints import blocking_gangs, pool_replicas, separate_roles, spread_placement
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import defragmentation, least_loss, preemption, spare_pods, victim_search
@@ -424,7 +424,7 @@ def preempt_evenly(
     answer = separate_roles.place(search.on(victim_search.without(room, weaker)), gang, _staying(weaker, holders))
     if isinstance(answer, reasons.Rejection):
         return answer
-    bound = even_domains.bound_to(room.topology, gang, answer)
+    bound = spread_placement.bound_to(room.topology, gang, answer)
     plan = preemption.preempt(room, bound, search.score, weaker, search.tiers, trials)
     plan = preemption.with_quota(search, bound, weaker, plan, holders.lacking(weaker))
     return reasons.Rejection(gang.name, reasons.Reason.SPREAD) if is_uneven(search, gang, plan, holders) else plan

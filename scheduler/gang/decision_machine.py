@@ -13,8 +13,6 @@ from dataclasses import dataclass, replace
 
 from scheduler.gang import capacity_search, effects, events, holdings, machine_state, replacements, serving
 from scheduler.gang.constraints import (
-    even_domains,
-    even_replacements,
     faster_placements,
     growing_gangs,
     joining_pods,
@@ -22,6 +20,8 @@ from scheduler.gang.constraints import (
     plain_gpus,
     separate_roles,
     soft_constraints,
+    spread_placement,
+    spread_replacements,
 )
 from scheduler.gang.reservations import followed_gangs, short_gangs
 from scheduler.model import gangs, reasons
@@ -571,7 +571,7 @@ class Machine(machine_state.MachineState):
             return None  # given places go before caps
         lost = iter(gone)
         former = replace(before, grants=tuple(kept[rank] if rank in kept else next(lost) for rank in range(gang.size)))
-        bound = even_domains.bound_to(self.scoring.topology, self.asked(gang), former)
+        bound = spread_placement.bound_to(self.scoring.topology, self.asked(gang), former)
         answer = self.fill(self.open_to(gang), bound, kept, replacements.choices(before, kept))
         return replace(answer, gang=gang) if isinstance(answer, placements.Placement) else None
 
@@ -666,7 +666,9 @@ class Machine(machine_state.MachineState):
         parted = joining_pods.parted(self._fill_beside_own, room, gang, kept, chosen, answer)
         others = (holding for holding in self.held if holding.gang.name != gang.name)
         return (
-            answer if parted is answer or even_domains.broken(self.scoring.topology, gang, parted, others) else parted
+            answer
+            if parted is answer or spread_placement.violated(self.scoring.topology, gang, parted, others)
+            else parted
         )
 
     def _fill_beside_own(
@@ -692,7 +694,7 @@ class Machine(machine_state.MachineState):
         return self._improved(room, asked, kept, chosen, answer)
 
     def _is_as_even(self, kept: replacements.Kept, other: placements.Placement, answer: placements.Placement) -> bool:
-        return even_replacements.is_as_even(self.scoring.topology, kept, other, answer, self.held)
+        return spread_replacements.is_no_worse(self.scoring.topology, kept, other, answer, self.held)
 
     def _improved(
         self,

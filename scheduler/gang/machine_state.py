@@ -27,13 +27,13 @@ from scheduler.gang import (
 )
 from scheduler.gang.constraints import (
     blocking_gangs,
-    even_domains,
-    even_replacements,
     excluded_domains,
     plain_gpus,
     pool_replicas,
     separate_roles,
     soft_constraints,
+    spread_placement,
+    spread_replacements,
 )
 from scheduler.gang.reservations import followed_gangs, short_gangs
 from scheduler.model import gangs, node_admission, reasons
@@ -198,7 +198,7 @@ class MachineState:
         }
         gang = blocking_gangs.opened(gang, gone) if gone else gang
         if key is None:  # the search for a gang that waits keeps these rules itself
-            gang = excluded_domains.closed_by_role(gang, staying, fleet)
+            gang = excluded_domains.exclude_by_role(gang, staying, fleet)
         if self.drain is not None and key is not None:
             entry = self.queue.waiting.get(gang.name)
             lasts_s = entry.shape.lasts_s if lasts_s is None and entry is not None else lasts_s
@@ -226,7 +226,7 @@ class MachineState:
         first = replacements.fill(room, asked, kept, self.scoring, self.tiers, chosen)
         if isinstance(first, reasons.Rejection) or not asked.balances:
             return first
-        return even_replacements.even(self.search.on(room), asked, kept, first, list(others))
+        return spread_replacements.rebalance(self.search.on(room), asked, kept, first, list(others))
 
     def keeping_for_followers(self, gang: gangs.Gang, key: queues.Key) -> list[short_gangs.ShortGang]:
         """Return the leaders whose nodes for their followers are closed to a gang with a place in the queue.
@@ -632,7 +632,7 @@ class MachineState:
         """Take the devices of a whole gang that waits."""
         gang = entry.gang
         if gang.stateful:
-            placement = even_domains.in_turns(self.scoring.topology, gang, placement)
+            placement = spread_placement.in_turns(self.scoring.topology, gang, placement)
         self.queue.remove(gang.name)
         self.take(gang, placement.grants)
         self.decisions += 1

@@ -13,7 +13,7 @@ import numpy as np
 from scheduler.claims import claim_drivers
 from scheduler.cluster import foreign_usage
 from scheduler.gang import decision_machine, effects, events, machine_state, queues, replacements, serving
-from scheduler.gang.constraints import even_domains, excluded_domains
+from scheduler.gang.constraints import excluded_domains, spread_placement
 from scheduler.gang.reservations import followed_gangs, short_gangs
 from scheduler.messages import empty_domains
 from scheduler.model import gangs, node_admission, reasons, requests
@@ -179,7 +179,7 @@ def _of_skew(gang: gangs.Gang, refusal: reasons.Rejection) -> reasons.Rejection:
     rule = next((rule for rule in gang.balances if rule.skew and not (rule.soft or rule.most)), None)
     if rule is None or refusal.resource != "pods" or gang.size < 2:
         return refusal
-    return replace(refusal, nearest="", detail=refusal.detail or even_domains.refusal(gang, rule, gang.size).detail)
+    return replace(refusal, nearest="", detail=refusal.detail or spread_placement.refusal(gang, rule, gang.size).detail)
 
 
 def _of_places(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> reasons.Rejection:

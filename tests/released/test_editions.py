@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from scheduler.gang import events, queue_config, quotas, replacements
-from scheduler.gang.constraints import even_replacements, soft_constraints
+from scheduler.gang.constraints import soft_constraints, spread_replacements
 from scheduler.model import gangs, requests
 from tests.support.small_core import core, gang, nodes_of
 
@@ -41,5 +41,7 @@ def test_the_functions_that_only_earlier_editions_called() -> None:
 
     pair, kept = gang("a", 2, 1, balances=(gangs.Balance("node", "app", skew=1),)), {0: placed.grants[0]}
     first = replacements.fill(machine.snapshot, pair, kept, machine.scoring, machine.tiers)
-    even = even_replacements.evened(even_replacements.filling(machine.search), machine.snapshot, pair, kept, first, [])
+    even = spread_replacements.evened(
+        spread_replacements.filling(machine.search), machine.snapshot, pair, kept, first, []
+    )
     assert [len(set(nodes_of(each, machine))) for each in (first, even)] == [1, 2]

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.gang import holdings
-from scheduler.gang.constraints import even_domains, separate_roles
+from scheduler.gang.constraints import separate_roles, spread_placement
 from scheduler.model import gangs, node_admission, reasons
 from scheduler.placement import placements, searches
 from scheduler.placement.evictions import preemption, victim_search
@@ -93,7 +93,7 @@ class LeavingGangs:
         search = self.search.on(victim_search.without(self.search.snapshot, gone))
         gang = self.asked(names)
         if there is not None:
-            gang = even_domains.bound_to(search.snapshot.topology, gang, there)
+            gang = spread_placement.bound_to(search.snapshot.topology, gang, there)
         answer = separate_roles.place(search, gang, [each for each in self.held if each.gang.name not in names])
         return None if isinstance(answer, reasons.Rejection) else answer
 

@@ -64,7 +64,7 @@ def overfull(
     return (fleet.tree.names[vertex] for vertex, _ in excess(gang, held, fleet, soft))
 
 
-def closed_by_role(gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology) -> gangs.Gang:
+def exclude_by_role(gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology) -> gangs.Gang:
     """Return a gang whose roles exclude the domains that are full by constraints which only some roles have."""
     for rule in (rule for rule in gang.balances if rule.for_roles and not rule.soft):
         if roles := tuple(gangs.Role(r.name, r.count, r.request) for r in gang.roles if rule.is_for(r.name)):

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import TypeGuard
 
 from scheduler.gang import holdings
-from scheduler.gang.constraints import even_domains, separate_roles
+from scheduler.gang.constraints import separate_roles, spread_placement
 from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.placement import placements, searches
 from scheduler.placement.feasibility import domain_capacity
@@ -23,7 +23,7 @@ def preferred(
     if plain is None:
         return answer
     if gang.replica is not None:  # its nodes were chosen for its pool
-        plain = even_domains.bound_to(fleet, plain, answer)
+        plain = spread_placement.bound_to(fleet, plain, answer)
     other = separate_roles.place(search, plain, held)
     return replace(other, gang=answer.gang, wish=answer.wish) if is_as_good(other, answer, fleet) else answer
 

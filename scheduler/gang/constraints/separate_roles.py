@@ -1,4 +1,4 @@
-"""Gangs of which some roles may not share a domain, beside all that `even_domains` holds them to.
+"""Gangs of which some roles may not share a domain, beside all that `spread_placement` holds them to.
 
 Leaders of exclusive Jobs keep off each other so, and servers off the workers that would slow them down.
 """
@@ -9,7 +9,7 @@ from dataclasses import replace
 import numpy as np
 
 from scheduler.gang import holdings
-from scheduler.gang.constraints import even_domains, label_values
+from scheduler.gang.constraints import label_values, spread_placement
 from scheduler.gang.reservations import followed_gangs
 from scheduler.model import gangs, reasons
 from scheduler.placement import bandwidths, engine, placements, scorings, searches
@@ -153,7 +153,7 @@ def _search(
     refused: reasons.Rejection | None = None
     for _ in range(TRIES):
         way = ways.pop()
-        answer = even_domains.place(search, way, others)
+        answer = spread_placement.place(search, way, others)
         if isinstance(answer, reasons.Rejection):
             refused = refused or answer
         else:
@@ -192,7 +192,7 @@ def is_broken(
     """Return whether kube-scheduler could not bind all pods of a placement."""
     if label_values.is_broken(fleet, gang, answer):
         return True
-    return _shared(fleet, gang, answer) is not None or even_domains.broken(fleet, gang, answer, held) is not None
+    return _shared(fleet, gang, answer) is not None or spread_placement.violated(fleet, gang, answer, held) is not None
 
 
 def _shared(

@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.gang import holdings
-from scheduler.gang.constraints import domain_counts, even_domains, excluded_domains, separate_roles
+from scheduler.gang.constraints import domain_counts, excluded_domains, separate_roles, spread_placement
 from scheduler.model import gangs, node_admission, requests
 from scheduler.placement import placements, searches
 from scheduler.placement.feasibility import node_capacity
@@ -191,7 +191,7 @@ def _kept(
 ) -> Placed | None:
     """Return a gang that is bound by a wish with its place, None without room. With a cap the engine keeps its pods near."""
     bound = _bound_by(gang, wish, slack)
-    if even_domains.broken(search.snapshot.topology, bound, answer, held) is None:
+    if spread_placement.violated(search.snapshot.topology, bound, answer, held) is None:
         return bound, answer
     capped = _capped(bound, wish, (wish.most or wish.skew) + slack)
     return _as_many(search, capped, answer, held) or _as_many(search, bound, answer, held)

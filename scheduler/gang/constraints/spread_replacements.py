@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import replace
 
 from scheduler.gang import holdings, replacements
-from scheduler.gang.constraints import domain_counts, even_domains, label_values
+from scheduler.gang.constraints import domain_counts, label_values, spread_placement
 from scheduler.model import gangs, reasons
 from scheduler.placement import placements, searches
 from scheduler.snapshot import bulk, snapshots, topologies
@@ -18,7 +18,7 @@ MOVES = 16
 """Pods that are moved at most; each is one more search."""
 
 
-def even(
+def rebalance(
     search: searches.Search,
     gang: gangs.Gang,
     running: replacements.Kept,
@@ -43,7 +43,7 @@ def even(
     broken = (
         rule for rule in spread.balances if _surplus(fleet, replace(gang, balances=(rule,)), running, answer, held)
     )
-    return even_domains.refusal(gang, next(broken), len(first.grants) - len(running))
+    return spread_placement.refusal(gang, next(broken), len(first.grants) - len(running))
 
 
 def filling(search: searches.Search) -> Fill:
@@ -96,7 +96,7 @@ def _redistributed(
     new = gangs.Gang(gang.name, roles, balances=tuple(rules))
     level = tree.level_index(gang.constraint.required) or 0
     around = max(searches.ROOT, int(tree.ancestor[level][running[min(running)].node]))
-    for way in even_domains.ways(search.inside(around), new, held):
+    for way in spread_placement.ways(search.inside(around), new, held):
         bound, whole = {role.name: role for role in way.roles if role.places}, []
         for role in gang.roles:
             if role.name in bound and not role.places:
@@ -108,7 +108,7 @@ def _redistributed(
         yield replace(gang, roles=tuple(whole), min_member=0)
 
 
-def is_as_even(
+def is_no_worse(
     fleet: topologies.Topology,
     running: replacements.Kept,
     other: placements.Placement,

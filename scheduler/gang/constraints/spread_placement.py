@@ -11,7 +11,7 @@ from dataclasses import replace
 import numpy as np
 
 from scheduler.gang import holdings
-from scheduler.gang.constraints import domain_counts, even_shares
+from scheduler.gang.constraints import domain_counts, spread_distribution
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.feasibility import domain_capacity, refusals
@@ -30,12 +30,12 @@ def place(
     if not _rules(gang) or (isinstance(answer, reasons.Rejection) and answer.permanent):
         return answer
     fleet, others = search.snapshot.topology, list(held)
-    rule = broken(fleet, gang, answer, others)
+    rule = violated(fleet, gang, answer, others)
     if rule is None:
         return answer
     for bound in ways(search, gang, others):
         second = engine.place(search.snapshot, bound, search.score, search.tiers)
-        if isinstance(second, placements.Placement) and broken(fleet, gang, second, others) is None:
+        if isinstance(second, placements.Placement) and violated(fleet, gang, second, others) is None:
             return second
     return answer if isinstance(answer, reasons.Rejection) else refusal(gang, rule, gang.minimum)
 
@@ -60,7 +60,7 @@ def refusal(gang: gangs.Gang, uneven: gangs.Balance, pods: int) -> reasons.Rejec
     return reasons.Rejection(gang.name, reasons.Reason.SPREAD, uneven.level, missing=pods, detail=detail)
 
 
-def broken(
+def violated(
     fleet: topologies.Topology,
     gang: gangs.Gang,
     answer: placements.Placement | reasons.Rejection,
@@ -250,16 +250,22 @@ def _take(work: searches.Search, gang: gangs.Gang, role: gangs.Role) -> bool:
     return True
 
 
-def _shares(search: searches.Search, role: gangs.Role, spreads: Sequence[even_shares.Spread]) -> list[tuple[int, int]]:
+def _shares(
+    search: searches.Search, role: gangs.Role, spreads: Sequence[spread_distribution.Spread]
+) -> list[tuple[int, int]]:
     """Return how many pods of a role each domain gets; [] if there is no way."""
     tree, finest = search.tree, max(level for level, _ in spreads)
-    runs = [even_shares.Runs(tree.level_index(segment.level) or 0, segment.size) for segment in role.segments]
+    runs = [spread_distribution.Runs(tree.level_index(segment.level) or 0, segment.size) for segment in role.segments]
     finer = (segment for segment, run in zip(role.segments, runs, strict=True) if run.level > finest)
     inside = gangs.nested((segment.level, segment.size) for segment in finer)
     inner = replace(role, constraint=gangs.TopologyConstraint(), segment=inside)
     limit = domain_capacity.bounds(tree, gangs.TopologyConstraint(), inner)
     free = role_choice.capacity_within(search, search.score.demand(role.request), limit).whole
-    return [] if free[search.within] < role.count else even_shares.distribute(tree, free, role.count, spreads, runs)
+    return (
+        []
+        if free[search.within] < role.count
+        else spread_distribution.distribute(tree, free, role.count, spreads, runs)
+    )
 
 
 def _summed(tree: trees.CompiledTree, level: int, shares: Sequence[tuple[int, int]]) -> Counter[int]:
