@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from scheduler.cluster import ownership, world
 from scheduler.model import names, node_admission, reasons
-from scheduler.node_rules import pod_affinity
+from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import claims, nodes, pods, volumes
 from scheduler.workloads import observed_gangs
 from scheduler.workloads.operators import batch_pod_groups
@@ -37,7 +37,7 @@ def problem(members: Iterable[pods.Pod], known: world.World) -> str:
 
 def _keep_apart(users: Sequence[pods.Pod], known: world.World) -> bool:
     """Return whether any of some pods may not share a domain with another of them."""
-    return any(pod_affinity.are_apart(pod, other, known) for pod, other in itertools.combinations(users, 2))
+    return any(inter_pod_affinity.are_apart(pod, other, known) for pod, other in itertools.combinations(users, 2))
 
 
 def holder(pod: pods.Pod, known: world.World) -> pods.Pod | None:

@@ -16,10 +16,11 @@ from scheduler.gang import capacity_search, decision_machine, effects, events
 from scheduler.gang.reservations import followed_gangs
 from scheduler.messages import gang_messages
 from scheduler.model import gangs, node_admission, reasons
+from scheduler.node_rules import assigned_domains
 from scheduler.placement import explanations, placements, scorings
 from scheduler.placement.evictions import preemption, victim_search
 from scheduler.snapshot import snapshots
-from scheduler.workloads import assigned_domains, identities, plans, well_known
+from scheduler.workloads import identities, plans, well_known
 
 SEARCH_S = 2.0
 """After so many seconds no further search for who would have to go is begun."""

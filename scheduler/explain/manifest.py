@@ -10,14 +10,14 @@ from typing import Any, TypeVar
 import yaml
 
 from scheduler.claims import pod_requests
-from scheduler.cluster import fleet, gang_index, mirror, served_pools, world
+from scheduler.cluster import fleet, gang_index, mirror, unpinned_pods, world
 from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.explain import manifest_fields
 from scheduler.lifecycle.views import gang_views
 from scheduler.model import causes, node_admission, requests
-from scheduler.node_rules import pod_affinity, spread_counts, unpinned_pods
+from scheduler.node_rules import inter_pod_affinity, pod_topology_spread, served_pools
 from scheduler.objects import claims, pod_defaults, pods
 from scheduler.workloads import identities, observed_gangs, outlines, recognition, roles, well_known
 from scheduler.workloads.operators import batch_pod_groups, group_rules
@@ -249,7 +249,7 @@ class _Reader:
             if queue := batch_pod_groups.awaited_queue([pod], self.object, self.known.store[gang_index.QUEUES]):
                 raise outlines.NotYet(queue)
             pod = self.view.counted(replace(self._with_volumes(pod), uid=uid))
-            pod = spread_counts.narrowed(pod, self.known, self.compiled)
+            pod = pod_topology_spread.narrowed(pod, self.known, self.compiled)
         except outlines.NotYet as missing:
             why = f"it waits for {missing}"
             nowhere = node_admission.only((), why, causes.Source.NONE)
@@ -266,7 +266,7 @@ class _Reader:
                 return True
             if any(LATER_LABELS.fullmatch(label.key) for label in meant.labels):
                 return True
-        return pod.drawn and any(pod_affinity.beside(pod, other, self.known) for other in self.manifest.labelled)
+        return pod.drawn and any(inter_pod_affinity.beside(pod, other, self.known) for other in self.manifest.labelled)
 
     def _with_volumes(self, pod: pods.Pod) -> pods.Pod:
         """Return a pod whose claims of the manifest are like those that are made from a pod."""

@@ -4,14 +4,14 @@ import functools
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
-from scheduler.cluster import fleet, gang_index, served_pools, webhook_lookup, world
+from scheduler.cluster import fleet, gang_index, webhook_lookup, world
 from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.kueue import admission_check, annotated_sets, coming_pods, plain_pods
 from scheduler.lifecycle.phases.operators import unannotated_pods
 from scheduler.lifecycle.views import gang_views, workload_priorities
 from scheduler.model import annotations, gangs, names, node_admission, requests
-from scheduler.node_rules import allocated_claims
+from scheduler.node_rules import dynamic_resources, served_pools
 from scheduler.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.workloads import (
     identities,
@@ -233,7 +233,7 @@ def _check_shared_claims(identity: observed_gangs.Identity, asked: kueue.Workloa
     if asked.admitted:  # its pods wait by themselves
         return
 
-    def coming(workload: kueue.Workload) -> allocated_claims.Coming:
+    def coming(workload: kueue.Workload) -> dynamic_resources.Coming:
         return ((replace(each.template, namespace=workload.namespace), each.count) for each in workload.podsets)
 
     promised = (
@@ -242,7 +242,7 @@ def _check_shared_claims(identity: observed_gangs.Identity, asked: kueue.Workloa
         if other.namespace == asked.namespace and other.uid != asked.uid and other.reserved
         if is_promised(other, view.known) and not runs(other, view)
     )
-    if room := allocated_claims.full_for(identity.key, coming(asked), promised, view.known):
+    if room := dynamic_resources.full_for(identity.key, coming(asked), promised, view.known):
         raise Outdated(f"waiting for {room}")
 
 

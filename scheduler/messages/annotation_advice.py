@@ -6,9 +6,10 @@ The webhook refuses misspelt ones; this is for gangs that came past it: a policy
 import re
 from collections.abc import Iterator, Mapping
 
-from scheduler.cluster import served_pools, world
+from scheduler.cluster import world
 from scheduler.lifecycle.views import gang_views
 from scheduler.model import annotations, names
+from scheduler.node_rules import served_pools
 from scheduler.workloads import observed_gangs, outlines, well_known
 from scheduler.workloads.operators import group_labels, labelled_groups, linked_groups
 

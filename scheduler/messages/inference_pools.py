@@ -7,7 +7,8 @@ Events about them are recorded on the pool as well, so that the owner of a model
 
 from collections.abc import Iterable, Iterator
 
-from scheduler.cluster import served_pools, world
+from scheduler.cluster import world
+from scheduler.node_rules import served_pools
 from scheduler.objects import pods
 from scheduler.writer import kubernetes_events
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from scheduler.cluster import world
 from scheduler.model import levels, names, node_admission, reasons
-from scheduler.node_rules import pod_affinity
+from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import pods
 from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import admissions, topologies
@@ -48,7 +48,7 @@ def _of_rollout(workload: observed_gangs.ObservedGang, known: world.World) -> st
 
 def _tied_by_ending_pods(pod: pods.Pod, known: world.World) -> bool:
     """Return whether all placed pods beside which a pod has to run are being deleted."""
-    others = pod_affinity.drawn_to(pod, known)
+    others = inter_pod_affinity.drawn_to(pod, known)
     return bool(others) and all(other.deleting for other in others)
 
 

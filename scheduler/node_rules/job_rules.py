@@ -11,9 +11,9 @@ from dataclasses import dataclass, replace
 
 from scheduler.cluster import fleet, world
 from scheduler.model import gangs, names
-from scheduler.node_rules import member_affinity, pod_affinity
+from scheduler.node_rules import assigned_domains, inter_pod_affinity, member_affinity
 from scheduler.objects import pod_spreading, pods
-from scheduler.workloads import assigned_domains, observed_gangs, roles
+from scheduler.workloads import observed_gangs, roles
 
 LIMITS = (
     f"more than {roles.MOST_RUNS} Jobs, {names.SPREAD_LEVEL}, a topology of Kueue or segments across Jobs; "
@@ -145,7 +145,7 @@ class _Jobs:
         return bool(level) and own is not None and self._index(level) >= own
 
     def _selects(self, term: pod_spreading.AffinityTerm, pod: pods.Pod) -> bool:
-        return pod_affinity.selected(term, pod, self.known)
+        return inter_pod_affinity.selected(term, pod, self.known)
 
     def _name(self, label: str) -> str:
         return assigned_domains.level_of(label, self.compiled.spellings)

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 from scheduler.cluster import fleet, world
 from scheduler.model import gangs, levels, requests
-from scheduler.node_rules import member_affinity, pod_affinity, spread_counts
+from scheduler.node_rules import assigned_domains, inter_pod_affinity, member_affinity, pod_topology_spread
 from scheduler.objects import pod_spreading, pods
-from scheduler.workloads import assigned_domains, observed_gangs
+from scheduler.workloads import observed_gangs
 
 ByRole = Mapping[str, Sequence[pods.Pod]]
 
@@ -70,7 +70,9 @@ def _uncapped(request: requests.PodRequest, labels: set[str]) -> requests.PodReq
 def _apart(by_role: ByRole, known: world.World) -> Iterator[gangs.LabelRule]:
     """Yield the anti-affinity between roles, and of the pods of one role to their like."""
     for role, (pod, *others) in by_role.items():
-        labels = {term.topology for term in pod.affinity if term.apart and pod_affinity.selected(term, pod, known)}
+        labels = {
+            term.topology for term in pod.affinity if term.apart and inter_pod_affinity.selected(term, pod, known)
+        }
         for label in labels | member_affinity.labels_apart(pod, others, known):
             yield gangs.LabelRule(label, "apart", (role,))
     for first, second in member_affinity.separable(by_role):
@@ -94,11 +96,11 @@ def _even(by_role: ByRole, labels: set[str], known: world.World, compiled: fleet
             if waits:
                 known.follow_terms(pod)
             term = terms[rule.level, rule.group]
-            roles = tuple(role for role, own in newest.items() if pod_affinity.selected(term, own, known))
-            there = spread_counts.by_value(rule, term, pod, known, compiled, uids)
+            roles = tuple(role for role, own in newest.items() if inter_pod_affinity.selected(term, own, known))
+            there = pod_topology_spread.by_value(rule, term, pod, known, compiled, uids)
             placed = (own for role in roles for own in by_role[role] if own.place and not (own.gone or own.deleting))
-            for older in (own for own in placed if not pod_affinity.selected(term, own, known)):
-                if (value := pod_affinity.label_value(rule.level, older.place, known)) in there:
+            for older in (own for own in placed if not inter_pod_affinity.selected(term, own, known)):
+                if (value := inter_pod_affinity.label_value(rule.level, older.place, known)) in there:
                     there[value] -= 1
             yield gangs.LabelRule(rule.level, "even", roles, rule.skew, tuple(sorted(there.items())), rule.wanted)
 

@@ -1,6 +1,6 @@
 """Members of one gang that keep off each other, or to each other, by their own affinity, as rules of the gang.
 
-Other gangs are `pod_affinity`'s matter: their pods are somewhere already. The members of one gang get their nodes together.
+Other gangs are `inter_pod_affinity`'s matter: their pods are somewhere already. The members of one gang get their nodes together.
 """
 
 import itertools
@@ -9,10 +9,9 @@ from dataclasses import replace
 
 from scheduler.cluster import fleet, world
 from scheduler.model import gangs
-from scheduler.node_rules import pod_affinity
-from scheduler.node_rules.volumes import shared_volumes
+from scheduler.node_rules import assigned_domains, inter_pod_affinity, shared_volumes
 from scheduler.objects import pod_spreading, pods
-from scheduler.workloads import assigned_domains, observed_gangs, well_known
+from scheduler.workloads import observed_gangs, well_known
 from scheduler.workloads.operators import leader_worker_sets
 from scheduler.workloads.roles import RUNS
 
@@ -96,9 +95,11 @@ def companions(
     for role, members in by_role.items():
         pod = members[0]
         terms = [term for term in pod.affinity if not (term.apart or leader_worker_sets.of_subgroup(term))]
-        if not terms or pod_affinity.is_drawn(pod, known):
+        if not terms or inter_pod_affinity.is_drawn(pod, known):
             continue
-        near = {name: {pod_affinity.beside(pod, other, known) for other in others} for name, others in by_role.items()}
+        near = {
+            name: {inter_pod_affinity.beside(pod, other, known) for other in others} for name, others in by_role.items()
+        }
         roles = {name for name, all_or_none in near.items() if all_or_none == {True}} or ({role} if foreseen else set())
         for term in terms if roles and len(near[role]) == 1 else ():
             yield term.topology, {role, *roles}
@@ -153,8 +154,8 @@ def labels_apart(pod: pods.Pod, others: Sequence[pods.Pod], known: world.World) 
     """Return the node labels of which a pod shares no value with any of some others."""
     shared: set[str] | None = None
     for other in others:
-        terms = [term for term in pod.affinity if term.apart and pod_affinity.selected(term, other, known)]
-        terms += [term for term in other.affinity if term.apart and pod_affinity.selected(term, pod, known)]
+        terms = [term for term in pod.affinity if term.apart and inter_pod_affinity.selected(term, other, known)]
+        terms += [term for term in other.affinity if term.apart and inter_pod_affinity.selected(term, pod, known)]
         labels = {term.topology for term in terms}
         shared = labels if shared is None else shared & labels
     return shared or set()

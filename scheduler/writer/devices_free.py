@@ -15,7 +15,7 @@ from scheduler.cluster import mirror, world
 from scheduler.common.apiserver import timestamps
 from scheduler.lifecycle import overdue_pods
 from scheduler.model import claims, devices, nodes
-from scheduler.node_rules import pod_affinity
+from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import pods
 from scheduler.objects.claims import Claim
 from scheduler.workloads import plans
@@ -89,7 +89,7 @@ def _in_the_way(known: world.World, new: plans.Plan) -> list[Holder]:
     gang = known.gangs.gang_of((places[0][0].namespace, places[0][0].name)) if places else None
     leaving = (known.pod_of(uid) for uid, successor in known.leaving.items() if successor == gang)
     victims = [pod for pod in leaving if pod and pod.node and not pod.finished]
-    apart = {pod.uid for pod in pod_affinity.keeping_off(victims, places, known)}
+    apart = {pod.uid for pod in inter_pod_affinity.keeping_off(victims, places, known)}
     coming: dict[str, list[pods.Pod]] = {}
     for pod, node in places:
         coming.setdefault(node, []).append(pod)

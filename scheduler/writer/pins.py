@@ -10,8 +10,7 @@ A pin also stays on a pod that runs. cluster-autoscaler then finds no other node
 from collections.abc import Container
 from dataclasses import dataclass, field, replace
 
-from scheduler.cluster import world
-from scheduler.node_rules import unpinned_pods
+from scheduler.cluster import unpinned_pods, world
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, plans, well_known
 from scheduler.writer import fenced_client

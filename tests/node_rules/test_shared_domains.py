@@ -2,7 +2,7 @@
 
 from scheduler.gang import events
 from scheduler.model import gangs, requests
-from scheduler.node_rules.volumes import shared_volumes
+from scheduler.node_rules import shared_volumes
 from tests.support.small_core import core
 
 

@@ -4,8 +4,9 @@ from dataclasses import replace
 
 from scheduler.gang import effects, events
 from scheduler.model import gangs, levels, node_admission, reasons, requests
+from scheduler.node_rules import assigned_domains
 from scheduler.objects import pod_spreading, pods
-from scheduler.workloads import assigned_domains, observed_gangs
+from scheduler.workloads import observed_gangs
 from tests.placement import fleets
 from tests.support import small_core
 

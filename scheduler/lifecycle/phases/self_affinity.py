@@ -11,16 +11,16 @@ from scheduler.cluster import world
 from scheduler.common.apiserver import timestamps
 from scheduler.gang import effects
 from scheduler.lifecycle import patience, tracked_gangs
+from scheduler.lifecycle.views import peer_volumes
 from scheduler.messages import true_reasons
 from scheduler.model import causes, gangs, names, node_admission, requests
-from scheduler.node_rules import allocated_claims, pod_affinity
-from scheduler.node_rules.volumes import peer_volumes
+from scheduler.node_rules import assigned_domains, dynamic_resources, inter_pod_affinity
 from scheduler.objects import pods
 from scheduler.placement import engine, placements
 from scheduler.placement.feasibility import node_capacity
 from scheduler.service.loop import decisions
 from scheduler.snapshot import snapshots
-from scheduler.workloads import assigned_domains, identities, observed_gangs
+from scheduler.workloads import identities, observed_gangs
 
 FELLOWS = 64
 """Pods for which the first one looks for room at most."""
@@ -61,7 +61,7 @@ def untie(core: decisions.Decisions, gang: tracked_gangs.TrackedGang, now: float
     if refusal is not None and refusal.reason in decisions.NOT_FOR_ROOM:
         return
     stays = gang.stays(gang.uids)
-    if machine.fits_without(pod_affinity.undrawn(asked), stays, [other.key for other in tying]):
+    if machine.fits_without(inter_pod_affinity.undrawn(asked), stays, [other.key for other in tying]):
         for other in tying:
             core.request_eviction(other, effects.Eviction.MEMBER_LOST, now)
 
@@ -72,12 +72,12 @@ def _tying(
     """Return who ties the new pods of a gang: itself or its followers. Nobody does unless all of these can move."""
     known, members = core.known, (member.pod for member in gang.workload.members)
     new = [pod for pod in members if pod.drawn and not (pod.place or pod.gone or pod.evicted)]
-    if not new or any(pod_affinity.is_drawn(pod, known) for pod in new):
+    if not new or any(inter_pod_affinity.is_drawn(pod, known) for pod in new):
         return []
 
     def ties(other: pods.Pod) -> bool:
         runs = other.node and not (other.gone or other.deleting or other.evicted)
-        return bool(runs) and any(pod_affinity.beside(pod, other, known) for pod in new)
+        return bool(runs) and any(inter_pod_affinity.beside(pod, other, known) for pod in new)
 
     stages = core.registry.stages(identities.base(gang.workload.identity).key)
     tying = [stage for stage in stages if any(ties(member.pod) for member in stage.workload.members)]
@@ -125,14 +125,16 @@ def beside_volumes(
     if workload.gang is None or workload.identity.kind != "Pod" or len(workload.members) != 1:
         return workload
     pod = workload.members[0].pod
-    if not pod.drawn or known.node_of(pod) or pod_affinity.is_drawn(pod, known):
+    if not pod.drawn or known.node_of(pod) or inter_pod_affinity.is_drawn(pod, known):
         return workload
     left_s = timestamps.seconds(pod.created) + patience.NODE_S - time.time()
-    if left_s <= 0 or not pod_affinity.beside(pod, pod, known):
+    if left_s <= 0 or not inter_pod_affinity.beside(pod, pod, known):
         return workload
     fellows = itertools.islice(_with_volumes(core, pod), FELLOWS)
     with known.unchanged():
-        reach = peer_volumes.reached(pod, (each for each in fellows if not pod_affinity.is_drawn(each, known)), known)
+        reach = peer_volumes.reached(
+            pod, (each for each in fellows if not inter_pod_affinity.is_drawn(each, known)), known
+        )
     if reach is None:
         return workload
     core.registry.look_at(gang, now + min(left_s + patience.LOOK_S, decisions.RENEW_S))
@@ -160,7 +162,7 @@ def _with_volumes(core: decisions.Decisions, pod: pods.Pod) -> Iterator[pods.Pod
         (other for other in last if other and other.drawn and other.volumes and _is_remade(other, known)),
         _unmade(pod, known) if pod.volumes else (),
     )
-    return (other for other in others if other.key != pod.key and pod_affinity.beside(other, pod, known))
+    return (other for other in others if other.key != pod.key and inter_pod_affinity.beside(other, pod, known))
 
 
 def _is_remade(pod: pods.Pod, known: world.World) -> bool:
@@ -179,7 +181,7 @@ def _ordinals(pod: pods.Pod, known: world.World) -> Sequence[int]:
 def _by_affinity(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
     """Return the ties and the fellows of a pod that is the first with an affinity to its kind."""
     known, tree = core.known, core.compiled.topology.tree
-    if not pod.drawn or not pod_affinity.beside(pod, pod, known) or pod_affinity.is_drawn(pod, known):
+    if not pod.drawn or not inter_pod_affinity.beside(pod, pod, known) or inter_pod_affinity.is_drawn(pod, known):
         return None
     asked = (
         assigned_domains.level_of(term.topology, core.compiled.spellings) for term in pod.affinity if not term.apart
@@ -188,13 +190,13 @@ def _by_affinity(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], I
     if not depths:
         return None
     waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.drawn)
-    fellows = (other for other in waiting if other.uid != pod.uid and pod_affinity.beside(other, pod, known))
+    fellows = (other for other in waiting if other.uid != pod.uid and inter_pod_affinity.beside(other, pod, known))
     return [Tie(max(depths, key=depths.__getitem__))], itertools.chain(fellows, _unmade(pod, known))
 
 
 def _by_claim(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
     """Return the ties and the fellows of a pod that is the first of a claim for devices which only some nodes reach."""
-    undecided = next(allocated_claims.undecided(pod, core.known), None)
+    undecided = next(dynamic_resources.undecided(pod, core.known), None)
     if undecided is None:
         return None
     reaches, others = undecided
@@ -222,7 +224,7 @@ def _unmade(pod: pods.Pod, known: world.World) -> Iterator[pods.Pod]:
             for volume in pod.volumes
         )
         other = replace(pod, name=name, uid="", labels={**pod.labels, **own}, volumes=volumes)
-        if known.pod((pod.namespace, name)) is None and pod_affinity.beside(pod, other, known):
+        if known.pod((pod.namespace, name)) is None and inter_pod_affinity.beside(pod, other, known):
             yield other
 
 
@@ -264,7 +266,7 @@ def _roomiest(
     def beside(some: list[requests.PodRequest], tie: Tie) -> gangs.Gang:
         counts = enumerate(Counter([first.request, *some]).items())
         roles = tuple(replace(first, name=f"pod-{n}", request=request, count=count) for n, (request, count) in counts)
-        return machine.asked(pod_affinity.undrawn(tie.applied(replace(gang, roles=roles))))
+        return machine.asked(inter_pod_affinity.undrawn(tie.applied(replace(gang, roles=roles))))
 
     def fit(some: list[requests.PodRequest], tie: Tie) -> bool:
         return engine.fits(room, beside(some, tie), machine.scoring, machine.tiers)

@@ -12,8 +12,7 @@ from scheduler.gang import effects
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.phases import wanted_capacity
 from scheduler.model import gangs, node_admission, requests
-from scheduler.node_rules import pod_affinity
-from scheduler.node_rules.volumes import volume_nodes
+from scheduler.node_rules import inter_pod_affinity, volume_binding
 from scheduler.objects import pods, volumes
 from scheduler.service.loop import decisions
 from scheduler.snapshot import snapshots
@@ -121,7 +120,7 @@ def anchored(
     if yields_soon(core, gang, workload) or core.budgets_against_move(gang, workload):
         return replace(workload, gang=replace(asked, waits_in_place=True))
     anew = _made_anew(workload, asked, core.known)
-    if anew is None or core.machine.fits_without(pod_affinity.undrawn(anew), (), (gang.key,)):
+    if anew is None or core.machine.fits_without(inter_pod_affinity.undrawn(anew), (), (gang.key,)):
         return workload
     return replace(workload, gang=replace(asked, anchored=True))
 
@@ -137,7 +136,7 @@ def yields_soon(
     everyone = core.known.gangs.members(identities.base(gang.workload.identity).key)
     ending = (pod for pod in everyone if pod.node and pod.deleting and not (pod.finished or core.overdue.text((pod,))))
     return any(
-        pod_affinity.are_apart(old, pod, core.known) and not core.compiled.closes(old.node, pod.nodes)
+        inter_pod_affinity.are_apart(old, pod, core.known) and not core.compiled.closes(old.node, pod.nodes)
         for old in ending
         for pod in new
     )
@@ -168,7 +167,7 @@ def _made_anew(workload: observed_gangs.ObservedGang, asked: gangs.Gang, known: 
 def _ties(pod: pods.Pod, known: world.World) -> tuple[volumes.Terms, tuple[node_admission.Requirement, ...]]:
     """Return where the volumes are that outlast a pod, and what other pods leave of the nodes."""
     lasting = replace(pod, volumes=tuple(volume for volume in pod.volumes if volume.coming is None))
-    return volume_nodes.bound(lasting, known), pod_affinity.requirements(pod, known)
+    return volume_binding.bound(lasting, known), inter_pod_affinity.requirements(pod, known)
 
 
 def _tied(

@@ -13,7 +13,7 @@ from scheduler.common.apiserver import timestamps
 from scheduler.lifecycle import patience, preemptible_gangs, tracked_gangs
 from scheduler.lifecycle.phases.operators import outranked_gangs
 from scheduler.model import gangs, names
-from scheduler.node_rules import pod_affinity
+from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import pods
 from scheduler.placement import engine
 from scheduler.service.loop import decisions
@@ -91,7 +91,7 @@ def _beyond_evictions(
     """
     asked = workload.gang
     assert asked is not None
-    unplaced = [pod_affinity.with_near_nodes(pod, core.known) for pod in unplaced]
+    unplaced = [inter_pod_affinity.with_near_nodes(pod, core.known) for pod in unplaced]
     news = [pod for pod in unplaced if core.known.look_for(pod.nodes)]
     alike = {_wants(pod): pod for pod in unplaced}
     nodeless = {wants for wants, pod in alike.items() if _has_no_node(core, asked, pod)}
@@ -176,7 +176,7 @@ def _waits_alone(pod: pods.Pod, known: world.World) -> bool:
     """Return whether a pod without devices lacks a node, and can get one before the rest of its gang does."""
     if pod.claims or pod.node or set(pod.gates) - {names.GATE}:
         return False
-    return not (pod.group or pod.spread or pod_affinity.follows_waiting(pod, known))
+    return not (pod.group or pod.spread or inter_pod_affinity.follows_waiting(pod, known))
 
 
 def _least(workload: observed_gangs.ObservedGang, living: list[pods.Pod]) -> int:

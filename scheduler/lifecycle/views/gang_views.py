@@ -8,26 +8,29 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from scheduler.claims import device_catalog, needs, pod_requests
-from scheduler.cluster import fleet, foreign_usage, gang_index, ownership, served_pools, shared_claims, world
+from scheduler.cluster import fleet, foreign_usage, gang_index, ownership, shared_claims, unpinned_pods, world
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import running_parts
 from scheduler.model import annotations, gangs, names, node_admission, requests
 from scheduler.node_rules import (
-    allocated_claims,
-    declared_features,
+    assigned_domains,
+    dynamic_resources,
+    inter_pod_affinity,
     job_rules,
     label_rules,
+    local_disks,
     member_affinity,
-    pod_affinity,
-    spread_counts,
-    unpinned_pods,
+    node_declared_features,
+    node_volume_limits,
+    pod_topology_spread,
+    served_pools,
+    shared_volumes,
+    volume_binding,
 )
-from scheduler.node_rules.volumes import attached_volumes, local_disks, shared_volumes, volume_nodes
 from scheduler.objects import claims, device_classes, node_selection, pods, tenants
 from scheduler.placement import engine
 from scheduler.snapshot import admissions, snapshots
 from scheduler.workloads import (
-    assigned_domains,
     identities,
     kueue_domains,
     model_gangs,
@@ -97,7 +100,7 @@ class GangView:
         seen = self._related(seen, compiled)
         seen = job_rules.kept(seen, self.known, compiled)
         seen = local_disks.limited(seen, self.known)
-        seen = attached_volumes.limited(seen, self.known)
+        seen = node_volume_limits.limited(seen, self.known)
         seen = shared_claims.kept(seen, self.known)
         return served_pools.served(seen, self.known)
 
@@ -114,7 +117,7 @@ class GangView:
             if role.name in alike
         )
         coming = self._related(replace(seen, members=members), compiled, alike)
-        coming = attached_volumes.limited(local_disks.limited(coming, self.known), self.known)
+        coming = node_volume_limits.limited(local_disks.limited(coming, self.known), self.known)
         gang = coming.gang
         if gang is not None and gang.roles_apart != seen.gang.roles_apart:  # those of the owner are in no template
             gang = replace(gang, roles_apart=tuple(sorted({*seen.gang.roles_apart, *gang.roles_apart})))
@@ -128,12 +131,12 @@ class GangView:
     ) -> observed_gangs.ObservedGang:
         """Return a gang with the rules that keep its pods together, apart or even."""
         seen = shared_volumes.confined(seen, self.known, compiled)
-        seen = allocated_claims.confined(seen, self.known, compiled)
-        seen = spread_counts.evened(seen, self.known, compiled)
+        seen = dynamic_resources.confined(seen, self.known, compiled)
+        seen = pod_topology_spread.evened(seen, self.known, compiled)
         seen = label_rules.added(seen, self.known, compiled, templates)
-        seen = spread_counts.wished(seen, self.known, compiled)
+        seen = pod_topology_spread.wished(seen, self.known, compiled)
         seen = assigned_domains.confined(seen, compiled.topology, compiled.spellings)
-        seen = spread_counts.counted(seen, self.known, compiled)
+        seen = pod_topology_spread.counted(seen, self.known, compiled)
         seen = member_affinity.separated(seen, self.known, compiled)
         return member_affinity.gathered(seen, self.known, compiled, templates)
 
@@ -264,12 +267,12 @@ class GangView:
             self.known.gangs.by_node.add(gang.key)
         if len(specs) > 1:
             for name in (
-                *allocated_claims.counted_with_others(pod, self.known),
+                *dynamic_resources.counted_with_others(pod, self.known),
                 *shared_claims.borrowed(pod, self.known),
             ):
                 specs.pop(name, None)
         counted, *beside = map(self.counted, (pod, *shared_claims.followers(pod, self.known)))
-        pod = shared_claims.together(spread_counts.narrowed(counted, self.known, compiled, pod), beside)
+        pod = shared_claims.together(pod_topology_spread.narrowed(counted, self.known, compiled, pod), beside)
         request = pod_requests.of(pod, specs, self.classes(), self.known.live)
         selects = any(part.closed for way in (request, *request.alternatives) for part in way.gpu_parts)
         if gang is not None and (selects or request.nodes.closed != pod.nodes.closed):
@@ -325,16 +328,19 @@ class GangView:
 
     def counted(self, pod: pods.Pod) -> pods.Pod:
         """Return a pod with all that it asks of its node beside devices."""
-        return attached_volumes.counted(self._with_nodes(pod), self.known)
+        return node_volume_limits.counted(self._with_nodes(pod), self.known)
 
     def _with_nodes(self, pod: pods.Pod) -> pods.Pod:
         """Return a pod that still needs a node with what its volumes and other pods leave of the nodes."""
         if pod.node or names.PLANNED_RANK in pod.annotations:
             return pod
-        nodes = allocated_claims.narrowed(volume_nodes.admission(pod, self.known), pod, self.known)
-        beside = (*pod_affinity.requirements(pod, self.known), *declared_features.requirements(pod, self.known))
-        nodes = pod_affinity.as_wished(nodes, pod, self.known)
-        if beside or pod_affinity.is_concerned(pod, self.known):
+        nodes = dynamic_resources.narrowed(volume_binding.admission(pod, self.known), pod, self.known)
+        beside = (
+            *inter_pod_affinity.requirements(pod, self.known),
+            *node_declared_features.requirements(pod, self.known),
+        )
+        nodes = inter_pod_affinity.as_wished(nodes, pod, self.known)
+        if beside or inter_pod_affinity.is_concerned(pod, self.known):
             self.known.follow_terms(pod)
         return replace(pod, nodes=replace(nodes, selector=tuple(sorted({*nodes.selector, *beside}))))
 
@@ -375,7 +381,7 @@ class GangView:
             raise outlines.NotYet(f"ResourceClaim {claim}, which is being deleted, to be made anew")
         if claim := shared_claims.given_up(pod, self.known):
             raise outlines.NotYet(f"ResourceClaim {claim}, {shared_claims.GIVEN_UP}")
-        if room := allocated_claims.full(pod, self.known):
+        if room := dynamic_resources.full(pod, self.known):
             raise outlines.NotYet(room)
         if (first := shared_claims.awaited(pod, self.known)) is not None:
             raise outlines.NotYet(f"pod {first.key}, whose devices it shares")
@@ -384,7 +390,7 @@ class GangView:
         wanted, levels = self.wanted(pod, compiled), kueue_domains.levels_of(pod, self.object)
         if self.fixed(pod):
             if pod.node:
-                volume_nodes.check_without_scheduler(pod, self.known)
+                volume_binding.check_without_scheduler(pod, self.known)
             return wanted.with_nodes(lambda own: replace(node_selection.only(pod.place), closed=own.closed))
         if owned := ownership.requirements(pod, self.known):
             wanted = wanted.with_nodes(lambda own: node_selection.both(own, node_admission.Admission(owned)))

@@ -15,9 +15,8 @@ from dataclasses import dataclass, field, replace
 from scheduler.cluster import world
 from scheduler.common.apiserver import backoffs, timestamps
 from scheduler.lifecycle import tracked_gangs
-from scheduler.lifecycle.views import gang_views
+from scheduler.lifecycle.views import gang_views, storage_inputs
 from scheduler.model import gangs, requests
-from scheduler.node_rules.volumes import storage_inputs
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs
 from scheduler.workloads.operators import batch_pod_groups

@@ -26,11 +26,12 @@ from scheduler.messages import (
     true_reasons,
 )
 from scheduler.model import names, reasons
+from scheduler.node_rules import assigned_domains
 from scheduler.objects import pods
 from scheduler.record import journals
 from scheduler.service.loop import executors
 from scheduler.snapshot import snapshots
-from scheduler.workloads import assigned_domains, kueue_domains, observed_gangs, plans, well_known
+from scheduler.workloads import kueue_domains, observed_gangs, plans, well_known
 from scheduler.workloads.operators import labelled_groups
 from scheduler.writer import evictors, pins
 

@@ -5,11 +5,10 @@ from collections import Counter
 from collections.abc import Collection, Container, Iterable, Iterator
 from dataclasses import dataclass, field
 
-from scheduler.cluster import foreign_devices, foreign_usage, shared_claims, world
+from scheduler.cluster import foreign_devices, foreign_usage, pending_daemons, shared_claims, world
 from scheduler.gang import events
 from scheduler.model import claims, node_admission, nodes, requests
-from scheduler.node_rules import pending_daemons
-from scheduler.node_rules.volumes import attached_volumes
+from scheduler.node_rules import node_volume_limits
 from scheduler.objects import pods
 from scheduler.placement import scoring_policies
 from scheduler.placement.pricing import targets
@@ -159,7 +158,7 @@ class UsageUpdates:
         """Yield what the machine has to learn of a pod."""
         identity = self.known.gangs.gang_of((pod.namespace, pod.name))
         gang = identity.key if identity is not None and identity.kind != "Pod" else ""
-        yield from self.foreign.pod(attached_volumes.counted(pod, self.known), ours, self.known.live, gang)
+        yield from self.foreign.pod(node_volume_limits.counted(pod, self.known), ours, self.known.live, gang)
         if pod.uid in self.core.victims:  # before the next event has a gang look for victims
             yield from self.foreign.ends((pod.uid,), self._leaves, now)
 
@@ -207,7 +206,7 @@ class UsageUpdates:
         """Report the volumes that some nodes have attached beyond those that the machine counts with their pods."""
         for node in sorted(changed):
             used, unused = Counter[str](), []
-            for driver, there in attached_volumes.attached(node, self.known).items():
+            for driver, there in node_volume_limits.attached(node, self.known).items():
                 used[requests.volumes(driver)] = sum(map(bool, there.values()))
                 unused += [("/".join(key), requests.volumes(driver)) for key, users in there.items() if not users]
             for key in self.known.mounted.pods.get(node, ()) if used else ():

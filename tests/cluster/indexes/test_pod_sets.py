@@ -11,7 +11,7 @@ from scheduler.cluster import shared_claims, world
 from scheduler.common.apiserver import watch
 from scheduler.lifecycle.views import gang_views
 from scheduler.model import levels
-from scheduler.node_rules import pod_affinity
+from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import pod_spreading
 from tests.support import affinities, live, scenarios, towns, volumes
 from tests.support.worlds import known
@@ -64,7 +64,7 @@ def test_the_indexes_follow_each_change(steps: list[Any]) -> None:
         assert set(there.repelling) == terms
         assert there.indexed.on_node("n") == [pod for pod in every if pod.node]
         for term in terms:
-            meant = [pod for pod in every if pod_affinity.selected(term, pod, there)]
+            meant = [pod for pod in every if inter_pod_affinity.selected(term, pod, there)]
             assert sorted(there.indexed.selected(term.pods), key=lambda pod: pod.key) == meant
             waiting = there.indexed.selected(term.pods, there.indexed.waiting)
             assert {pod.key for pod in waiting} == {pod.key for pod in meant if not pod.node}
@@ -80,7 +80,7 @@ def test_a_waiting_pod_is_compared_only_with_pods_and_terms_that_may_concern_it(
         term = {"topologyKey": levels.HOSTNAME, "labelSelector": {"matchLabels": labels}}
         _put(there, ("ml", f"p{number}"), labels, f"n{number}" if number else "", [term])
     compared = _counted(monkeypatch, pod_spreading.PodSelector, "selects")
-    closed = pod_affinity.requirements(there.store["pods"]["ml", "p0"], there)
+    closed = inter_pod_affinity.requirements(there.store["pods"]["ml", "p0"], there)
     assert {each.values for each in closed} == {("n200",)} and len(compared) < 10
 
 

@@ -9,13 +9,13 @@ from collections.abc import Iterator
 
 from scheduler.cluster import world
 from scheduler.model import causes, node_admission
-from scheduler.node_rules.volumes import attached_volumes
+from scheduler.node_rules import node_volume_limits
 from scheduler.objects import pods
 
 
 def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.Requirement]:
     """Yield on which nodes the storage drivers of a pod are there."""
-    for driver in sorted({driver for _, driver in attached_volumes.drivers(pod, known)}):
+    for driver in sorted({driver for _, driver in node_volume_limits.drivers(pod, known)}):
         storage = known.store["csidrivers"].get(("", driver))
         why = f"the storage driver {driver} is not on the node"
         if storage is not None and storage.expected:

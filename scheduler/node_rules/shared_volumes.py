@@ -9,9 +9,10 @@ from dataclasses import replace
 
 from scheduler.cluster import fleet, world
 from scheduler.model import gangs, node_admission
+from scheduler.node_rules import assigned_domains
 from scheduler.objects import pods, volumes
 from scheduler.snapshot import admissions, trees
-from scheduler.workloads import assigned_domains, observed_gangs
+from scheduler.workloads import observed_gangs
 
 
 def confined(

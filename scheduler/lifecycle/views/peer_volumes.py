@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from scheduler.cluster import world
 from scheduler.model import levels, node_admission
-from scheduler.node_rules.volumes import volume_nodes
+from scheduler.node_rules import volume_binding
 from scheduler.objects import node_selection, nodes, pods, volumes
 
 
@@ -59,13 +59,13 @@ def reached(pod: pods.Pod, fellows: Iterable[pods.Pod], known: world.World) -> t
     """
     tied: dict[tuple[volumes.Terms, volumes.Terms, tuple[str, ...]], list[str]] = defaultdict(list)
     for other in fellows:
-        if (places := volume_nodes.bound(other, known)) and _can_mount(other, places, known):
+        if (places := volume_binding.bound(other, known)) and _can_mount(other, places, known):
             keys = tuple(term.topology for term in other.affinity if not term.apart)
             tied[places, _usable(other, places), keys].append(other.name)
     if not tied:
         return None
     present = _present(known)
-    fixed = volume_nodes.bound(pod, known)
+    fixed = volume_binding.bound(pod, known)
     own = _usable(pod, fixed)
     able, served, ways = present.selected(own), Counter[str](), []
     awaited: list[str] = []
@@ -114,6 +114,6 @@ def _usable(pod: pods.Pod, places: volumes.Terms) -> volumes.Terms:
 def _may_come(usable: volumes.Terms, own: volumes.Terms) -> bool:
     """Return whether a new node could suit both a fellow and the first pod."""
     return any(
-        not _names_node(term) and not volume_nodes.exclude(term, (*term, *other))
+        not _names_node(term) and not volume_binding.exclude(term, (*term, *other))
         for term, other in itertools.product(usable, own or ((),))
     )

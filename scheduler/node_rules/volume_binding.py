@@ -13,7 +13,7 @@ from typing import cast
 
 from scheduler.cluster import world
 from scheduler.model import causes, levels, node_admission
-from scheduler.node_rules.volumes import attached_volumes, free_storage, local_disks, missing_drivers, shared_volumes
+from scheduler.node_rules import local_disks, missing_drivers, node_volume_limits, shared_volumes, storage_capacity
 from scheduler.objects import pod_resources, pods, volumes
 from scheduler.workloads import outlines
 
@@ -38,7 +38,7 @@ def admission(pod: pods.Pod, known: world.World) -> node_admission.Admission:
     places = {volume.claim: _nodes(pod, volume, known) for volume in pod.volumes}
     _check_together(pod.namespace, places, known)
     nodes = volumes.joined(pod.nodes, [_named(pod, terms) for terms in places.values()])
-    rules = free_storage, missing_drivers, attached_volumes, local_disks
+    rules = storage_capacity, missing_drivers, node_volume_limits, local_disks
     more = (requirement for rule in rules for requirement in rule.requirements(pod, known))
     return replace(nodes, selector=tuple(sorted({*nodes.selector, *more})))
 
@@ -114,7 +114,7 @@ def _named(pod: pods.Pod, terms: volumes.Terms) -> volumes.Terms:
 
 
 def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.World) -> volumes.Terms:
-    claim = free_storage.claim_of(pod, volume, known)
+    claim = storage_capacity.claim_of(pod, volume, known)
     key = f"{pod.namespace}/{volume.claim}"
     if claim is not None and claim.deleting:
         raise outlines.NotYet(f"PersistentVolumeClaim {key}, which is being deleted, to be made anew")

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from scheduler.cluster import world
 from scheduler.model import causes, fabrics, gangs, levels, node_admission
-from scheduler.node_rules.volumes import free_storage
+from scheduler.node_rules import storage_capacity
 from scheduler.objects import pods, volumes
 from scheduler.workloads import observed_gangs
 
@@ -34,7 +34,7 @@ def limited(seen: observed_gangs.ObservedGang, known: world.World) -> observed_g
         for pod, own in zip(waiting, wanted, strict=True)
     ]
     rules = [(_rule(pod, storage, max(each), known), roles) for storage, pod, each, roles in _by_class(members, needs)]
-    sizes = [free_storage.needed(pod, known) for pod in waiting]
+    sizes = [storage_capacity.needed(pod, known) for pod in waiting]
     # By the smallest need, so that no gang waits whose volumes fit.
     rules += (
         (_storage_rule(storage, min(each), known), roles) for storage, _, each, roles in _by_class(members, sizes)
@@ -49,7 +49,7 @@ def _follows(pod: pods.Pod, claim: str, known: world.World) -> bool:
 
 
 def _lacks_disks(pod: pods.Pod, known: world.World) -> bool:
-    return any(_wanted(pod, known)) or bool(free_storage.needed(pod, known))
+    return any(_wanted(pod, known)) or bool(storage_capacity.needed(pod, known))
 
 
 def _by_class(
@@ -66,8 +66,8 @@ def _by_class(
 
 def _storage_rule(storage: str, mib: int, known: world.World) -> gangs.Balance | None:
     """Return how many pods of so many MiB the nodes take by the storage that is free; None where that sets no limit."""
-    room = free_storage.room(storage, mib, known)
-    limits = any(most < free_storage.MOST_PODS for most in room.values())
+    room = storage_capacity.room(storage, mib, known)
+    limits = any(most < storage_capacity.MOST_PODS for most in room.values())
     return _balance(f"{storage}, {mib} MiB a pod", room) if limits else None
 
 
@@ -132,7 +132,7 @@ def _balance(storage: str, room: Mapping[str, int]) -> gangs.Balance | None:
 def _wanted(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, tuple[str, volumes.VolumeClaim]]]:
     """Yield the claims of a pod that take a disk which exists when the pod is bound, by their class."""
     for volume in pod.volumes:
-        claim = free_storage.claim_of(pod, volume, known)
+        claim = storage_capacity.claim_of(pod, volume, known)
         claim = claim or volumes.VolumeClaim(storage_class=volume.storage_class or None)
         name, storage = volumes.storage_class(claim.storage_class, known.store["storageclasses"])
         if storage is not None and storage.waits and not storage.makes and not claim.volume:

@@ -14,7 +14,7 @@ from dataclasses import replace
 from scheduler.claims import claim_drivers, device_catalog
 from scheduler.cluster import fleet, ownership, shared_claims, world
 from scheduler.model import causes, gangs, node_admission
-from scheduler.node_rules.volumes import shared_volumes
+from scheduler.node_rules import shared_volumes
 from scheduler.objects import claims, pods, volumes
 from scheduler.workloads import observed_gangs, roles
 

@@ -13,8 +13,9 @@ import numpy as np
 from scheduler.cluster import fleet, ownership, world
 from scheduler.gang.constraints import domain_counts
 from scheduler.model import causes, gangs, levels, node_admission, requests, topology_spread
+from scheduler.node_rules import assigned_domains
 from scheduler.objects import pod_spreading, pods
-from scheduler.workloads import assigned_domains, observed_gangs
+from scheduler.workloads import observed_gangs
 
 
 def evened(

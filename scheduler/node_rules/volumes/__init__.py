@@ -1,1 +1,0 @@
-"""What volumes leave of the nodes for a pod."""
