@@ -74,6 +74,9 @@ def _wrap(module: ModuleType, path: str, renamed: dict[str, str]) -> None:
     for old in [old for old, new in renamed.items() if new == removed_parameters.IGNORED]:
         function = removed_parameters.accept(function, old.split(", "))
         del renamed[old]
+    if assigned := [old for old, new in renamed.items() if new == removed_parameters.ATTRIBUTE]:
+        function = removed_parameters.assign(function, assigned)
+        renamed = {old: new for old, new in renamed.items() if old not in assigned}
 
     @functools.wraps(function)
     def call(*args: Any, **kwargs: Any) -> Any:

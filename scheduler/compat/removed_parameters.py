@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 IGNORED = "ignored"
+ATTRIBUTE = "attribute"
 
 
 def accept(function: Callable[..., Any], removed: Sequence[str]) -> Callable[..., Any]:
@@ -35,4 +36,20 @@ def accept(function: Callable[..., Any], removed: Sequence[str]) -> Callable[...
     between = [inspect.Parameter(name, kind, default=None) for name in removed]
     former = signature.replace(parameters=[*today[:first], *between, *(each.replace(kind=kind) for each in named)])
     call.__signature__ = former  # type: ignore[attr-defined]
+    return call
+
+
+def assign(init: Callable[..., None], names: Sequence[str]) -> Callable[..., None]:
+    """Return a constructor that also takes some former fields by name, and sets them as attributes."""
+
+    @functools.wraps(init)
+    def call(self: object, *args: Any, **kwargs: Any) -> None:
+        former = {name: kwargs.pop(name) for name in names if name in kwargs}
+        init(self, *args, **kwargs)
+        for name, value in former.items():
+            setattr(self, name, value)
+
+    signature = inspect.signature(init)
+    added = (inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=None) for name in names)
+    call.__signature__ = signature.replace(parameters=[*signature.parameters.values(), *added])  # type: ignore[attr-defined]
     return call

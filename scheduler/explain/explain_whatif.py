@@ -13,7 +13,7 @@ from scheduler.claims import device_assignment, needs
 from scheduler.cluster import fleet, taken_accelerators
 from scheduler.explain import answer_types, explain_gangs, manifest
 from scheduler.gang import capacity_search, decision_machine, effects, events
-from scheduler.gang.reservations import followed_gangs
+from scheduler.gang.reservations import followed_gangs, reserved_capacity
 from scheduler.messages import gang_messages
 from scheduler.model import gangs, node_admission, reasons
 from scheduler.node_rules import assigned_domains
@@ -84,7 +84,7 @@ class Trial:
         if self.machine is None:
             alone = self.machine = core.copy(self.explainer.loop.clock())
             alone.snapshot, alone.scoring = self.room, self.score
-            alone.drain, alone.short, alone.followed = None, {}, {}
+            alone.reservations = reserved_capacity.Reservations()
             for name in list(alone.queue.waiting):
                 alone.queue.remove(name)
 

@@ -2,6 +2,7 @@
 
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.explain import answer_types
+from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.service.loop import control_loop
 
 
@@ -14,11 +15,11 @@ def of(key: str, loop: control_loop.ControlLoop, offset_s: float) -> list[answer
         Seconds since 1970 less the time of the loop.
     """
     machine, now = loop.machine, loop.clock()
-    drain, rows = machine.drain, machine.scoring.topology.row
-    if drain is None or drain.gang != key:
+    reserved, rows = machine.reservations.of(Purpose.STARVING).get(key), machine.scoring.topology.row
+    if reserved is None:
         return []
     kept = []
-    for node in sorted(drain.nodes & rows.keys()):
+    for node in sorted(reserved.nodes & rows.keys()):
         users = machine.held.on_node(rows[node])
         free_at = max((machine.expected_end(holding, now) for holding in users), default=now)
         names = [holding.gang.name for holding in users]

@@ -113,7 +113,7 @@ def _by_room(machine: decision_machine.Machine, gang: gangs.Gang, copies: equal_
     No gang is placed for it: how much is left does not depend on where these go, except with partitions.
     """
     parted = copies.number and gang.roles[0].request.mig
-    if parted or machine.drain is not None or machine.foreign.ending or machine.foreign.short:
+    if parted or machine.reservations.starving or machine.foreign.ending or machine.foreign.short:
         return None
     following, pod = _copied(gang, copies.number), machine.scoring.demand(copies.asked.roles[0].request)
     block = refusals.role_block(copies.free, pod, copies.held.bounds, gang.size, before=copies.pods)

@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 
 from scheduler.gang import deadlines, decision_machine
 from scheduler.gang.reservations import reserved_nodes, reserved_quotas
+from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs
 from scheduler.placement import device_choice, engine, scorings
 from scheduler.placement.feasibility import domain_capacity, node_capacity
@@ -42,7 +43,7 @@ def allowed(machine: decision_machine.Machine, certain: "Copies", most: int) -> 
     if not machine.ledger.quotas:
         return number
     number = machine.ledger.allowed(certain.asked, number)
-    differ = machine.drain is not None and number > 1
+    differ = machine.reservations.starving is not None and number > 1
     return None if differ and not machine.ledger.entitled(joined(certain.asked, number)) else number
 
 
@@ -58,13 +59,14 @@ def find(machine: decision_machine.Machine, gang: gangs.Gang) -> "Copies | None"
     patient = config.least_bandwidth and gang.gpus > 1 and expected_s is not None
     if patient or not is_plain(gang) or not _rests(machine):
         return None
-    if any(kept.concerns(gang) for kept in machine.kept_quotas.values()):
+    if any(each.concerns(gang) for each in machine.reservations.of(Purpose.QUOTA).values()):
         return None
     due, lasts_s = machine.now, 0
     if config.mode == "quick":
         due, lasts_s = deadlines.due(machine.now, gang, expected_s, config), deadlines.step_s(expected_s)
     key = -gang.priority, due if config.mode == "quick" else 0.0, sys.maxsize
-    ahead = machine.drain is not None and machine.standing(gang, key) < machine.drain.key
+    starving = machine.reservations.starving
+    ahead = starving is not None and machine.standing(gang, key) < starving.key
     if ahead or (config.mode == "quick" and due <= machine.now):
         return None
     asked, refused = machine.asked(gang, key, lasts_s), machine.queue.alike(gang, lasts_s)
@@ -148,23 +150,10 @@ def _rests(machine: decision_machine.Machine) -> bool:
     config, queue, now = machine.config, machine.queue, machine.now
     if config.mode not in ("skip", "quick") or config.preempt or config.defragment:
         return False
-    if machine.short or machine.followed or machine.next_tick() <= now or not _keeps(machine):
+    if any(each.owner.name in machine.held for each in machine.reservations) or machine.next_tick() <= now:
         return False
-    if machine.kept_quotas != reserved_quotas.of(machine):
+    quota = machine.reservations.of(Purpose.QUOTA)
+    if not reserved_nodes.is_current(machine, now) or quota != reserved_quotas.needed(machine):
         return False
     open_ = (shape.head() for _, _, shape in queue.heads(machine.snapshot.free_gpus))
     return not any(entry is not None and machine.quota_allows(entry) for entry in open_)
-
-
-def _keeps(machine: decision_machine.Machine) -> bool:
-    """Return whether another pass would leave the nodes that are kept for a gang as they are."""
-    config, kept, now = machine.config, machine.drain, machine.now
-    if config.mode == "skip":
-        if kept is not None:
-            return kept.gang in machine.queue.waiting and not reserved_nodes.in_vain(machine)
-        late = (entry for entry in machine.queue.in_order() if now - entry.since >= config.patience_s)
-        return not (config.patience_s and any(reserved_nodes.lacks_room(machine, entry) for entry in late))
-    first = reserved_nodes.first_due(machine, now)
-    if kept is None or first is None:
-        return kept is None and first is None
-    return reserved_nodes.stands(machine, first, now)

@@ -23,7 +23,8 @@ from scheduler.gang.constraints import (
     spread_placement,
     spread_replacements,
 )
-from scheduler.gang.reservations import followed_gangs, short_gangs
+from scheduler.gang.reservations import followed_gangs, reserved_capacity
+from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, scorings
 from scheduler.placement.evictions import victim_search
@@ -87,8 +88,8 @@ class Machine(machine_state.MachineState):
     def next_tick(self) -> float:
         """Return when a `Tick` is due at the latest: the next expiry, end of a rest or search; infinite for never."""
         resting = min((until for until, _, _ in self._resting.values()), default=math.inf)
-        kept = min((other.until for other in (*self.short.values(), *self.followed.values())), default=math.inf)
-        return min(resting, kept, self.held.next_expiry(), self._search_at)
+        reserved = min([each.until for each in self.reservations], default=math.inf) if self.reservations else math.inf
+        return min(resting, reserved, self.held.next_expiry(), self._search_at)
 
     def ages_at(self, after: float) -> float:
         """Return the first time after another one at which a gang gets due, or should have had what is kept for it.
@@ -96,7 +97,7 @@ class Machine(machine_state.MachineState):
         From then on other gangs may start, and other nodes and quota are kept. Infinite for never.
         """
         heads = filter(None, (shape.head() for shape in self.queue.shapes.values()))
-        times = [kept.until for kept in (*self.kept_quotas.values(), self.drain) if kept is not None]
+        times = [each.needed_at for each in self.reservations]
         if self.config.mode == "quick":
             times += (entry.key[1] for entry in heads)
         elif self.config.patience_s:
@@ -107,10 +108,14 @@ class Machine(machine_state.MachineState):
         """Return whether a gang waits, rests or holds devices."""
         return name in self.held or name in self.queue.waiting or name in self._resting
 
+    def lacks_pods(self, name: str) -> bool:
+        """Return whether a running gang has asked for pods of its minimum, and did not get them."""
+        return name in self.reservations.of(Purpose.MISSING_PODS)
+
     def offer(self, name: str, now: float) -> capacity_search.Offer | None:
         """Return what would let a waiting gang start, in the first way of `config.offers` that does; changes nothing."""
         entry = self.queue.waiting.get(name)
-        if entry is None or not entry.gang.preempts or self.quota_kept_from(entry) is not None:
+        if entry is None or not entry.gang.preempts or self.quota_against(entry) is not None:
             return None
         holders = self.holders(now, entry.gang)
         if holders.held_back is None and not self.ledger.allows(entry.gang):
@@ -136,7 +141,7 @@ class Machine(machine_state.MachineState):
             Its followers, or the gang itself, which then starts anew.
         """
         own = self.held[gang.name].placement.grants if gang.name in self.held else ()
-        kept = short_gangs.ShortGang(gang, stays).running(own) if own and gang.name not in gone else {}
+        kept = self.staying(gang, stays) if own and gang.name not in gone else {}
         if kept:
             return isinstance(self._fill(gang, kept, replacements.NO_CHOICES), placements.Placement)
         others = (self.held[name].placement.grants for name in gone if name != gang.name and name in self.held)
@@ -342,19 +347,14 @@ class Machine(machine_state.MachineState):
         return bool(due) or search
 
     def _expire(self, now: float) -> bool:
-        """Roll back reservations that were not confirmed in time, and open nodes that were kept in vain."""
-        unasked = [name for name, other in self.short.items() if other.until <= now]
-        for name in unasked:
-            del self.short[name]
-        late = [name for name, other in self.followed.items() if other.until <= now]
-        for name in late:
-            del self.followed[name]
+        """Roll back starts that were not confirmed in time, and end the reservations that have expired."""
+        expired = self.reservations.expire(now)
         due = self.held.due(now)
         for holding in due:
             self.release(holding.gang.name)
             self.enqueue(holding.gang, holding.number, now)
             self._out.append(effects.Expire(holding.gang, holding.placement, "time"))
-        return bool(due or unasked or late)
+        return expired or bool(due)
 
     # Gangs that have devices already, or change.
 
@@ -434,7 +434,7 @@ class Machine(machine_state.MachineState):
         resized = self._resize(event)
         holding = self.held[gang.name]
         grants = holding.placement.grants
-        before, asks = self.short.pop(gang.name, None), short_gangs.ShortGang(gang, stays)
+        before, kept = self.reservations.remove(Purpose.MISSING_PODS, gang.name), self.staying(gang, stays)
         opened = resized or (before is not None and bool(before.nodes))
         if holding.gang == gang and stays == tuple(range(len(grants))):
             return opened
@@ -449,11 +449,11 @@ class Machine(machine_state.MachineState):
         if beyond is not None:
             self._out.append(effects.Wait(gang, beyond, self._because))
             return opened
-        kept = asks.running(grants)
         if self._refill(holding, event, kept, now):
             return True
         if len(kept) < gang.minimum:
-            self.short[gang.name] = asks
+            key = reserved_capacity.ahead_of_equals(gang)
+            self.reservations.add(Reservation(Purpose.MISSING_PODS, gang, key, stays=stays))
             return self._end_standstill(gang.name, now) or opened
         return opened
 
@@ -494,25 +494,25 @@ class Machine(machine_state.MachineState):
         Neither would give its devices back by itself. The more important gang stays, or the one that a budget keeps in
         place, or the one that was submitted first.
         """
+        short = self.reservations.of(Purpose.MISSING_PODS)
 
         def order(holding: holdings.Holding) -> tuple[int, bool, int]:
             key = holding.gang.name
-            guarded = key in self.budgets and self.short[key].gang.waits_in_place
+            guarded = key in self.budgets and short[key].owner.waits_in_place
             return -holding.gang.priority, not guarded, holding.number
 
-        for other in [other for other in self.short if other != name]:
+        for other in [other for other in short if other != name]:
             both = self.held[name], self.held[other]
             stays, leaves = sorted(both, key=order)
-            # What a short gang holds has the wishes of the time when it last had room.
-            wishes = self.short[leaves.gang.name].gang
-            if not (leaves.gang.movable and leaves.may_leave) or wishes.waits_in_place:
+            # What a short gang holds has the settings of the time when it last had capacity.
+            if not (leaves.gang.movable and leaves.may_leave) or short[leaves.gang.name].owner.waits_in_place:
                 continue
-            asks = self.short[stays.gang.name]
-            kept = asks.running(stays.placement.grants)
-            if self._has_room(stays, asks.gang, kept):
+            asks = short[stays.gang.name]
+            kept = self.staying(asks.owner, asks.stays)
+            if self._has_room(stays, asks.owner, kept):
                 continue  # room has appeared, and it has not asked again yet
-            room = self.open_to(asks.gang, leaves.placement.grants)
-            asked = self.asked(asks.gang, gone=(leaves.gang.name,))
+            room = self.open_to(asks.owner, leaves.placement.grants)
+            asked = self.asked(asks.owner, gone=(leaves.gang.name,))
             if isinstance(self._fill_in(room, asked, kept, gone=(leaves.gang.name,)), placements.Placement):
                 self.evict(leaves, effects.Eviction.MEMBER_LOST, now)
                 return True
@@ -748,7 +748,7 @@ class Machine(machine_state.MachineState):
         """Let a gang hold another placement, of which it holds the kept part already; `keeps` as in `effects.Refill`."""
         new = tuple(rank for rank in range(len(placement.grants)) if rank not in kept)
         self.take(placement.gang, [placement.grants[rank] for rank in new])
-        followed = self.followed.get(holding.gang.name)
+        followed = self.reservations.of(Purpose.FOLLOWERS).get(holding.gang.name)
         self.forget_holding(holding.gang.name)
         self.decisions += 1
         ran_s = holding.ran_s(now)
@@ -766,9 +766,10 @@ class Machine(machine_state.MachineState):
         self.keep(changed, confirmed=True)  # it runs: nothing of it expires
         if new:
             self.recount_followers(placement.gang)
-            self.keep_for_followers(placement.gang, placement.grants, now)
+            self.reserve_for_followers(placement.gang, placement.grants, now)
         elif followed is not None and _followers(holding.gang) == _followers(placement.gang):
-            self.followed[holding.gang.name] = replace(followed, gang=placement.gang)
+            key = reserved_capacity.ahead_of_equals(placement.gang)
+            self.reservations.add(replace(followed, owner=placement.gang, key=key))
         self._out.append(effects.Refill(placement.gang, placement, new, self.decisions, self._because, keeps))
 
     # Nodes and devices.

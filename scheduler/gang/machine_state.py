@@ -35,7 +35,8 @@ from scheduler.gang.constraints import (
     spread_placement,
     spread_replacements,
 )
-from scheduler.gang.reservations import followed_gangs, short_gangs
+from scheduler.gang.reservations import followed_gangs, reserved_capacity, short_gangs
+from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.model import gangs, node_admission, reasons
 from scheduler.placement import alternatives, bandwidths, engine, placements, scorings, searches
 from scheduler.placement.feasibility import node_capacity, role_pools
@@ -69,22 +70,18 @@ class MachineState:
         Readable by shells; only the machine changes it.
     decisions : int
         Starts so far.
-    drain : Drain or None
-        What is kept for the gang that has waited too long.
+    reservations : Reservations
+        Nodes and quota that are set aside for some gangs.
     budgets : dict of str to int
         Disruption budgets that evicting a gang would break, for those that would break any.
     common_budgets : SharedBudgets
         Those of which several gangs have pods.
-    short : dict of str to ShortGang
-        Running gangs that lack pods.
     runs : RunTimes
         How long gangs ran that have ended.
     now : float
         Time of the latest event.
     submitted : dict of str to float
         When each gang came that waits, rests or holds devices; kept in mode ``quick``.
-    followed : dict of str to ShortGang
-        Gangs that have started, with the nodes that are kept for their followers; these begin with the gang's name and a dot.
     past_replicas : PastReplicas
         Where the models of inference pools ran.
     entrances : dict of str to tuple of Taint
@@ -95,8 +92,6 @@ class MachineState:
         Gangs that run on devices which are not published now: they count for quotas, and hold nothing themselves.
     hidden_as : dict of str to (tuple of str, float)
         For each of these the holders that stand for it, and when it started.
-    kept_quotas : dict of str to Kept
-        By the names of the gangs for which quota is kept.
     read_holdings : Memory
         What was read of `held` for a question; no decision rests on it.
     lasts_s : dict of str to float
@@ -122,10 +117,8 @@ class MachineState:
     _because: str = ""
     _searches: int = 0
     _search_at: float = math.inf
-    drain: excluded_domains.Drain | None = None
+    reservations: reserved_capacity.Reservations = field(default_factory=reserved_capacity.Reservations)
     budgets: dict[str, int] = field(default_factory=dict)
-    short: dict[str, short_gangs.ShortGang] = field(default_factory=dict)
-    followed: dict[str, short_gangs.ShortGang] = field(default_factory=dict)
     runs: run_times.RunTimes = field(default_factory=run_times.RunTimes)
     now: float = 0.0
     submitted: dict[str, float] = field(default_factory=dict)
@@ -133,7 +126,6 @@ class MachineState:
     entrances: dict[str, tuple[node_admission.Taint, ...]] = field(default_factory=dict)
     _tainted: set[tuple[str, int]] = field(default_factory=set)
     _best: dict[object, int] = field(default_factory=dict)
-    kept_quotas: dict[str, quotas.Kept] = field(default_factory=dict)
     common_budgets: shared_budgets.SharedBudgets = field(default_factory=shared_budgets.SharedBudgets)
     pressing: str = ""
     pressed: set[str] = field(default_factory=set)
@@ -184,7 +176,7 @@ class MachineState:
         Parameters
         ----------
         key : tuple of int, optional
-            Its place in the queue; a gang that runs already is kept out of nodes that drain only with new spare pods.
+            Its place in the queue; a gang that runs already is excluded from reserved nodes only with new spare pods.
         lasts_s : int, optional
             `Shape.lasts_s`, which is looked up for a gang that waits.
         gone : collection of str
@@ -199,16 +191,12 @@ class MachineState:
         gang = blocking_gangs.opened(gang, gone) if gone else gang
         if key is None:  # the search for a gang that waits keeps these rules itself
             gang = excluded_domains.exclude_by_role(gang, staying, fleet)
-        if self.drain is not None and key is not None:
-            entry = self.queue.waiting.get(gang.name)
-            lasts_s = entry.shape.lasts_s if lasts_s is None and entry is not None else lasts_s
-            closed |= self.drain.nodes if self.is_kept_out(gang, key, lasts_s) else frozenset()
-        elif self.drain is not None and self._grows_behind(gang, self.drain.key, self.drain.until):
-            closed |= self.drain.nodes
-        if key is not None:
+            reserved = self._against_growth(gang)
+        else:
+            reserved = self.nodes_against(gang, key, lasts_s)
             gang = self.ledger.startable(gang, own=bool(gone) or self._owners_wait(gang))
-            closed.update(*(other.nodes for other in self.keeping_for_followers(gang, key)))
-            closed.update(*(other.nodes for other in self.short.values() if -other.gang.priority <= key[0]))
+        for each in reserved:
+            closed |= each.nodes
         return gangs.closed_to(gang, closed)
 
     def fill(
@@ -227,28 +215,6 @@ class MachineState:
         if isinstance(first, reasons.Rejection) or not asked.balances:
             return first
         return spread_replacements.rebalance(self.search.on(room), asked, kept, first, list(others))
-
-    def keeping_for_followers(self, gang: gangs.Gang, key: queues.Key) -> list[short_gangs.ShortGang]:
-        """Return the leaders whose nodes for their followers are closed to a gang with a place in the queue.
-
-        A node that equally important leaders both keep is open to the followers of both.
-        """
-        own = {name: kept.nodes for name, kept in self.followed.items() if gang.name.startswith(f"{name}.")}
-        others = [kept for name, kept in self.followed.items() if name not in own and -kept.gang.priority <= key[0]]
-        if not own:
-            return others
-        return [
-            replace(kept, nodes=kept.nodes.difference(*own.values())) if -kept.gang.priority == key[0] else kept
-            for kept in others
-        ]
-
-    def _grows_behind(self, gang: gangs.Gang, key: queues.Key, until: float) -> bool:
-        """Return whether a gang that runs asks for more spare pods, and has to leave what is kept for one in the queue."""
-        if gang.name not in self.held or -gang.priority < key[0]:
-            return False
-        holding = self.held[gang.name]
-        spare = 0 < gang.min_member <= len(holding.placement.grants) < gang.size
-        return spare and (self.config.mode != "quick" or self.expected_end(holding) > until)
 
     def standing(self, gang: gangs.Gang, key: queues.Key) -> queues.Key:
         """Return a gang's place in the queue now: of equally important ones, those come last that borrow from other tenants."""
@@ -278,42 +244,27 @@ class MachineState:
         others = (entry.gang for entry in waiting if entry is not None and entry.gang.tenant != gang.tenant)
         return any(other.priority >= gang.priority and self.ledger.entitled(other) for other in others)
 
-    def is_kept_out(self, gang: gangs.Gang, key: queues.Key, lasts_s: int | None) -> bool:
-        """Return whether a gang may not use the nodes that are kept; its standing may have changed since they are kept for it."""
-        own = self.drain is not None and gang.name == self.drain.gang
-        return not own and self.keeps_out(self.standing(gang, key), lasts_s)
+    def nodes_against(self, gang: gangs.Gang, key: queues.Key, lasts_s: int | None = None) -> list[Reservation]:
+        """Return the reservations whose nodes a gang with a place in the queue may not use; `lasts_s` as in `asked`."""
+        if not self.reservations:
+            return []
+        entry = self.queue.waiting.get(gang.name)
+        lasts_s = entry.shape.lasts_s if lasts_s is None and entry is not None else lasts_s
+        return self.reservations.nodes_against(gang, self.standing(gang, key), lasts_s, self.now)
 
-    def keeps_out(self, key: queues.Key, lasts_s: int | None) -> bool:
-        """Return whether a gang may not use the nodes that are kept for another one, by its standing and `Shape.lasts_s`.
-
-        Whoever ends before the one starts for which they are kept may run there meanwhile.
-        """
-        if self.drain is None or key <= self.drain.key:
-            return False
-        # Whole seconds for what starts now; microseconds between events must not decide.
-        left_s = round(self.drain.until - self.now, 3)
-        return not lasts_s or lasts_s > left_s
+    def quota_against(self, entry: queues.Waiting) -> Reservation | None:
+        """Return the reservation whose quota a waiting gang may not use up, although its tenant may have it."""
+        return self.reservations.quota_against(entry, self.ledger, self.config.mode == "fifo", self.now)
 
     def quota_allows(self, entry: queues.Waiting) -> bool:
         """Return whether a gang that waits may start, as far as that is up to quotas."""
-        return self.ledger.allows(entry.gang) and self.quota_kept_from(entry) is None
+        return self.ledger.allows(entry.gang) and self.quota_against(entry) is None
 
-    def quota_kept_from(self, entry: queues.Waiting) -> quotas.Kept | None:
-        """Return the quota that a gang which waits may not use up, although its tenant may have it; None for none."""
-        tenant, lasts_s = entry.gang.tenant, entry.shape.lasts_s
-        for kept in self.kept_quotas.values():
-            if (
-                entry.key <= kept.key
-                or not kept.concerns(entry.gang)
-                or (lasts_s and lasts_s <= round(kept.until - self.now, 3))
-            ):
-                continue
-            if self.config.mode == "fifo":
-                if tenant == kept.gang.tenant:
-                    return kept
-            elif self.ledger.uses_up(entry.gang, kept.gang):
-                return kept
-        return None
+    def _against_growth(self, gang: gangs.Gang) -> list[Reservation]:
+        """Return the reservations that apply to a running gang: none unless it asks for more pods above its minimum."""
+        if gang.name in self.held and 0 < gang.min_member <= len(self.held[gang.name].placement.grants) < gang.size:
+            return self.reservations.against_growth(gang, self.expected_end(self.held[gang.name]))
+        return []
 
     def expected_end(self, holding: holdings.Holding, now: float = 0.0) -> float:
         """Return when a gang that holds devices is expected to end, by what is known of its likes; `now` as in `copy`."""
@@ -333,14 +284,20 @@ class MachineState:
             if grants := tuple(grant for grant in taken if grant is not None):
                 yield self.hidden[name], grants
 
-    def keep_for_short(self, now: float) -> None:
-        """Keep the nodes where pods that running gangs lack would fit now."""
-        short = sorted(self.short.items(), key=lambda item: (-item[1].gang.priority, self.held[item[0]].number))
-        kept = [(self.asked(other.gang), other.running(self.held[name].placement.grants)) for name, other in short]
-        rooms = short_gangs.rooms(self.search, kept, self.fill)
-        for (name, other), nodes in zip(short, rooms, strict=True):
-            until = min(other.until, now + short_gangs.KEPT_S) if nodes else math.inf
-            self.short[name] = replace(other, nodes=nodes, until=until)
+    def reserve_for_missing_pods(self, now: float) -> None:
+        """Reserve the nodes where the pods that running gangs lack would fit now."""
+        if not (by_owner := self.reservations.of(Purpose.MISSING_PODS)):
+            return
+        short = sorted(by_owner.values(), key=lambda each: (each.key, self.held[each.owner.name].number))
+        asked = [(self.asked(each.owner), self.staying(each.owner, each.stays)) for each in short]
+        for each, nodes in zip(short, short_gangs.nodes_for(self.search, asked, self.fill), strict=True):
+            until = min(each.until, now + short_gangs.MISSING_PODS_S) if nodes else math.inf
+            self.reservations.add(replace(each, nodes=nodes, until=until))
+
+    def staying(self, gang: gangs.Gang, stays: Sequence[int]) -> dict[int, snapshots.Grant]:
+        """Return the grants of the pods of a running gang that stay, by their new rank; `stays` as in `events.GangChanged`."""
+        grants = self.held[gang.name].placement.grants
+        return {rank: grants[old] for rank, old in enumerate(stays) if 0 <= old < len(grants)}
 
     def open_to(self, gang: gangs.Gang, given_back: Sequence[snapshots.Grant] = ()) -> snapshots.Snapshot:
         """Return what is free for a gang: what pods that hold nothing yet keep from less important ones alone, and tainted
@@ -476,17 +433,18 @@ class MachineState:
         """Return why a gang that runs may not become larger, as far as that is up to its tenant's quota."""
         had = self.held[gang.name].counted()
         refused = self.ledger.refusal(gang, had)
-        for kept in self.quota_kept_before(gang) if refused is None else ():
-            both = self.ledger.need(gang) - self.ledger.need(had) + self.ledger.least(kept.gang)
+        for reserved in self.quota_against_growth(gang) if refused is None else ():
+            both = self.ledger.need(gang) - self.ledger.need(had) + (reserved.quota or 0)
             if not self.ledger.allows_more(gang.tenant, both):
-                return _behind_quota(gang, kept)
+                return _behind_quota(gang, reserved)
         return refused
 
-    def quota_kept_before(self, gang: gangs.Gang) -> list[quotas.Kept]:
-        """Return what is kept of its tenant's quota for gangs that go before the new spare pods of one that runs."""
-        own = (kept for kept in self.kept_quotas.values() if kept.gang.tenant == gang.tenant)
-        waiting = (kept for kept in own if kept.gang.name in self.queue.waiting)
-        return [kept for kept in waiting if self._grows_behind(gang, kept.key, kept.until)]
+    def quota_against_growth(self, gang: gangs.Gang) -> list[Reservation]:
+        """Return the reservations of its tenant's quota that go before the new spare pods of a running gang."""
+        own = (
+            each for each in self._against_growth(gang) if each.quota is not None and each.owner.tenant == gang.tenant
+        )
+        return [each for each in own if each.owner.name in self.queue.waiting]
 
     def holders(self, now: float, waits: gangs.Gang | None = None) -> capacity_search.Holders:
         """Return who holds devices, as the searches for victims and moves need it for a gang that waits."""
@@ -506,20 +464,20 @@ class MachineState:
     def _refused(self, entry: queues.Waiting, asks: bool = False) -> reasons.Rejection:
         """Return what keeps a gang waiting, without the details of its place in the queue."""
         refused = self.ledger.refusal(entry.gang)
-        if refused is None and (kept := self.quota_kept_from(entry)) is not None:
-            return _behind_quota(entry.gang, kept)
+        if refused is None and (reserved := self.quota_against(entry)) is not None:
+            return _behind_quota(entry.gang, reserved)
         return refused or self._refusal(entry, asks) or _behind(entry, self.queue.head())
 
     def _detailed(self, entry: queues.Waiting, refused: reasons.Rejection) -> reasons.Rejection:
         """Return the refusal of a shape as that of one gang, with what its place in the queue rests on."""
-        if refused.reason is reasons.Reason.QUOTA and entry.gang.name in self.kept_quotas:
+        if refused.reason is reasons.Reason.QUOTA and entry.gang.name in self.reservations.of(Purpose.QUOTA):
             refused = replace(refused, detail=refused.detail + QUOTA_KEPT)
         refused = self._confined(entry.gang, refused)
         if self.config.mode != "quick":
             return replace(refused, gang=entry.gang.name)
         details = [refused.detail]
-        if self.drain is not None and self.drain.gang == entry.gang.name and self.drain.nodes:
-            details.append(f"kept for it as they get free: {self.drain}")
+        if (own := self.reservations.of(Purpose.STARVING).get(entry.gang.name)) and own.nodes:
+            details.append(f"kept for it as they get free: {own.node_names}")
         return replace(refused, gang=entry.gang.name, detail=", ".join(filter(None, details)))
 
     def _confined(self, gang: gangs.Gang, refused: reasons.Rejection) -> reasons.Rejection:
@@ -537,23 +495,26 @@ class MachineState:
         if shape.refusal is None:
             return None
         kept = shape.refusal.reason is reasons.Reason.CLOSED  # maybe for a gang that has started meanwhile
-        if shape.asked == version and not (asks and (kept or shape.kept_nodes != self.nodes_kept_from(entry))):
+        if shape.asked == version and not (asks and (kept or shape.kept_nodes != self.starving_nodes_against(entry))):
             return shape.refusal
         if not asks:
             if shape.last_answer[0] != version:
                 shape.last_answer = version, self._refusal_now(entry, shape.refusal)
             return shape.last_answer[1]
         # Nodes are kept, and are kept no more, without a new version.
-        known = version, self.drain, self.nodes_kept_from(entry)
+        known = version, self.reservations.starving, self.starving_nodes_against(entry)
         if shape.last_question[0] != known:
             shape.last_question = known, self._refusal_now(entry, shape.refusal)
         return shape.last_question[1]
 
-    def nodes_kept_from(self, entry: queues.Waiting) -> frozenset[str]:
-        """Return the nodes that a gang which waits may not use, since they are kept for another one."""
-        if self.drain is None or not self.is_kept_out(entry.gang, entry.key, entry.shape.lasts_s):
+    def starving_nodes_against(self, entry: queues.Waiting) -> frozenset[str]:
+        """Return the nodes that a waiting gang may not use because they are reserved for a starving one."""
+        gang, reserved = entry.gang, self.reservations.starving
+        if reserved is None or not reserved.excludes(
+            gang, self.standing(gang, entry.key), entry.shape.lasts_s, self.now
+        ):
             return frozenset()
-        return self.drain.nodes
+        return reserved.nodes
 
     def _refusal_now(self, entry: queues.Waiting, before: reasons.Rejection) -> reasons.Rejection | None:
         """Return why a gang that was refused before has no room now."""
@@ -588,8 +549,7 @@ class MachineState:
     def enqueue(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Queue a gang; its reason to wait is given at the end of the event."""
         entry = self.queue.add(gang, number, now, *self.due(gang, now))
-        ahead = self.drain is not None and entry.key < self.drain.key
-        if ahead or self.followed or self.foreign.waiting or any(other.nodes for other in self.short.values()):
+        if self.foreign.waiting or self.reservations.may_favour(entry.key):
             entry.shape.blocked = False  # its like may have been refused only for being behind
         self._queued.append(gang.name)
 
@@ -638,40 +598,43 @@ class MachineState:
         self.decisions += 1
         self.keep(holdings.Holding(gang, placement, entry.number, self.decisions, now), confirmed=False)
         self._out.append(effects.Start(gang, placement, self.decisions, self._because))
-        self._note_follower(gang, now)
-        self.keep_for_followers(gang, placement.grants, now)
+        for each in self._of_leaders(gang):  # nodes stay reserved only for the followers that are still to come
+            self._await(replace(each, until=now + short_gangs.LEADER_S), each.pods - gang.size)
+        self.reserve_for_followers(gang, placement.grants, now)
 
-    def keep_for_followers(self, gang: gangs.Gang, grants: Sequence[snapshots.Grant], now: float) -> None:
-        """Keep nodes for the followers of leaders that were placed just now, as far as these have none beside them."""
-        fleet = self.scoring.topology
-        whole = followed_gangs.with_followers(gang, fleet)
-        if whole.size == gang.size:
+    def reserve_for_followers(self, gang: gangs.Gang, grants: Sequence[snapshots.Grant], now: float) -> None:
+        """Reserve nodes for the followers that new leaders lack; those of other leaders' followers only if no others do."""
+        whole = followed_gangs.with_followers(gang, self.scoring.topology)
+        if whole.size == gang.size or whole.size <= len(seats := self._seats(gang, whole, grants)):
             return
-        seats = followed_gangs.seated(gang, whole, grants, self.held_by_followers(gang), fleet.tree)
-        if whole.size > len(seats):
-            nodes = self._room_for_followers(self.asked(whole), seats)
-            missing = (-1,) * (whole.size - len(seats))
-            self.followed[gang.name] = short_gangs.ShortGang(gang, missing, nodes, now + short_gangs.LEADER_S)
-
-    def _room_for_followers(self, whole: gangs.Gang, seats: dict[int, snapshots.Grant]) -> frozenset[str]:
-        """Return nodes for the followers of a gang; those that are kept for other followers only if no others do."""
-        kept = {node for name, other in self.followed.items() if name != whole.name for node in other.nodes}
-        if kept:
-            [nodes] = short_gangs.rooms(self.search, [(gangs.closed_to(whole, kept), seats)])
-            if nodes:
-                return nodes
-        return short_gangs.rooms(self.search, [(whole, seats)])[0]
+        asked, others = self.asked(whole), self.reservations.of(Purpose.FOLLOWERS)
+        taken = {node for name, other in others.items() if name != gang.name for node in other.nodes}
+        [nodes] = short_gangs.nodes_for(self.search, [(gangs.closed_to(asked, taken), seats)])
+        if taken and not nodes:
+            [nodes] = short_gangs.nodes_for(self.search, [(asked, seats)])
+        key, until = reserved_capacity.ahead_of_equals(gang), now + short_gangs.LEADER_S
+        self._await(Reservation(Purpose.FOLLOWERS, gang, key, nodes, until=until), whole.size - len(seats))
 
     def await_followers(self, name: str, now: float) -> None:
-        """Keep nodes for the followers of an adopted gang, for what is left of their time."""
-        if name not in self.held or name in self.followed or self.held[name].ran_s(now) >= short_gangs.LEADER_S:
+        """Reserve nodes for the followers of an adopted gang, for what is left of their time."""
+        reserved = self.reservations.of(Purpose.FOLLOWERS)
+        if name not in self.held or name in reserved or self.held[name].ran_s(now) >= short_gangs.LEADER_S:
             return
         holding = self.held[name]
         whole = followed_gangs.with_followers(holding.gang, self.scoring.topology)
         missing = whole.size - holding.gang.size - len(self.held_by_followers(holding.gang))
         if missing > 0:
-            self.keep_for_followers(holding.gang, holding.placement.grants, now - holding.ran_s(now))
-            self.followed[name] = replace(self.followed[name], stays=(-1,) * missing)
+            self.reserve_for_followers(holding.gang, holding.placement.grants, now - holding.ran_s(now))
+            self._await(reserved[name], missing)
+
+    def recount_followers(self, gang: gangs.Gang) -> None:
+        """Reserve no nodes for followers that have got other devices, and are beside their leaders by now."""
+        for each in self._of_leaders(gang):
+            leaders = self.held[each.owner.name]
+            whole = followed_gangs.with_followers(leaders.gang, self.scoring.topology)
+            self._await(
+                each, min(each.pods, whole.size - len(self._seats(leaders.gang, whole, leaders.placement.grants)))
+            )
 
     def held_by_followers(self, gang: gangs.Gang) -> tuple[snapshots.Grant, ...]:
         """Return what the followers of a gang have."""
@@ -680,27 +643,20 @@ class MachineState:
         own = (holding for holding in self.held if holding.gang.name.startswith(f"{gang.name}."))
         return tuple(grant for holding in own for grant in holding.placement.grants)
 
-    def _note_follower(self, gang: gangs.Gang, now: float) -> None:
-        """Keep nodes only for the followers that are still to come, when some have started."""
-        for name in [name for name in self.followed if gang.name.startswith(f"{name}.")]:
-            kept = self.followed.pop(name)
-            left = kept.stays.count(-1) - gang.size
-            if left > 0:
-                self.followed[name] = replace(kept, stays=(-1,) * left, until=now + short_gangs.LEADER_S)
+    def _seats(
+        self, gang: gangs.Gang, whole: gangs.Gang, grants: Sequence[snapshots.Grant]
+    ) -> dict[int, snapshots.Grant]:
+        return followed_gangs.seated(gang, whole, grants, self.held_by_followers(gang), self.scoring.topology.tree)
 
-    def recount_followers(self, gang: gangs.Gang) -> None:
-        """Keep no nodes for followers that have got other devices, and are beside their leaders by now."""
-        fleet = self.scoring.topology
-        for name in [name for name in self.followed if gang.name.startswith(f"{name}.")]:
-            kept, leaders = self.followed[name], self.held[name]
-            whole, own = followed_gangs.with_followers(leaders.gang, fleet), self.held_by_followers(leaders.gang)
-            left = whole.size - len(
-                followed_gangs.seated(leaders.gang, whole, leaders.placement.grants, own, fleet.tree)
-            )
-            if left > 0:
-                self.followed[name] = replace(kept, stays=kept.stays[:left])
-            else:
-                del self.followed[name]
+    def _of_leaders(self, gang: gangs.Gang) -> list[Reservation]:
+        return [each for each in self.reservations.of(Purpose.FOLLOWERS).values() if each.is_for(gang)]
+
+    def _await(self, reservation: Reservation, pods: int) -> None:
+        """Record how many followers are still to come; the reservation ends with the last."""
+        if pods > 0:
+            self.reservations.add(replace(reservation, pods=pods))
+        else:
+            self.reservations.remove(Purpose.FOLLOWERS, reservation.owner.name)
 
     def keep(self, holding: holdings.Holding, confirmed: bool) -> None:
         """Note that a gang holds its grants, which have been taken; unconfirmed ones expire."""
@@ -727,8 +683,8 @@ class MachineState:
     def forget_holding(self, name: str) -> holdings.Holding:
         """Take a gang off the holders; its grants stay taken."""
         holding = self.held.remove(name)
-        self.short.pop(name, None)
-        self.followed.pop(name, None)
+        self.reservations.remove(Purpose.MISSING_PODS, name)
+        self.reservations.remove(Purpose.FOLLOWERS, name)
         self.ledger.charge(holding.counted(), -1)
         return holding
 
@@ -854,9 +810,9 @@ def tolerated_by_all(gang: gangs.Gang) -> tuple[node_admission.Toleration, ...]:
     return several[0]
 
 
-def _behind_quota(gang: gangs.Gang, kept: quotas.Kept) -> reasons.Rejection:
+def _behind_quota(gang: gangs.Gang, reserved: Reservation) -> reasons.Rejection:
     """Return the refusal of a gang that has to leave quota to another one."""
-    detail = f"behind gang {kept.gang.name}, for which the quota of tenant {kept.gang.tenant} is kept"
+    detail = f"behind gang {reserved.owner.name}, for which the quota of tenant {reserved.owner.tenant} is kept"
     return reasons.Rejection(gang.name, reasons.Reason.QUEUED, detail=detail)
 
 

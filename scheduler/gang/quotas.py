@@ -7,7 +7,7 @@ import bisect
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from scheduler.gang import queue_config, queues
+from scheduler.gang import queue_config
 from scheduler.model import devices, gangs, reasons, requests
 from scheduler.model.machine_models import gpu_models
 from scheduler.placement.feasibility import refusals
@@ -28,32 +28,6 @@ def _of(count: int, pod: requests.PodRequest) -> int:
     if not pod.mig:
         return count * pod.total_gpu_milli
     return int(count * pod.gpus * WHOLE * gpu_models.part_of_gpu(pod.mig))
-
-
-@dataclass(frozen=True, slots=True)
-class Kept:
-    """Quota that later gangs may not use up, because a gang that is due waits for it.
-
-    Attributes
-    ----------
-    gang : Gang
-        The one for which it is kept.
-    key : Key
-        Its place in the queue.
-    until : float
-        When the gang is expected to start: who ends before may use the quota.
-    borrows : bool
-        Whether it is too large for what is its tenant's own, so that it needs what other tenants leave idle.
-    """
-
-    gang: gangs.Gang
-    key: queues.Key
-    until: float
-    borrows: bool
-
-    def concerns(self, gang: gangs.Gang) -> bool:
-        """Return whether it can matter what another gang takes."""
-        return self.borrows or gang.tenant == self.gang.tenant
 
 
 @dataclass(slots=True, eq=False)

@@ -17,8 +17,9 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from scheduler.gang import backfill, better_placements, capacity_search, effects, machine_state, queues
-from scheduler.gang.constraints import excluded_domains, separate_roles
-from scheduler.gang.reservations import followed_gangs, reserved_nodes, reserved_quotas
+from scheduler.gang.constraints import separate_roles
+from scheduler.gang.reservations import reserved_nodes, reserved_quotas
+from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import preemption, victim_search
@@ -64,102 +65,43 @@ class Service:
     def run(self) -> None:
         """Start the gangs that may start.
 
-        To keep nodes anew forgets refusals, and quota is kept for gangs that were not refused. Where that only leads back to
-        what was before, the gangs are looked at with the refusals that they have.
+        To reserve nodes again forgets refusals, and quota is reserved for gangs that were not refused. Where that only leads
+        back to what was before, the gangs are looked at with the refusals that they have.
         """
-        self.state.keep_for_short(self.now)
-        self._keep()
+        state, before = self.state, set()
+        state.reserve_for_missing_pods(self.now)
+        self._reserve()
         self._serve()
-        before = set()
         while self._is_open_again():
-            state = self.state
-            outcome = state.decisions, len(state.queue.waiting), state.drain, frozenset(state.kept_quotas)
-            if outcome not in before:
+            reserved = state.reservations.starving, frozenset(state.reservations.of(Purpose.QUOTA))
+            if (outcome := (state.decisions, len(state.queue.waiting), reserved)) not in before:
                 before.add(outcome)
-                self._keep()
+                self._reserve()
             self._serve()
 
     def _is_open_again(self) -> bool:
-        """Return whether others may have what was kept for a gang: it has started, or can't start whatever its quota.
+        """Return whether others may have what was reserved for a gang: it has started, or can't start whatever its quota.
 
-        One that has got its quota and was refused for want of room needs nodes now: the next pass may be hours away.
+        One that has got its quota and did not fit needs nodes now: the next pass may be hours away.
         """
-        state, before = self.state, self.state.kept_quotas
-        state.kept_quotas = reserved_quotas.of(state)
-        refused = any(name in state.queue.waiting and name not in state.kept_quotas for name in before)
-        served = self.left_quota_to - state.kept_quotas.keys()
+        state, before = self.state, self.state.reservations.of(Purpose.QUOTA)
+        reserved_quotas.update(state)
+        quota, starving = state.reservations.of(Purpose.QUOTA), state.reservations.starving
+        refused = any(name in state.queue.waiting and name not in quota for name in before)
+        served = self.left_quota_to.difference(quota)
         self.left_quota_to -= served
-        if state.drain is not None and state.drain.gang not in state.queue.waiting:
-            state.drain = None
-            state.queue.unblock(state.snapshot.free_gpus)
+        if starving is not None and starving.owner.name not in state.queue.waiting:
+            reserved_nodes.release(state)
             return True
-        return bool(served) or (refused and state.drain is None)
+        return bool(served) or (refused and starving is None)
 
-    def _keep(self) -> None:
-        """Keep quota and nodes: no nodes for those whose quota is kept for others, and quota for those who get nodes."""
-        state, before = self.state, self.state.drain
-        state.kept_quotas = reserved_quotas.of(state)
-        self._keep_nodes()
-        if state.drain is not before:
-            state.kept_quotas = reserved_quotas.of(state)
-
-    def _keep_nodes(self) -> None:
-        """Let nodes drain for the first gang that has waited too long for room."""
-        state, patience = self.state, self.state.config.patience_s
-        if state.config.mode == "quick":
-            self._keep_for_due()
-            return
-        if state.drain is not None:
-            if state.drain.gang in state.queue.waiting and not reserved_nodes.in_vain(state):
-                return
-            state.queue.unblock(state.snapshot.free_gpus)
-        state.drain = None
-        for entry in state.in_turn(state.queue.in_order()) if patience else ():
-            if reserved_nodes.lacks_room(state, entry) and self.now - entry.since >= patience:
-                asked = self._kept_for(entry)
-                allowed = replace(entry, gang=asked, key=state.standing(entry.gang, entry.key))
-                state.drain = excluded_domains.drain(
-                    self._search_to_keep(asked), allowed, state.held, state.hidden_grants(), separate_roles.parted
-                )
-                if state.drain is not None:
-                    return
-
-    def _search_to_keep(self, gang: gangs.Gang) -> searches.Search:
-        """Return where nodes are chosen to be kept: those of pods that end now get free first, and would go to later gangs."""
-        state = self.state
-        if not state.foreign.ending:
-            return state.search
-        hidden = {holder for holders, _ in state.hidden_as.values() for holder in holders}  # they end with their gangs
-        return state.search.on(state.open_soon(gang, but=hidden))
-
-    def _keep_for_due(self) -> None:
-        """Keep nodes for the first gang that is due and has no room, until the time when it should have it."""
-        state, kept = self.state, self.state.drain
-        first = reserved_nodes.first_due(state, self.now)
-        if reserved_nodes.stands(state, first, self.now):
-            return
-        if kept is not None:
-            state.queue.unblock(state.snapshot.free_gpus)  # others may have been refused only because of it
-        state.drain = None
-        if first is not None:
-            asked = self._kept_for(first)
-            first = replace(first, key=state.standing(first.gang, first.key))
-            state.drain = reserved_nodes.keep(state.search, first, asked, self._ends(), self.now)
-
-    def _kept_for(self, entry: queues.Waiting) -> gangs.Gang:
-        """Return the pods for which nodes are kept: leaders do not start without room for their followers."""
-        state = self.state
-        asked = state.asked(state.ledger.startable(entry.gang))
-        whole = entry.gang.minimum == entry.gang.size
-        return followed_gangs.with_followers(asked, state.scoring.topology) if whole else asked
-
-    def _ends(self) -> Iterator[reserved_nodes.End]:
-        """Yield when each gang that holds devices is expected to end, and what it gives back then."""
-        for holding in self.state.held:
-            yield self.state.expected_end(holding), holding.placement.grants
-        for gang, grants in self.state.hidden_grants():
-            _, started = self.state.hidden_as[gang.name]
-            yield self.now + self.state.left_s(gang, self.now - started), grants
+    def _reserve(self) -> None:
+        """Reserve quota and nodes: no nodes for gangs whose quota is reserved for others, and quota for those that get nodes."""
+        state, before = self.state, self.state.reservations.starving
+        reserved_quotas.update(state)
+        reserved_nodes.update(state, self.now)
+        if state.reservations.starving is not before:
+            reserved_quotas.update(state)
 
     def _serve(self) -> None:
         """Look at the queue once, as the mode says."""
@@ -265,12 +207,12 @@ class Service:
         state = self.state
         if self._decisions != state.decisions:
             self._decisions = state.decisions
-            if not state.kept_quotas.keys() <= state.queue.waiting.keys():
-                state.kept_quotas = reserved_quotas.of(state)
-        kept = state.quota_kept_from(entry)
-        if kept is not None:
-            self.left_quota_to.add(kept.gang.name)
-        return kept is not None
+            if not state.reservations.of(Purpose.QUOTA).keys() <= state.queue.waiting.keys():
+                reserved_quotas.update(state)
+        reserved = state.quota_against(entry)
+        if reserved is not None:
+            self.left_quota_to.add(reserved.owner.name)
+        return reserved is not None
 
     def _try(self, entry: queues.Waiting, gone: Collection[str] = ()) -> bool:
         """Start a gang if it fits, now that others have left for it; otherwise block its shape, or drop it when it never will."""
@@ -298,18 +240,17 @@ class Service:
             state.drop(entry, answer)
         else:
             answer = with_ending_pods(state, entry, answer)
-            entry.shape.block(answer, state.snapshot.version, state.nodes_kept_from(entry))
+            entry.shape.block(answer, state.snapshot.version, state.starving_nodes_against(entry))
             state.say(entry, answer)
         return None
 
     def _ask(self, entry: queues.Waiting, gone: Collection[str]) -> placements.Placement | reasons.Rejection:
         """Ask the engine; a refusal speaks for gangs too that ask for the same and are expected to run for another time."""
         state, shape = self.state, entry.shape
-        if not shape.lasts_s or state.followed or gone:
+        if not shape.lasts_s or gone:
             return state.place(entry, gone)
-        out = state.drain is not None and state.is_kept_out(entry.gang, entry.key, shape.lasts_s)
-        kept = state.drain.nodes if state.drain is not None and out else None
-        alike = state.snapshot.version, kept, entry.gang.priority, *shape.key[:-1]
+        reserved = tuple(each.nodes for each in state.nodes_against(entry.gang, entry.key))
+        alike = state.snapshot.version, reserved, entry.gang.priority, *shape.key[:-1]
         if alike not in self.refused:
             answer = state.place(entry)
             if isinstance(answer, placements.Placement):

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from scheduler.cluster import fleet, ownership
 from scheduler.common.apiserver import timestamps
 from scheduler.gang import effects, events
+from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.phases import driverless_pods, pending_followers, wanted_capacity
 from scheduler.lifecycle.views import refused_nodes, scheduler_signs, unattached_devices
@@ -211,7 +212,10 @@ class Bindings:
             return set()
         grants = enumerate(zip(gang.ranked, holding.placement.grants, strict=False))
         kept = {rank: grant for rank, (uid, grant) in grants if uid not in slow}
-        closed = {*slow.values(), *(node for leader in machine.followed.values() for node in leader.nodes)}
+        closed = {
+            *slow.values(),
+            *(node for leader in machine.reservations.of(Purpose.FOLLOWERS).values() for node in leader.nodes),
+        }
         answer = machine.fill(machine.open_to(holding.gang), gangs.closed_to(machine.asked(holding.gang), closed), kept)
         if not isinstance(answer, placements.Placement) or len(answer.grants) < len(holding.placement.grants):
             return set()

@@ -205,7 +205,7 @@ def _cooling(machine: decision_machine.Machine, gang: gangs.Gang, ends_at: Calla
 
 
 def _has_room(machine: decision_machine.Machine, gang: gangs.Gang) -> bool:
-    if gang.name not in machine.held or gang.name in machine.short:
+    if gang.name not in machine.held or machine.lacks_pods(gang.name):
         return False
     holding = machine.held[gang.name]
     return holding.gang == gang and len(holding.placement.grants) == gang.size

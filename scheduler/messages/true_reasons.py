@@ -14,7 +14,8 @@ from scheduler.claims import claim_drivers
 from scheduler.cluster import foreign_usage
 from scheduler.gang import decision_machine, effects, events, machine_state, queues, replacements, serving
 from scheduler.gang.constraints import excluded_domains, spread_placement
-from scheduler.gang.reservations import followed_gangs, short_gangs
+from scheduler.gang.reservations import followed_gangs, reserved_capacity
+from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.messages import empty_domains
 from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.placement import alternatives, engine
@@ -135,26 +136,24 @@ def _by_constraint(machine: decision_machine.Machine, refusal: reasons.Rejection
 
 def _with_own_nodes(machine: decision_machine.Machine, refusal: reasons.Rejection) -> reasons.Rejection:
     """Return a refusal with the nodes that are kept for its gang: the machine names them only in the quick queue."""
-    drain = machine.drain
-    if drain is None or drain.gang != refusal.gang or not drain.nodes or OTHERS_FIRST in refusal.detail:
+    starving = machine.reservations.starving
+    if starving is None or starving.owner.name != refusal.gang or not starving.nodes or OTHERS_FIRST in refusal.detail:
         return refusal
-    kept = f"kept for it as they get free: {drain}"
+    kept = f"kept for it as they get free: {starving.node_names}"
     detail = refusal.detail if kept in refusal.detail else ", ".join(filter(None, (refusal.detail, kept)))
     return replace(refusal, detail=detail.replace(kept, kept + OTHERS_FIRST))
 
 
 def kept_nodes(machine: decision_machine.Machine, refusal: reasons.Rejection) -> str:
     """Say for whom the nodes are kept that a refusal calls closed; "" for none."""
-    drain, entry = machine.drain, machine.queue.waiting.get(refusal.gang)
-    if drain is None or not drain.nodes or refusal.reason in (Reason.QUOTA, Reason.QUEUED):
+    starving, entry = machine.reservations.starving, machine.queue.waiting.get(refusal.gang)
+    if starving is None or not starving.nodes or refusal.reason in (Reason.QUOTA, Reason.QUEUED):
         return ""
-    if not (
-        machine.is_kept_out(entry.gang, entry.key, entry.shape.lasts_s) if entry else refusal.reason is Reason.CLOSED
-    ):
+    if not (machine.starving_nodes_against(entry) if entry else refusal.reason is Reason.CLOSED):
         return ""
-    if entry and not selects_any(machine, entry.gang, drain.nodes):
+    if entry and not selects_any(machine, entry.gang, starving.nodes):
         return ""
-    return f"; nodes are kept for gang {drain.gang}, whose turn has come: {drain}"
+    return f"; nodes are kept for gang {starving.owner.name}, whose turn has come: {starving.node_names}"
 
 
 def kept_for_followers(machine: decision_machine.Machine, refusal: reasons.Rejection) -> str:
@@ -162,9 +161,9 @@ def kept_for_followers(machine: decision_machine.Machine, refusal: reasons.Rejec
     entry = machine.queue.waiting.get(refusal.gang)
     if entry is None or refusal.reason in (Reason.QUOTA, Reason.QUEUED):
         return ""
-    keeping = machine.keeping_for_followers(entry.gang, entry.key)
-    names = sorted(other.gang.name for other in keeping if selects_any(machine, entry.gang, other.nodes))
-    return f"; room is kept for further pods of {reasons.some(names, excluded_domains.NAMED)}" if names else ""
+    keeping = (each for each in machine.nodes_against(entry.gang, entry.key) if each.purpose is Purpose.FOLLOWERS)
+    names = sorted(other.owner.name for other in keeping if selects_any(machine, entry.gang, other.nodes))
+    return f"; room is kept for further pods of {reasons.some(names, reserved_capacity.NAMED)}" if names else ""
 
 
 def selects_any(machine: decision_machine.Machine, gang: gangs.Gang, nodes: frozenset[str]) -> bool:
@@ -431,7 +430,7 @@ def _of_growth(
 ) -> reasons.Rejection:
     """Return the same for the new pods of a gang that runs, which have to fit beside the others."""
     grants = machine.held[event.gang.name].placement.grants
-    kept = short_gangs.ShortGang(event.gang, event.stays).running(grants)
+    kept = machine.staying(event.gang, event.stays)
     refusal = (
         _with_domain_to_grow(machine, event, kept, refusal)
         if kept
@@ -543,7 +542,7 @@ def _of_all_new_pods(
         return summed
     each = [f"{count} with {nodes}" for nodes, count in by_nodes.items()]  # the engine has named those of the first pod
     return replace(
-        summed, detail=f"the pods that wait need different nodes: {reasons.some(each, excluded_domains.NAMED)}"
+        summed, detail=f"the pods that wait need different nodes: {reasons.some(each, reserved_capacity.NAMED)}"
     )
 
 

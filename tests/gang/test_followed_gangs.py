@@ -5,6 +5,8 @@ from dataclasses import replace
 import pytest
 
 from scheduler.gang import effects, events, queue_config, serving
+from scheduler.gang.reservations import reserved_nodes
+from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.messages import true_reasons
 from scheduler.model import gangs, node_admission
 from tests.gang.spread_checks import where
@@ -54,7 +56,7 @@ def test_of_two_that_start_in_stages_one_gets_through(later: int, starts: str) -
         machine.handle(events.GangSubmitted(gang("a.first", later - 1, 4)), 3)
         machine.handle(events.GangSubmitted(gang("a.last", 1, 4)), 4)
         assert {"a.first", "a.last"} <= {held.gang.name for held in machine.held}
-        assert "a" not in machine.followed
+        assert "a" not in machine.reservations.of(Purpose.FOLLOWERS)
     machine.check_invariants()
 
 
@@ -86,7 +88,9 @@ def test_a_new_leader_takes_its_place_again_where_its_followers_may_go_anywhere(
     machine.handle(events.GangSubmitted(gang("first.workers", 5, 4)), 1)
     before = machine.held["first"].placement.grants
     machine.handle(events.GangChanged(leader, (-1,)), 2)
-    assert machine.held["first"].placement.grants == before and "first" not in machine.followed
+    assert machine.held["first"].placement.grants == before and "first" not in machine.reservations.of(
+        Purpose.FOLLOWERS
+    )
     machine.check_invariants()
 
 
@@ -99,7 +103,7 @@ def test_new_leaders_stay_beside_followers_that_run(new: int) -> None:
     before = machine.held["first"].placement.grants
     machine.handle(events.GangChanged(led("first", 2), (0, 1)[: 2 - new] + (-1,) * new), 2)
     assert machine.held["first"].placement.grants == before
-    assert "first" not in machine.followed
+    assert "first" not in machine.reservations.of(Purpose.FOLLOWERS)
     machine.check_invariants()
 
 
@@ -110,7 +114,7 @@ def test_nodes_are_kept_for_the_followers_of_a_leader_that_has_waited_too_long(m
         machine.handle(events.GangSubmitted(gang(rack, 1, 1, within=f"b0/{rack}")), 0)
     machine.handle(events.GangSubmitted(led("first", 1)), 1)
     machine.handle(events.GangSubmitted(gang("later", 4)), 10)
-    assert machine.drain is not None and len(machine.drain.nodes) == 3
+    assert machine.reservations.starving is not None and len(machine.reservations.starving.nodes) == 3
     assert "later" not in machine.held
 
 
@@ -119,7 +123,7 @@ def test_a_pass_ends_though_nodes_are_kept_in_vain_again_and_again(monkeypatch: 
     quotas = queue_config.Quota("ml", 12), queue_config.Quota("web", 21), queue_config.Quota("ops", 2)
     machine = core(patience_s=5, quotas=quotas)
     # Nodes for the leader without its followers are always reserved in vain.
-    monkeypatch.setattr(serving.Service, "_kept_for", lambda service, entry: service.state.asked(entry.gang))
+    monkeypatch.setattr(reserved_nodes, "_whole", lambda state, entry: state.asked(entry.gang))
     serve, turns = serving.Service._serve, iter(range(50))
 
     def counted(service: serving.Service) -> None:
@@ -152,10 +156,10 @@ def test_no_nodes_stay_kept_for_followers_that_have_moved_to_their_new_leader() 
     machine.handle(events.GangSubmitted(leader), 0)
     machine.handle(events.GangSubmitted(gang("first.0", 2, 4, within="b0/r0")), 1)
     machine.handle(events.GangChanged(replace(leader, within="b0/r1"), (-1,)), 2)
-    assert "first" in machine.followed
+    assert "first" in machine.reservations.of(Purpose.FOLLOWERS)
     machine.handle(events.GangChanged(gang("first.0", 2, 4, within="b0/r1"), (-1, -1)), 3)
     assert where(machine, "first.0", "rack") == {"r1": 2}
-    assert "first" not in machine.followed
+    assert "first" not in machine.reservations.of(Purpose.FOLLOWERS)
     machine.check_invariants()
 
 

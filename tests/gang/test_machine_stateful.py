@@ -395,9 +395,7 @@ class Fleet(RuleBasedStateMachine):
 
     def kept_from(self, entry: queues.Waiting) -> frozenset[str]:
         """Return the nodes that are kept for a gang ahead, which has waited too long."""
-        drain = self.core.drain
-        out = self.core.is_kept_out(entry.gang, entry.key, entry.shape.lasts_s)
-        return drain.nodes if drain and out else frozenset()
+        return self.core.starving_nodes_against(entry)
 
     def open_to(self, request: requests.PodRequest, kept: Collection[str]) -> snapshots.Snapshot:
         """Return the snapshot without the nodes that the solver, which reads no labels and taints, must not use."""

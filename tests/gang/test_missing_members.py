@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from scheduler.gang import effects, events
+from scheduler.gang.reservations.reserved_capacity import Purpose
 from tests.support.small_core import NAMES, core, gang, only
 
 
@@ -50,7 +51,7 @@ def test_a_gang_that_waits_in_place_leaves_for_no_other_that_lacks_pods(at_start
         machine.handle(events.NodeCordoned(machine.scoring.topology.nodes[holding.placement.grants[0].node].name), 1)
     for made in (first, replace(later, waits_in_place=True), first):
         machine.handle(events.GangChanged(made, (-1, 1, 2)), 2)
-    assert set(machine.short) == {"first", "later"} and "later" in machine.held
+    assert set(machine.reservations.of(Purpose.MISSING_PODS)) == {"first", "later"} and "later" in machine.held
     machine.handle(events.GangChanged(later, (-1, 1, 2)), 3)
     assert "later" in machine.queue.waiting
     machine.check_invariants()

@@ -1,7 +1,7 @@
 """Who leaves for pods that a running gang lacks: as for a gang that waits, but beside the pods that stay."""
 
 import bisect
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.gang import capacity_search, effects, machine_state
@@ -48,7 +48,7 @@ class Growth:
         state, whole = self.state, replace(self.gang, min_member=0)
         if not (state.config.preempt and whole.preempts) or any(role.followers for role in whole.roles):
             return []
-        if state.quota_kept_before(self.gang):
+        if state.quota_against_growth(self.gang):
             return []
         ledger = state.ledger.copy()
         ledger.charge(state.held[whole.name].counted(), -1)
@@ -101,10 +101,6 @@ class Growth:
                 victims[name] = least(_ever_more(whole, elastic.get(name)), [*victims.values()])
         return [*victims.values()]
 
-    def _kept(self) -> Mapping[int, snapshots.Grant]:
-        grants = self.state.held[self.gang.name].placement.grants
-        return {rank: grants[old] for rank, old in enumerate(self.stays) if 0 <= old < len(grants)}
-
     def _spare(self) -> list[snapshots.Grant]:
         """Return what the gang holds for pods that are gone."""
         grants, stays = self.state.held[self.gang.name].placement.grants, set(self.stays)
@@ -119,7 +115,7 @@ class Growth:
     def _fill(self, room: snapshots.Snapshot, gone: Collection[str] = ()) -> placements.Placement | None:
         state = self.state
         asked = state.asked(self.gang, gone=gone)
-        answer = state.fill(room, asked, self._kept(), gone=gone)
+        answer = state.fill(room, asked, state.staying(self.gang, self.stays), gone=gone)
         return answer if isinstance(answer, placements.Placement) else None
 
 

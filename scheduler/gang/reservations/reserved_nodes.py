@@ -1,89 +1,159 @@
-"""Nodes that are kept for a gang that is due, until it is expected to start; who ends before may run there meanwhile."""
+"""Reserves nodes for the first gang that is past its starvation deadline and lacks capacity.
+
+In mode ``quick`` these are the nodes on which it can start first, and gangs that end before then may backfill. The other modes
+know no run times, and choose the nodes with the fewest GPUs in use.
+"""
 
 import bisect
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 
 from scheduler.gang import backfill, machine_state, queues
-from scheduler.gang.constraints import excluded_domains, label_values, separate_roles
-from scheduler.model import gangs
+from scheduler.gang.constraints import label_values, separate_roles
+from scheduler.gang.reservations import followed_gangs
+from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
+from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
+from scheduler.placement.evictions import preemption, victim_search
 from scheduler.snapshot import bulk, snapshots
 
 End = tuple[float, Sequence[snapshots.Grant]]
-"""When a gang that runs is expected to end, and what it holds."""
+"""When a running gang is expected to end, and what it holds."""
 
 REST_S = 60.0
-"""For a gang to which no end of others gives room, nodes are not looked for again before."""
+"""Pause before the next search for a gang that would not fit even after all others have ended."""
+
+TRIALS = 200
+"""Feasibility checks in one search for nodes."""
 
 
-def keep(
-    search: searches.Search, entry: queues.Waiting, asked: gangs.Gang, ends: Iterable[End], now: float
-) -> excluded_domains.Drain:
-    """Choose the nodes on which a gang can start first, as far as run times tell.
-
-    Parameters
-    ----------
-    asked : Gang
-        The gang as the engine is asked for it.
-    """
-    if asked.label_rules or asked.roles_apart:
-        time, answer = _first_by_own_rules(search, asked, list(ends))
-    else:
-        ahead = backfill.shadow(search.snapshot, asked, ends, search.score, search.tiers)
-        time = ahead.time
-        answer = engine.place(ahead.at_start, asked, search.score, search.tiers) if time < math.inf else None
-    if not isinstance(answer, placements.Placement):
-        return excluded_domains.Drain(entry.gang.name, entry.key, frozenset(), now + REST_S)
-    names = frozenset(search.snapshot.topology.nodes[node].name for node in answer.nodes)
-    return excluded_domains.Drain(entry.gang.name, entry.key, names, time)
+def update(state: machine_state.MachineState, now: float) -> None:
+    """Choose the gang and its nodes again, unless the reservation is current."""
+    if is_current(state, now):
+        return
+    release(state)
+    for entry in _starving(state, now):
+        nodes, needed_at = _choose(state, _whole(state, entry), now)
+        if nodes or state.config.mode == "quick":
+            key = state.standing(entry.gang, entry.key)
+            state.reservations.add(Reservation(Purpose.STARVING, entry.gang, key, nodes, needed_at=needed_at))
+            return
 
 
-def _first_by_own_rules(
-    search: searches.Search, asked: gangs.Gang, ends: Sequence[End]
-) -> tuple[float, label_values.Answer | None]:
-    """Return the first end of others after which a gang can keep the rules among its pods, and its places then."""
-
-    def place(time: float) -> label_values.Answer:
-        room = search.snapshot.copy()
-        bulk.release_all(room, [grant for end, grants in ends if end <= time for grant in grants])
-        return separate_roles.place_later(search.on(room), asked)
-
-    times = sorted({end for end, _ in ends if end < math.inf})
-    first = bisect.bisect(times, False, key=lambda time: isinstance(place(time), placements.Placement))
-    return (times[first], place(times[first])) if first < len(times) else (math.inf, None)
+def release(state: machine_state.MachineState) -> None:
+    """End the reservation, if there is one."""
+    if state.reservations.starving is not None:
+        state.reservations.reset(Purpose.STARVING)
+        state.queue.unblock(state.snapshot.free_gpus)  # others may have been refused only because of it
 
 
-def lacks_room(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
-    """Return whether a gang may start and was refused for want of room."""
+def is_current(state: machine_state.MachineState, now: float) -> bool:
+    """Return whether the reservation can stay as it is, or none is needed."""
+    reserved = state.reservations.starving
+    if reserved is None:
+        return next(_starving(state, now), None) is None
+    if state.config.mode != "quick":
+        return reserved.owner.name in state.queue.waiting and not in_vain(state)
+    first = next(_starving(state, now), None)
+    same = first is not None and first.gang.name == reserved.owner.name
+    return same and now < reserved.needed_at and not in_vain(state)
+
+
+def _starving(state: machine_state.MachineState, now: float) -> Iterator[queues.Waiting]:
+    """Yield the gangs that are past their starvation deadline and lack capacity, in turn."""
+    quick, patience_s = state.config.mode == "quick", state.config.patience_s
+    for entry in (
+        state.in_turn(state.queue.due(now) if quick else state.queue.in_order()) if quick or patience_s else ()
+    ):
+        if (quick or now - entry.since >= patience_s) and lacks_capacity(state, entry):
+            yield entry
+
+
+def lacks_capacity(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
+    """Return whether a gang has quota, and did not fit."""
     return entry.shape.refusal is not None and state.quota_allows(entry)
 
 
-def first_due(state: machine_state.MachineState, now: float) -> queues.Waiting | None:
-    """Return the first gang that is due and lacks room."""
-    return next((entry for entry in state.in_turn(state.queue.due(now)) if lacks_room(state, entry)), None)
-
-
-def stands(state: machine_state.MachineState, first: queues.Waiting | None, now: float) -> bool:
-    """Return whether nodes stay kept as they are, by the first gang that is due and lacks room."""
-    kept = state.drain
-    same = kept is not None and first is not None and kept.gang == first.gang.name
-    return same and kept is not None and now < kept.until and not in_vain(state)
-
-
 def in_vain(state: machine_state.MachineState) -> bool:
-    """Return whether nodes are kept for a gang that can't start there any more.
+    """Return whether the owner can no longer start on the reserved nodes.
 
-    One of them takes nothing new, or all are empty and the gang was refused even so: a device failed, or other pods are there.
+    One of them is down, or all are empty and the gang was refused even so: a device failed, or other pods are there.
     """
-    kept, fleet = state.drain, state.scoring.topology
-    if kept is None or not kept.nodes:
+    reserved, fleet = state.reservations.starving, state.scoring.topology
+    if reserved is None or not reserved.nodes:
         return False
-    rows = [fleet.row.get(name) for name in kept.nodes]
-    if any(row is None or not state.snapshot.up[row] for row in rows):
+    rows = [fleet.row.get(name, -1) for name in reserved.nodes]
+    if any(row < 0 or not state.snapshot.up[row] for row in rows):
         return True
-    entry = state.queue.waiting.get(kept.gang)
-    refused = entry is not None and entry.shape.blocked
-    if not refused or any(row is not None and state.held.on_node(row) for row in rows):
+    entry = state.queue.waiting.get(reserved.owner.name)
+    if entry is None or not entry.shape.blocked or any(map(state.held.on_node, rows)):
         return False
     return not any(grant.node in rows for _, grants in state.hidden_grants() for grant in grants)
+
+
+def _whole(state: machine_state.MachineState, entry: queues.Waiting) -> gangs.Gang:
+    """Return the pods for which nodes are reserved: leaders do not start without capacity for their followers."""
+    asked = state.asked(state.ledger.startable(entry.gang))
+    whole = entry.gang.minimum == entry.gang.size
+    return followed_gangs.with_followers(asked, state.scoring.topology) if whole else asked
+
+
+def _choose(state: machine_state.MachineState, gang: gangs.Gang, now: float) -> tuple[frozenset[str], float]:
+    """Return the nodes for a gang, and their `Reservation.needed_at`."""
+    if state.config.mode == "quick":
+        ends = [(state.expected_end(holding), holding.placement.grants) for holding in state.held]
+        for other, grants in state.hidden_grants():
+            ends.append((now + state.left_s(other, now - state.hidden_as[other.name][1]), grants))
+        return earliest(state.search, gang, ends, now)
+    # The nodes of terminating pods are free first, and would go to later gangs. Hidden holders end with their gangs.
+    hidden = {holder for holders, _ in state.hidden_as.values() for holder in holders}
+    search = state.search.on(state.open_soon(gang, but=hidden)) if state.foreign.ending else state.search
+    running = [(holding.gang, holding.placement.grants) for holding in state.held]
+    return least_used(search, gang, [*running, *state.hidden_grants()]), -math.inf
+
+
+def earliest(
+    search: searches.Search, gang: gangs.Gang, ends: Sequence[End], now: float
+) -> tuple[frozenset[str], float]:
+    """Return the nodes on which a gang can start first, and when; without any, when to search again."""
+
+    def place(time: float) -> label_values.Answer:
+        free = search.snapshot.copy()
+        bulk.release_all(free, [grant for end, grants in ends if end <= time for grant in grants])
+        return separate_roles.place_later(search.on(free), gang)
+
+    if gang.label_rules or gang.roles_apart:  # the engine does not know the rules among a gang's pods
+        times = [*sorted({end for end, _ in ends if end < math.inf}), math.inf]
+        first = bisect.bisect(times[:-1], False, key=lambda time: isinstance(place(time), placements.Placement))
+        time = times[first]
+        answer = place(time) if time < math.inf else None
+    else:
+        ahead = backfill.shadow(search.snapshot, gang, ends, search.score, search.tiers)
+        time = ahead.time
+        answer = engine.place(ahead.at_start, gang, search.score, search.tiers) if time < math.inf else None
+    return (_names(search, answer), time) if isinstance(answer, placements.Placement) else (frozenset(), now + REST_S)
+
+
+def least_used(
+    search: searches.Search, gang: gangs.Gang, running: Iterable[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]
+) -> frozenset[str]:
+    """Return the nodes for a gang on which the fewest GPUs have to become free; none if it waits for a node or foreign pods."""
+    lower = gang.priority - 1  # so that the search may remove every gang
+    victims = [
+        victim_search.Running(replace(other, priority=lower, preemptible=True), grants, max(1, other.gpus))
+        for other, grants in running
+    ]
+    plan = preemption.preempt(search.snapshot, gang, search.score, victims, search.tiers, TRIALS)
+    if isinstance(plan, reasons.Rejection):
+        return frozenset()
+    answer: label_values.Answer = plan.placement
+    if label_values.is_broken(search.snapshot.topology, gang, plan.placement):
+        answer = label_values.place(search.on(victim_search.without(search.snapshot, victims)), gang)
+    if gang.roles_apart and isinstance(answer, placements.Placement):
+        answer = separate_roles.parted(search.on(victim_search.without(search.snapshot, victims)), gang, answer)
+    return _names(search, answer) if isinstance(answer, placements.Placement) else frozenset()
+
+
+def _names(search: searches.Search, placement: placements.Placement) -> frozenset[str]:
+    return frozenset(search.snapshot.topology.nodes[node].name for node in placement.nodes)

@@ -1,32 +1,38 @@
-"""Quota that is kept for gangs that are due: no later gang uses it up unless it is expected to end in time.
+"""Reserves quota for gangs that are past their starvation deadline.
 
-In mode ``fifo`` every gang is due, and no gang of a tenant goes before an earlier one of the same tenant.
+In mode ``fifo`` that is every gang, so no gang of a tenant goes before an earlier one of the same tenant.
 """
 
 import math
 from collections.abc import Iterable, Iterator
 
-from scheduler.gang import machine_state, queues, quotas
+from scheduler.gang import machine_state, queues
+from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 
 
-def of(state: machine_state.MachineState) -> dict[str, quotas.Kept]:
-    """Return for which gangs quota has to be kept now, by name.
+def update(state: machine_state.MachineState) -> None:
+    """Replace the reservations of quota with those that are needed now."""
+    state.reservations.reset(Purpose.QUOTA, needed(state))
 
-    For each tenant that is the first one that its quota holds back, and the first one before it that only lacks room.
+
+def needed(state: machine_state.MachineState) -> dict[str, Reservation]:
+    """Return the reservations of quota that are needed now, by owner.
+
+    For each tenant: for the first gang that its quota holds back, and for the first one before it that only lacks capacity.
     """
-    due: dict[str, list[queues.Waiting]] = {}
     if not state.ledger.quotas:
         return {}
+    late: dict[str, list[queues.Waiting]] = {}
     for shape in state.queue.shapes.values():
         entry = shape.head()
-        if entry is not None and is_due(state, entry):
-            due.setdefault(entry.gang.tenant, []).append(entry)
-    chosen = (entry for entries in due.values() for entry in _first(state, sorted(entries, key=lambda each: each.key)))
-    return {entry.gang.name: _kept(state, entry) for entry in chosen}
+        if entry is not None and is_past_deadline(state, entry):
+            late.setdefault(entry.gang.tenant, []).append(entry)
+    chosen = (entry for entries in late.values() for entry in _first(state, sorted(entries, key=lambda each: each.key)))
+    return {entry.gang.name: _reservation(state, entry) for entry in chosen}
 
 
-def is_due(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
-    """Return whether a gang may be overtaken no more."""
+def is_past_deadline(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
+    """Return whether a gang may no longer be overtaken."""
     config = state.config
     if config.mode == "quick":
         return entry.key[1] <= state.now
@@ -34,8 +40,8 @@ def is_due(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
 
 
 def _first(state: machine_state.MachineState, entries: Iterable[queues.Waiting]) -> Iterator[queues.Waiting]:
-    """Yield those of a tenant's gangs for which quota is kept."""
-    ledger, lacks_room = state.ledger, False
+    """Yield those of a tenant's gangs for which quota is reserved."""
+    ledger, lacks_capacity = state.ledger, False
     for entry in entries:
         gang, shape = entry.gang, entry.shape
         if shape.least_milli < 0:
@@ -51,29 +57,28 @@ def _first(state: machine_state.MachineState, entries: Iterable[queues.Waiting])
             if ledger.reaches(gang):  # else other tenants use what is theirs
                 yield entry
                 return
-        elif not lacks_room and shape.least_milli and _may_have_room(state, entry):
-            lacks_room = True
-            yield entry
+        elif not lacks_capacity and shape.least_milli:
+            # It starts when it has the quota: it was not refused since capacity appeared, or nodes are reserved for it.
+            lacks_capacity = not shape.closed(state.snapshot.free_gpus) or _own_nodes(state, entry) is not None
+            if lacks_capacity:
+                yield entry
 
 
-def _may_have_room(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
-    """Return whether a gang starts when it has the quota: it was not refused since room appeared, or nodes are kept for it."""
-    return not entry.shape.closed(state.snapshot.free_gpus) or _has_nodes(state, entry.gang.name)
+def _own_nodes(state: machine_state.MachineState, entry: queues.Waiting) -> Reservation | None:
+    own = state.reservations.of(Purpose.STARVING).get(entry.gang.name)
+    return own if own is not None and own.nodes else None
 
 
-def _has_nodes(state: machine_state.MachineState, name: str) -> bool:
-    return state.drain is not None and state.drain.gang == name and bool(state.drain.nodes)
-
-
-def _kept(state: machine_state.MachineState, entry: queues.Waiting) -> quotas.Kept:
-    gang, before = entry.gang, state.kept_quotas.get(entry.gang.name)
-    until = -math.inf
-    if state.config.mode == "quick":
-        if state.ledger.allows(gang):
-            until = state.drain.until if state.drain is not None and _has_nodes(state, gang.name) else until
-        else:
-            until = before.until if before is not None and state.now < before.until else _free_at(state, entry)
-    return quotas.Kept(gang, entry.key, until, state.ledger.exceeds_own(gang))
+def _reservation(state: machine_state.MachineState, entry: queues.Waiting) -> Reservation:
+    gang, before = entry.gang, state.reservations.of(Purpose.QUOTA).get(entry.gang.name)
+    if state.config.mode != "quick":
+        needed_at = -math.inf
+    elif state.ledger.allows(gang):
+        needed_at = own.needed_at if (own := _own_nodes(state, entry)) else -math.inf
+    else:
+        needed_at = before.needed_at if before and state.now < before.needed_at else _free_at(state, entry)
+    quota, borrows = entry.shape.least_milli, state.ledger.exceeds_own(gang)
+    return Reservation(Purpose.QUOTA, gang, entry.key, quota=quota, borrows=borrows, needed_at=needed_at)
 
 
 def _free_at(state: machine_state.MachineState, entry: queues.Waiting) -> float:

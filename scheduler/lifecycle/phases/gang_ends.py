@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 from scheduler.gang import deadlines, events
 from scheduler.gang.reservations import short_gangs
+from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.lifecycle import missing_pods, patience, tracked_gangs
 from scheduler.lifecycle.phases.operators import restarts
 from scheduler.lifecycle.views import recreated_gangs
@@ -107,7 +108,7 @@ class GangEnds:
                 continue
             level = tree.level_index(role.followers.level)
             if level is None:
-                elsewhere = machine.followed.get(leaders.gang.name)
+                elsewhere = machine.reservations.of(Purpose.FOLLOWERS).get(leaders.gang.name)
                 return 0.0 if elsewhere is not None and elsewhere.nodes else short_gangs.LEADER_S
             if tree.ancestor[level][leader.node] == tree.ancestor[level][gang.placement.grants[0].node]:
                 return short_gangs.LEADER_S

@@ -4,8 +4,8 @@ import time
 
 from scheduler.common.apiserver import timestamps
 from scheduler.gang import events
-from scheduler.gang.constraints import excluded_domains
-from scheduler.gang.reservations import short_gangs
+from scheduler.gang.reservations import reserved_capacity, short_gangs
+from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.model import reasons
 from scheduler.service.loop import decisions
@@ -32,7 +32,7 @@ def say(core: decisions.Decisions, gang: tracked_gangs.TrackedGang, now: float) 
     if holding is None or not _leads(gang) or any(member.pod.deleting for member in gang.workload.members):
         return False
     later = [stage for stage in core.registry.stages(identities.base(identity).key) if stage is not gang]
-    kept = core.machine.followed.get(gang.key)
+    kept = core.machine.reservations.of(Purpose.FOLLOWERS).get(gang.key)
     if kept is not None and now < kept.until:
         said_at = holding.since + patience.SAY_S
         core.registry.look_at(gang, said_at if now < said_at else kept.until)
@@ -50,7 +50,7 @@ def _leads(gang: tracked_gangs.TrackedGang) -> bool:
     return gang.placement is not None and any(role.followers for role in gang.placement.gang.roles)
 
 
-def _kept(kept: short_gangs.ShortGang, now: float) -> str:
-    pods = reasons.counted(kept.stays.count(-1), "more pod follows", "more pods follow")
-    nodes, until = reasons.some(sorted(kept.nodes), excluded_domains.NAMED), time.time() + kept.until - now
+def _kept(kept: reserved_capacity.Reservation, now: float) -> str:
+    pods = reasons.counted(kept.pods, "more pod follows", "more pods follow")
+    nodes, until = kept.node_names, time.time() + kept.until - now
     return f"the gang runs, and {pods} it; room is kept on {nodes} until {timestamps.timestamp(until)}"

@@ -51,7 +51,7 @@ def untie(core: decisions.Decisions, gang: tracked_gangs.TrackedGang, now: float
     machine, asked = core.machine, gang.workload.gang
     if asked is None or asked.waits_in_place or not gang.settled:
         return
-    if not (gang.key in machine.short or gang.key in machine.queue.waiting):
+    if not (machine.lacks_pods(gang.key) or gang.key in machine.queue.waiting):
         return
     tying = _tying(core, gang, asked)
     if not tying or (asked.anchored and gang in tying):

@@ -178,7 +178,7 @@ def _tied(
 
 def _is_stale(core: decisions.Decisions, workload: observed_gangs.ObservedGang, minimum: int) -> bool:
     """Return whether a stage is below its minimum while pods run, maybe those of another stage."""
-    if workload.identity.key in core.machine.short:
+    if core.machine.lacks_pods(workload.identity.key):
         return True
     everyone = core.known.gangs.members(identities.base(workload.identity).key)
     return sum(_runs(member.pod) for member in workload.members) < minimum and any(map(_runs, everyone))

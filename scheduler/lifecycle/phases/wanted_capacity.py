@@ -5,6 +5,7 @@ import math
 from collections.abc import Iterator, Sequence
 
 from scheduler.gang import decision_machine, replacements
+from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.messages import true_reasons
 from scheduler.model import gangs
 from scheduler.placement import placements
@@ -72,6 +73,6 @@ def _may_evict(gang: gangs.Gang, holder: gangs.Gang) -> bool:
 def _lacking(machine: decision_machine.Machine, holder: str) -> Iterator[tuple[gangs.Gang, replacements.Kept]]:
     """Yield the other gangs that have quota and lack room, with the grants of their pods that run."""
     yield from ((entry.gang, {}) for entry in machine.queue.waiting.values() if machine.ledger.allows(entry.gang))
-    for name, short in machine.short.items():
+    for name, short in machine.reservations.of(Purpose.MISSING_PODS).items():
         if name != holder and name in machine.held:
-            yield short.gang, short.running(machine.held[name].placement.grants)
+            yield short.owner, machine.staying(short.owner, short.stays)

@@ -57,7 +57,7 @@ class BudgetUpdates:
             for gang in list(self.core.registry.gangs.values()):
                 if gang.workload.identity.namespace in moved:
                     self.update_gang(gang, now)
-                    if gang.key in self.core.machine.short:  # a budget may have kept it from moving
+                    if self.core.machine.lacks_pods(gang.key):  # a budget may have kept it from moving
                         self.core.registry.look_at(gang, now + decisions.RENEW_S)
 
     def update_gang(self, gang: tracked_gangs.TrackedGang, now: float) -> None:

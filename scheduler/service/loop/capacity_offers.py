@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from scheduler.gang import capacity_search, decision_machine
+from scheduler.gang.reservations.reserved_capacity import Purpose
 
 LOOKED = 16
 """Gangs at the head of the queue for which it is looked; the others come nearer first."""
@@ -130,5 +131,6 @@ def _fleet(core: decision_machine.Machine) -> int:
 
 def _state(core: decision_machine.Machine) -> int:
     """Return a number that changes with what is free or kept, with who is first, and with who may leave."""
-    kept = core.drain and (core.drain.gang, core.drain.nodes), frozenset(core.kept_quotas)
+    starving = core.reservations.starving
+    kept = starving and (starving.owner.name, starving.nodes), frozenset(core.reservations.of(Purpose.QUOTA))
     return hash((core.snapshot.version, core.decisions, frozenset(core.budgets.items()), kept, _first(core)))

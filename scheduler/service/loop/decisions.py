@@ -178,14 +178,13 @@ class Decisions:
     def _lacks_its_nodes(self, key: str) -> bool:
         """Return whether a gang came when it was due already: nodes are kept only in the pass after its refusal."""
         machine, entry = self.machine, self.machine.queue.waiting.get(key)
-        if entry is None or machine.config.mode == "fifo" or not reserved_quotas.is_due(machine, entry):
+        if entry is None or machine.config.mode == "fifo" or not reserved_quotas.is_past_deadline(machine, entry):
             return False
-        return machine.drain is None and reserved_nodes.lacks_room(machine, entry)
+        return machine.reservations.starving is None and reserved_nodes.lacks_capacity(machine, entry)
 
     def decide(self, event: events.Event, now: float) -> None:
         """Let the machine decide, and have its effects carried out."""
-        kept = {name: other.nodes for name, other in self.machine.short.items()}
-        drain, quotas = self.machine.drain, set(self.machine.kept_quotas)
+        reserved = self.machine.reservations.copy()
         began = time.perf_counter()
         follows = self.journal.handle(event, now)
         took_s = time.perf_counter() - began
@@ -193,18 +192,12 @@ class Decisions:
             self.places.leave(event.name)
         follows = [true_reasons.of_effect(self.machine, effect, event) for effect in follows]
         self.executor.observer.decided(event, follows, took_s)
-        self.room_appeared |= isinstance(event, GIVES_ROOM) or any(
-            other.nodes and other.nodes != kept.get(name) for name, other in self.machine.short.items()
-        )
+        self.room_appeared |= isinstance(event, GIVES_ROOM) or self.machine.reservations.has_opened(reserved)
         self.room_appeared |= any(isinstance(effect, LEAVES_ROOM) for effect in follows)
         if isinstance(event, TAKES_ROOM) or any(
             isinstance(effect, effects.Start | effects.Refill) for effect in follows
         ):
             self.registry.room_changed(now + RENEW_S)
-        still = self.machine.drain.nodes if self.machine.drain is not None else frozenset()
-        self.room_appeared |= bool(
-            (drain is not None and drain.nodes - still) or quotas - self.machine.kept_quotas.keys()
-        )
         if isinstance(event, events.TopologyChanged):
             self._renumber()
         for turn, effect in enumerate(follows):

@@ -103,7 +103,7 @@ def test_only_nodes_are_kept_on_which_the_rule_can_hold(mode: str, pods: int) ->
     waits = only(machine.handle(events.GangSubmitted(gang("g", pods, 1, label_rules=(APART,))), 1), effects.Wait)
     assert "more values of pool" in str(waits.rejection)
     machine.handle(events.GangSubmitted(gang("later", 1, 1)), 10)
-    kept = machine.drain.nodes if machine.drain else ()
+    kept = machine.reservations.starving.nodes if machine.reservations.starving else ()
     assert sorted(POOL[node] for node in kept) == (["a", "b", "c"] if pods == 3 else [])
 
 

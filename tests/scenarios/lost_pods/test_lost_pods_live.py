@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import client, paths
+from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.workloads import well_known
 from tests.support import live
 from tests.testbed.fleet import nodes
@@ -33,7 +34,7 @@ async def test_a_node_that_is_back_goes_to_the_gang_that_lacks_a_pod(home: live.
 
     async def seen() -> bool:
         assert home.scheduler and home.scheduler.loop
-        return "default/gang-g" in home.scheduler.loop.machine.short
+        return "default/gang-g" in home.scheduler.loop.machine.reservations.of(Purpose.MISSING_PODS)
 
     await home.until(seen)
     if restarts:

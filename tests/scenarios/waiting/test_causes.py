@@ -10,6 +10,7 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.gang import effects, events, machine_state, queue_config
+from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.lifecycle.views import node_demand
 from scheduler.messages import gang_messages, true_reasons
 from scheduler.model import gangs, levels, node_admission, reasons, requests
@@ -646,7 +647,7 @@ def test_no_quota_is_promised_to_a_gang_that_no_node_would_take() -> None:
     machine.handle(events.GangSubmitted(gangs.closed_to(replace(runs, name="waits"), NAMES, runs.roles[0].name)), 0)
     machine.handle(events.GangSubmitted(replace(runs, name="late")), 20)
     refusal = true_reasons.why(machine, "waits")
-    assert refusal and refusal.reason is reasons.Reason.QUOTA and "waits" in machine.kept_quotas
+    assert refusal and refusal.reason is reasons.Reason.QUOTA and "waits" in machine.reservations.of(Purpose.QUOTA)
     assert "quota alone would not help" in refusal.detail and "is kept" not in refusal.detail
     assert "would not help" not in str(true_reasons.why(machine, "late"))
 

@@ -1,0 +1,171 @@
+"""The four kinds of reserved capacity of release f5088670, as views of today's `Reservation`."""
+
+import math
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from scheduler.gang import holdings, machine_state, queues
+from scheduler.gang.reservations import reserved_capacity, reserved_nodes, reserved_quotas
+from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
+from scheduler.model import gangs, reasons, requests
+from scheduler.placement import searches
+from scheduler.snapshot import snapshots
+
+State = machine_state.MachineState
+
+
+@dataclass(frozen=True, slots=True)
+class Drain:
+    """Nodes that are reserved for a starving gang."""
+
+    gang: str
+    key: queues.Key
+    nodes: frozenset[str]
+    until: float = -math.inf
+
+    def __str__(self) -> str:
+        return reasons.some(sorted(self.nodes), reserved_capacity.NAMED)
+
+
+@dataclass(frozen=True, slots=True)
+class Kept:
+    """Quota that is reserved for a starving gang."""
+
+    gang: gangs.Gang
+    key: queues.Key
+    until: float
+    borrows: bool
+
+    def concerns(self, gang: gangs.Gang) -> bool:
+        """Return whether a gang draws on the same quota."""
+        return Reservation(Purpose.QUOTA, self.gang, self.key, borrows=self.borrows).concerns(gang)
+
+
+@dataclass(frozen=True, slots=True)
+class ShortGang:
+    """Nodes that are reserved for the missing pods or the followers of a running gang."""
+
+    gang: gangs.Gang
+    stays: tuple[int, ...]
+    nodes: frozenset[str] = frozenset()
+    until: float = math.inf
+
+    def running(self, grants: tuple[snapshots.Grant, ...]) -> dict[int, snapshots.Grant]:
+        """Return the grants of the pods that stay, by rank."""
+        return {rank: grants[old] for rank, old in enumerate(self.stays) if 0 <= old < len(grants)}
+
+
+def _kept(each: Reservation) -> Kept:
+    return Kept(each.owner, each.key, each.needed_at, each.borrows)
+
+
+def _short(each: Reservation) -> ShortGang:
+    return ShortGang(each.owner, each.stays or (-1,) * each.pods, each.nodes, each.until)
+
+
+def _of_kept(state: State, purpose: Purpose, old: Kept) -> Reservation:
+    quota = state.ledger.least(old.gang)
+    return Reservation(purpose, old.gang, old.key, quota=quota, borrows=old.borrows, needed_at=old.until)
+
+
+def _of_short(_: State, purpose: Purpose, old: ShortGang) -> Reservation:
+    new = Reservation(purpose, old.gang, reserved_capacity.ahead_of_equals(old.gang), old.nodes, until=old.until)
+    return replace(new, pods=old.stays.count(-1)) if purpose is Purpose.FOLLOWERS else replace(new, stays=old.stays)
+
+
+def _view(purpose: Purpose, old: Callable[[Reservation], Any], new: Callable[..., Reservation]) -> property:
+    def read(state: State) -> dict[str, Any]:
+        return {name: old(each) for name, each in state.reservations.of(purpose).items()}
+
+    def write(state: State, values: Mapping[str, Any]) -> None:
+        state.reservations.reset(purpose, {name: new(state, purpose, each) for name, each in values.items()})
+
+    return property(read, write)
+
+
+def _named(name: str) -> gangs.Gang:
+    """Return a gang for a call that has only its name; the rules for nodes read nothing else of it."""
+    return gangs.Gang(name, (gangs.Role("pod", 1, requests.PodRequest()),))
+
+
+def _read_drain(state: State) -> Drain | None:
+    each = state.reservations.starving
+    return Drain(each.owner.name, each.key, each.nodes, each.needed_at) if each else None
+
+
+def _write_drain(state: State, old: Drain | None) -> None:
+    state.reservations.reset(Purpose.STARVING)
+    if old is not None:
+        state.reservations.add(Reservation(Purpose.STARVING, _named(old.gang), old.key, old.nodes, needed_at=old.until))
+
+
+starving = property(_read_drain, _write_drain)
+short = _view(Purpose.MISSING_PODS, _short, _of_short)
+followed = _view(Purpose.FOLLOWERS, _short, _of_short)
+kept_quotas = _view(Purpose.QUOTA, _kept, _of_kept)
+
+
+def is_kept_out(self: State, gang: gangs.Gang, key: queues.Key, lasts_s: int | None) -> bool:
+    """Return whether a gang may not use the nodes that are reserved for a starving one."""
+    each = self.reservations.starving
+    return each is not None and each.excludes(gang, self.standing(gang, key), lasts_s, self.now)
+
+
+def keeps_out(self: State, key: queues.Key, lasts_s: int | None) -> bool:
+    """Return the same for any other gang of a standing."""
+    each = self.reservations.starving
+    return each is not None and each.excludes(_named(""), key, lasts_s, self.now)
+
+
+def keeping_for_followers(self: State, gang: gangs.Gang, key: queues.Key) -> list[ShortGang]:
+    """Return the reservations for followers that exclude a gang."""
+    return [_short(each) for each in self.nodes_against(gang, key) if each.purpose is Purpose.FOLLOWERS]
+
+
+def quota_kept_from(self: State, entry: queues.Waiting) -> Kept | None:
+    """Do what `MachineState.quota_against` does."""
+    each = self.quota_against(entry)
+    return _kept(each) if each else None
+
+
+def quota_kept_before(self: State, gang: gangs.Gang) -> list[Kept]:
+    """Do what `MachineState.quota_against_growth` does."""
+    return [_kept(each) for each in self.quota_against_growth(gang)]
+
+
+def needed_quotas(state: State) -> dict[str, Kept]:
+    """Do what `reserved_quotas.needed` does."""
+    return {name: _kept(each) for name, each in reserved_quotas.needed(state).items()}
+
+
+def keep(
+    search: searches.Search, entry: queues.Waiting, asked: gangs.Gang, ends: Iterable[reserved_nodes.End], now: float
+) -> Drain:
+    """Do what `reserved_nodes.earliest` does."""
+    return Drain(entry.gang.name, entry.key, *reserved_nodes.earliest(search, asked, list(ends), now))
+
+
+def drain(
+    search: searches.Search,
+    entry: queues.Waiting,
+    held: Iterable[holdings.Holding],
+    hidden: Iterable[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]] = (),
+    parted: object = None,
+) -> Drain | None:
+    """Do what `reserved_nodes.least_used` does; without `parted`, roles may share a domain."""
+    gang = entry.gang if parted else replace(entry.gang, roles_apart=())
+    nodes = reserved_nodes.least_used(search, gang, [*((each.gang, each.placement.grants) for each in held), *hidden])
+    return Drain(gang.name, entry.key, nodes) if nodes else None
+
+
+def first_due(state: State, now: float) -> queues.Waiting | None:
+    """Return the first gang that is past its deadline and lacks capacity."""
+    late = state.in_turn(state.queue.due(now))
+    return next((entry for entry in late if reserved_nodes.lacks_capacity(state, entry)), None)
+
+
+def stands(state: State, first: queues.Waiting | None, now: float) -> bool:
+    """Return whether nodes are reserved for a gang, and stay so."""
+    own = state.reservations.of(Purpose.STARVING).get(first.gang.name) if first else None
+    return own is not None and now < own.needed_at and not reserved_nodes.in_vain(state)

@@ -1,0 +1,194 @@
+"""Reservations of nodes and quota, and the rules that say which gangs they exclude.
+
+A reservation holds no device. The other modules of this package decide when one is made.
+"""
+
+import enum
+import math
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+from scheduler.gang import queues, quotas
+from scheduler.model import gangs, reasons
+
+NAMED = 4
+"""Nodes that a message names; the others are counted."""
+
+
+class Purpose(enum.StrEnum):
+    """Why capacity is reserved. An owner has at most one reservation for each purpose."""
+
+    STARVING = enum.auto()  # nodes for the first gang that is past its starvation deadline
+    QUOTA = enum.auto()  # quota for such gangs
+    MISSING_PODS = enum.auto()  # nodes for the pods that a running gang asked for and did not get
+    FOLLOWERS = enum.auto()  # nodes for the pods that are created once their leaders run
+
+
+class Policy(NamedTuple):
+    """Whether a gang (the second argument) may use an owner's reservation, and whether elastic gangs may not grow into it."""
+
+    is_for: Callable[[gangs.Gang, gangs.Gang], bool]
+    stops_growth: bool
+
+
+POLICIES = {
+    Purpose.STARVING: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=True),
+    Purpose.QUOTA: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=True),
+    Purpose.MISSING_PODS: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=False),
+    Purpose.FOLLOWERS: Policy(lambda owner, gang: gang.name.startswith(f"{owner.name}."), stops_growth=False),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Reservation:
+    """Nodes or quota that gangs behind a place in the queue may not use.
+
+    Attributes
+    ----------
+    owner : Gang
+        With all the pods that it asks for.
+    key : Key
+        That place: the owner's own, or `ahead_of_equals`.
+    nodes : frozenset of str
+        Empty while the pods fit nowhere.
+    quota : int or None
+        GPU milli of the owner's tenant.
+    borrows : bool
+        Whether that exceeds the tenant's nominal quota, so that it matters what other tenants take.
+    needed_at : float
+        When the owner is expected to start. Gangs that end earlier may backfill.
+    until : float
+        When the reservation expires.
+    stays : tuple of int
+        For missing pods: as in `events.GangChanged`.
+    pods : int
+        For followers: how many are still to come.
+    """
+
+    purpose: Purpose
+    owner: gangs.Gang
+    key: queues.Key
+    nodes: frozenset[str] = frozenset()
+    quota: int | None = None
+    borrows: bool = False
+    needed_at: float = -math.inf
+    until: float = math.inf
+    stays: tuple[int, ...] = ()
+    pods: int = 0
+
+    @property
+    def node_names(self) -> str:
+        """Return the nodes as a message lists them."""
+        return reasons.some(sorted(self.nodes), NAMED)
+
+    def is_for(self, gang: gangs.Gang) -> bool:
+        """Return whether it is reserved for a gang."""
+        return POLICIES[self.purpose].is_for(self.owner, gang)
+
+    def concerns(self, gang: gangs.Gang) -> bool:
+        """Return whether a gang draws on the same quota."""
+        return self.borrows or gang.tenant == self.owner.tenant
+
+    def excludes(self, gang: gangs.Gang, key: queues.Key, lasts_s: int | None, now: float) -> bool:
+        """Return whether it applies to a waiting gang, by its place in the queue and its `Shape.lasts_s`."""
+        # Rounded, because the microseconds between events must not decide.
+        backfills = lasts_s and lasts_s <= round(self.needed_at - now, 3)
+        return key > self.key and not backfills and not self.is_for(gang)
+
+
+def ahead_of_equals(gang: gangs.Gang) -> queues.Key:
+    """Return the place before all waiting gangs of a gang's priority."""
+    return -gang.priority, -math.inf, 0
+
+
+@dataclass(slots=True)
+class Reservations:
+    """All reservations of a machine."""
+
+    _by_purpose: dict[Purpose, dict[str, Reservation]] = field(default_factory=lambda: {each: {} for each in Purpose})
+
+    def __iter__(self) -> Iterator[Reservation]:
+        return iter([each for by_owner in self._by_purpose.values() if by_owner for each in by_owner.values()])
+
+    def __bool__(self) -> bool:
+        return any(self._by_purpose.values())
+
+    def copy(self) -> "Reservations":
+        """Return an independent collection."""
+        return Reservations({purpose: dict(by_owner) for purpose, by_owner in self._by_purpose.items()})
+
+    def of(self, purpose: Purpose) -> Mapping[str, Reservation]:
+        """Return the reservations for a purpose, by the names of their owners."""
+        return self._by_purpose[purpose]
+
+    @property
+    def starving(self) -> Reservation | None:
+        """Return the nodes that are reserved for a starving gang; only one gang has any at a time."""
+        by_owner = self._by_purpose[Purpose.STARVING]
+        return next(iter(by_owner.values())) if by_owner else None
+
+    def add(self, reservation: Reservation) -> None:
+        """Add a reservation, in place of the one that its owner has for the same purpose."""
+        self._by_purpose[reservation.purpose][reservation.owner.name] = reservation
+
+    def remove(self, purpose: Purpose, owner: str) -> Reservation | None:
+        """Remove a reservation and return it; None if there is none."""
+        return self._by_purpose[purpose].pop(owner, None)
+
+    def reset(self, purpose: Purpose, by_owner: Mapping[str, Reservation] | None = None) -> None:
+        """Replace all reservations for a purpose. What `of` has returned before does not change."""
+        self._by_purpose[purpose] = dict(by_owner) if by_owner else {}
+
+    def expire(self, now: float) -> bool:
+        """Remove the reservations that have expired; return whether there were any."""
+        expired = [each for each in self if each.until <= now] if self else ()
+        for each in expired:
+            self.remove(each.purpose, each.owner.name)
+        return bool(expired)
+
+    def has_opened(self, before: "Reservations") -> bool:
+        """Return whether a running gang may get more than before: nodes for its missing pods, or what stopped its growth."""
+        short = before.of(Purpose.MISSING_PODS)
+        if any(
+            each.nodes and (name not in short or each.nodes != short[name].nodes)
+            for name, each in self.of(Purpose.MISSING_PODS).items()
+        ):
+            return True
+        if before.starving and before.starving.nodes - (self.starving.nodes if self.starving else frozenset()):
+            return True
+        return not before.of(Purpose.QUOTA).keys() <= self.of(Purpose.QUOTA).keys()
+
+    # What is unavailable to a gang.
+
+    def nodes_against(self, gang: gangs.Gang, key: queues.Key, lasts_s: int | None, now: float) -> list[Reservation]:
+        """Return the reservations of nodes that exclude a waiting gang, each with the nodes that the gang may not use.
+
+        A node that owners of equal priority have reserved for the same purpose is open to the gangs of both.
+        """
+        found: list[Reservation] = []
+        for by_owner in filter(None, self._by_purpose.values()):
+            others = [each for each in by_owner.values() if each.nodes and each.excludes(gang, key, lasts_s, now)]
+            own = {node for each in by_owner.values() if each.is_for(gang) for node in each.nodes} if others else None
+            found += (
+                replace(each, nodes=each.nodes - own) if own and each.key[0] == key[0] else each for each in others
+            )
+        return found
+
+    def quota_against(self, entry: queues.Waiting, ledger: quotas.Ledger, fifo: bool, now: float) -> Reservation | None:
+        """Return the first reservation whose quota a waiting gang would use up; with `fifo`, any of its own tenant."""
+        gang = entry.gang
+        for each in self._by_purpose[Purpose.QUOTA].values():
+            applies = each.concerns(gang) and each.excludes(gang, entry.key, entry.shape.lasts_s, now)
+            if applies and (gang.tenant == each.owner.tenant if fifo else ledger.uses_up(gang, each.owner)):
+                return each
+        return None
+
+    def may_favour(self, key: queues.Key) -> bool:
+        """Return whether a gang with a place in the queue may get nodes that other gangs of its shape were refused."""
+        return any(key < each.key if each.purpose is Purpose.STARVING else each.nodes or each.pods for each in self)
+
+    def against_growth(self, gang: gangs.Gang, ends_at: float) -> list[Reservation]:
+        """Return the reservations that exclude more pods of a running gang above its minimum."""
+        ahead = (each for each in self if POLICIES[each.purpose].stops_growth and each.key[0] <= -gang.priority)
+        return [each for each in ahead if ends_at > each.needed_at]
