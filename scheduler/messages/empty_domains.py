@@ -1,5 +1,6 @@
 """Domains that a topology spread counts although its pods can't run there: they keep the pods out of all others."""
 
+import itertools
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Mapping
 
@@ -9,9 +10,11 @@ from numpy.typing import NDArray
 from scheduler.cluster import world
 from scheduler.gang import decision_machine
 from scheduler.gang.constraints import domain_counts
+from scheduler.messages import waits, wording
 from scheduler.model import gangs, levels, node_admission, reasons, topology_spread
+from scheduler.model.causes import Cause, Source
 from scheduler.placement.feasibility import node_capacity, short_resources
-from scheduler.snapshot import admissions, topologies
+from scheduler.snapshot import admissions
 
 NAMED = 3
 """Domains that are named."""
@@ -28,22 +31,56 @@ STARTING = (
 """So begin the taints of a node that starts. A spread that left it out would put volumes into the other domains for good."""
 
 
-def text(
+def _unusable(domains: Iterable[tuple[str, node_admission.Taint | None]], starting: bool) -> str:
+    each = (
+        f"{name} (has {f'taint {node_admission.spelled(taint)}' if taint else 'no GPUs'})" for name, taint in domains
+    )
+    remedy = "leave such nodes out with a nodeSelector and nodeAffinityPolicy: Honor, or nodeTaintsPolicy: Honor"
+    remedy = "wait until these nodes are ready" if starting else remedy
+    return f"its topology spread also counts {', '.join(each)}, where its pods can't run: {remedy}"
+
+
+wording.define(
+    UnusableDomains=_unusable,
+    FullDomains=lambda domains, obstacles: (
+        f"its topology spread also counts {', '.join(domains)}, where no pod of it has room now"
+        + (f" ({'; '.join(obstacles)})" if obstacles else "")
+    ),
+    FullLabelValues=lambda label, values: f"no pod of it has room now where {label} is {reasons.first(values, NAMED)}",
+    TooFewDomains=lambda wanted, count, level, skew: (
+        f"its topology spread has minDomains {wanted}, and it may use {reasons.counted(count, level)}: "
+        f"each takes only {skew} of its like"
+    ),
+    PinnedSpread="it is pinned to its nodes, so with minDomains kube-scheduler lets one node take only {most} "
+    "of its like: drop minDomains, or write nodeAffinityPolicy: Ignore if its pods may use all domains",
+)
+
+
+@waits.when()
+def counted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
+    """Return the domains by which a spread holds back a gang, or those of its pods that wait."""
+    waiting = {member.role for member in wait.workload.members if not member.pod.place} if wait.planned else ()
+    return filter(None, [emptiest(wait.known, wait.machine, gang, wait.refusal, waiting)])
+
+
+@waits.when({reasons.Reason.SPREAD})
+def of_rejection(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
+    """Return the same for a gang that can never start."""
+    return filter(None, [emptiest(wait.known, wait.machine, gang, wait.refusal, ())])
+
+
+def emptiest(
     known: world.World,
     machine: decision_machine.Machine,
     gang: gangs.Gang,
     refusal: reasons.Rejection,
-    waiting: Container[str] = (),
-) -> str:
-    """Name the emptiest domains of a spread that holds a gang back, if its pods have no room there; "" else.
-
-    Where some pods run, `waiting` names the roles of the others.
-    """
-    fleet = machine.snapshot.topology
-    pinned = pinned_text(machine, gang)
-    few = _too_few(known, machine, gang) if pinned or refusal.reason is reasons.Reason.SPREAD else ""
-    if few or pinned:
-        return few or pinned
+    waiting: Container[str],
+) -> Cause | None:
+    """Return the emptiest domains of a spread if no pod fits there; where some pods run, `waiting` has the others' roles."""
+    fleet, limit = machine.snapshot.topology, pinned(machine, gang)
+    few = _too_few(known, machine, gang) if limit or refusal.reason is reasons.Reason.SPREAD else None
+    if few or limit:
+        return few or limit
     if roles := tuple(gangs.Role(role.name, role.count, role.request) for role in gang.roles if role.name in waiting):
         gang = gangs.Gang(gang.name, roles, balances=gang.balances, label_rules=gang.label_rules)
     for rule in gang.balances:
@@ -53,33 +90,25 @@ def text(
         own = Counter(int(above[fleet.row[node]]) for node in _own_nodes(known, machine, gang, rule))
         counts = domain_counts.counter(gang, rule, machine.held, fleet).plus(own).pods
         skewed = topology_spread.SpreadCounter(counts, rule.skew)  # the emptiest domains don't set the other limits
-        if refusal.reason is not reasons.Reason.SPREAD and not may_use(fleet, gang, skewed.full()):
+        if refusal.reason is not reasons.Reason.SPREAD and not admissions.may_use(fleet, gang, skewed.full()):
             continue
         least = skewed.minimum
-        said = []
-        for vertex in (vertex for vertex, pods in counts.items() if pods == least):
-            causes = [next(_causes(known, machine, gang, row), "") for row in np.flatnonzero(above == vertex).tolist()]
-            said += [f"{fleet.tree.names[vertex]} ({causes[0]})"] if all(causes) else []
-            if len(said) == NAMED:
-                break
-        if said:
-            remedy = (
-                "leave such nodes out with a nodeSelector and nodeAffinityPolicy: Honor, or nodeTaintsPolicy: Honor"
-            )
-            if all(any(f"has taint {taint}" in each for taint in STARTING) for each in said):
-                remedy = "wait until these nodes are ready"
-            return f"; its topology spread also counts {', '.join(said)}, where its pods can't run: {remedy}"
+        empty = (vertex for vertex, pods in counts.items() if pods == least)
+        barred = ((vertex, _barriers(known, machine, gang, above == vertex)) for vertex in empty)
+        unusable = tuple(itertools.islice(((fleet.tree.names[vertex], why[0]) for vertex, why in barred if why), NAMED))
+        if unusable:
+            starting = all(taint and taint[0].startswith(STARTING) for _, taint in unusable)
+            return Cause.of("UnusableDomains", Source.TOPOLOGY_SPREAD, domains=unusable, starting=starting)
         if refusal.reason is reasons.Reason.SPREAD and (full := _full(machine, gang, counts, least)):
-            names = ", ".join(fleet.tree.names[vertex] for vertex in full)
+            names = tuple(fleet.tree.names[vertex] for vertex in full)
             rows = np.flatnonzero(np.isin(above, full))[:LOOKED_AT].tolist()
-            whys = list(dict.fromkeys(why for row in rows for why in _obstacles(machine, gang, row)))
-            why = f" ({'; '.join(whys[:NAMED])})" if whys else ""
-            return f"; its topology spread also counts {names}, where no pod of it has room now{why}"
+            whys = tuple(dict.fromkeys(why for row in rows for why in _obstacles(machine, gang, row)))
+            return Cause.of("FullDomains", Source.TOPOLOGY_SPREAD, domains=names, obstacles=whys[:NAMED])
     return _of_label(machine, gang, refusal)
 
 
-def _too_few(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang) -> str:
-    """Say that a spread has fewer domains than its `minDomains`; "" if it has not."""
+def _too_few(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang) -> Cause | None:
+    """Return that a spread has fewer domains than its `minDomains`."""
     fleet, members = machine.snapshot.topology, known.gangs.members(gang.name)
     # A pinned pod has a spread over nodes only as a limit for each node.
     of_nodes = {rule.group: rule.wanted for pod in members for rule in pod.loose_rules if rule.level == levels.HOSTNAME}
@@ -88,21 +117,18 @@ def _too_few(known: world.World, machine: decision_machine.Machine, gang: gangs.
         if wanted and fleet.tree.level_index(rule.level) is not None:
             there = len(domain_counts.counter(gang, rule, machine.held, fleet).pods)
             if there < wanted:
-                has = f"it may use {reasons.counted(there, rule.level)}"
-                return (
-                    f"; its topology spread has minDomains {wanted}, and {has}: each takes only {rule.skew} of its like"
-                )
-    return ""
+                return Cause.of("TooFewDomains", wanted=wanted, count=there, level=rule.level, skew=rule.skew)
+    return None
 
 
-def _of_label(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:
-    """Name the values without room where a gang is refused for its spread over a label that is no level; "" else."""
+def _of_label(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> Cause | None:
+    """Return the values without capacity, where a gang is refused for its spread over a label that is no level."""
     for rule in (rule for rule in gang.label_rules if rule.kind == "even" and str(rule) in refusal.detail):
         column = admissions.compared(machine.snapshot.topology, rule.label)
         roomy = {column.values[code] for code in column.code[_fitting(machine, gang) > 0].tolist()}
         if full := [value for value, _ in sorted(rule.there, key=lambda each: each[1]) if value not in roomy]:
-            return f"; no pod of it has room now where {rule.label} is {reasons.first(full, NAMED)}"
-    return ""
+            return Cause.of("FullLabelValues", Source.TOPOLOGY_SPREAD, label=rule.label, values=tuple(full))
+    return None
 
 
 def _own_nodes(
@@ -114,23 +140,14 @@ def _own_nodes(
     return [pod.node for pod in running if pod.node in machine.snapshot.topology.row]
 
 
-def may_use(fleet: topologies.Topology, gang: gangs.Gang, domains: Iterable[int]) -> bool:
-    """Return whether the selectors, volumes and tolerations of a gang let a pod of it into one of some domains."""
-    usable = fleet.tree.sums(admissions.of_any_pod(fleet, gang).lasting.astype(np.int64))
-    return any(usable[vertex] for vertex in domains)
-
-
-def pinned_text(machine: decision_machine.Machine, gang: gangs.Gang) -> str:
-    """Name the limit for each node that a pin adds to a spread with `minDomains`, if it leaves a gang too little; "" else."""
+def pinned(machine: decision_machine.Machine, gang: gangs.Gang) -> Cause | None:
+    """Return the limit for each node that a pin adds to a spread with `minDomains`, if it leaves a gang too little."""
     for rule in (rule for rule in gang.balances if rule.skew and rule.most):
         counts = domain_counts.counter(gang, rule, machine.held, machine.snapshot.topology).pods
         needed = 1 if rule.for_roles else gang.minimum
         if counts and sum(max(0, rule.most - pods) for pods in counts.values()) < needed:
-            return (
-                f"; it is pinned to its nodes, so with minDomains kube-scheduler lets one node take only {rule.most} "
-                "of its like: drop minDomains, or write nodeAffinityPolicy: Ignore if its pods may use all domains"
-            )
-    return ""
+            return Cause.of("PinnedSpread", Source.TOPOLOGY_SPREAD, most=rule.most)
+    return None
 
 
 def _full(machine: decision_machine.Machine, gang: gangs.Gang, counts: Mapping[int, int], least: int) -> list[int]:
@@ -168,12 +185,17 @@ def _obstacles(machine: decision_machine.Machine, gang: gangs.Gang, row: int) ->
             yield from (f"for lack of {short_resources.called(unit)}" for unit in lacking)
 
 
-def _causes(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang, row: int) -> Iterator[str]:
-    """Yield why no pod of a gang can run on a node."""
+def _barriers(
+    known: world.World, machine: decision_machine.Machine, gang: gangs.Gang, nodes: NDArray[np.bool_]
+) -> list[node_admission.Taint | None]:
+    """Return the taint that keeps a gang off each of some nodes, or None for a lack of GPUs; nothing if one is usable."""
     fleet, asked = machine.snapshot.topology, [role.request for role in gang.roles]
-    node = known.live.node(fleet.nodes[row].name)
-    for taint in node.taints if node is not None else ():
-        if not any(request.nodes.tolerates((taint.plain,)) for request in asked):
-            yield f"has taint {node_admission.spelled(taint.plain)}"
-    if not fleet.gpus[row] and all(request.gpus for request in asked):
-        yield "has no GPUs"
+    barriers = []
+    for row in np.flatnonzero(nodes).tolist():
+        node = known.live.node(fleet.nodes[row].name)
+        taints = (taint.plain for taint in (node.taints if node is not None else ()))
+        taint = next((each for each in taints if not any(pod.nodes.tolerates((each,)) for pod in asked)), None)
+        if taint is None and (fleet.gpus[row] or not all(pod.gpus for pod in asked)):
+            return []
+        barriers.append(taint)
+    return barriers

@@ -1,172 +1,172 @@
-"""Why a gang waits beside less important ones or borrowers although Muster evicts for others."""
+"""Finds why a gang waits beside lower-priority gangs or borrowers although Muster preempts for others."""
 
 import time
-from collections.abc import Callable
+from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import replace
 
 from scheduler.common.apiserver import timestamps
-from scheduler.gang import decision_machine, run_times
+from scheduler.gang import decision_machine, holdings, run_times
 from scheduler.lifecycle import preemptible_gangs
-from scheduler.messages import true_reasons
+from scheduler.messages import true_reasons, waits, wording
 from scheduler.model import gangs, reasons
+from scheduler.model.causes import Cause
 from scheduler.placement import engine
 from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import admissions
-from scheduler.workloads import observed_gangs, outlines, well_known
+from scheduler.workloads import well_known
 from scheduler.workloads.operators import batch_pod_groups
+
+Reason = reasons.Reason
 
 NAMED = 3
 """Gangs that are named."""
 
-LACKS_ROOM = true_reasons.SHORTAGES | {reasons.Reason.DOMAIN}
+LACKS_ROOM = true_reasons.SHORTAGES | {Reason.DOMAIN}
 
 
-def text(
-    machine: decision_machine.Machine,
-    workload: observed_gangs.ObservedGang,
-    refusal: reasons.Rejection,
-    objects: outlines.Objects,
-    ends_at: Callable[[str], float],
-) -> str:
-    """Name the gangs that stay although a gang needs their room; `ends_at` is as for `_cooling`."""
-    gang = workload.gang
-    if gang is None:
-        return ""
-    cooling = _cooling(machine, gang, ends_at) if refusal.reason in LACKS_ROOM and not _has_room(machine, gang) else ""
-    staying = _less_important(machine, workload, refusal, objects) or _borrowers(machine, gang, refusal)
-    staying += _by_pods_alone(machine, gang, refusal)
-    order = _above_minimum(machine, workload, refusal, objects) or _overtaken(machine, gang, refusal)
-    return (staying + cooling or _in_vain(machine, gang, refusal)) + order
-
-
-def _by_pods_alone(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:
-    """Say that pods without devices would leave for a gang if its pods had the priority of their group; "" else."""
-    if refusal.reason not in (reasons.Reason.CPU, reasons.Reason.MEMORY) or not gang.preempts or refusal.permanent:
-        return ""
-    if gang.priority <= max(gang.in_pods, machine.foreign.least) or true_reasons.says_soon(refusal.detail):
-        return ""
-    nodes = (node.name for node in machine.scoring.topology.nodes)
-    room = machine.foreign.without(machine.snapshot, machine.foreign.pressed(nodes, gang.priority))
-    if gang.name in machine.held or not engine.fits(room, gang, machine.scoring, machine.tiers):
-        return ""
-    return "; kube-scheduler evicts other pods only by the priority of its own: write a priorityClassName on them too"
-
-
-def _overtaken(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:
-    """Say for how long less important gangs may go first, where some run on the nodes of a gang that evicts nobody; "" else."""
-    entry, config = machine.queue.waiting.get(gang.name), machine.config
-    if (
-        entry is None
-        or refusal.reason not in LACKS_ROOM
-        or config.mode != "quick"
-        or (config.preempt and gang.preempts)
-    ):
-        return ""
-    lower = [each for each in machine.held if each.gang.priority < gang.priority]
-    due = entry.key[1]
-    if not lower or machine.now >= due:
-        return ""
-    usable = admissions.of_any_pod(machine.scoring.topology, gang).both
-    if not any(usable[grant.node] for each in lower for grant in each.placement.grants):
-        return ""
-    waits = run_times.span(due - machine.submitted.get(gang.name, entry.since))
-    kept = f"nodes are kept for it after {waits} of waiting, or after --patience-s"
-    return f"; less important gangs that fit may go before it: {kept}"
-
-
-def _in_vain(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:
-    """Say what a gang that lacks GPUs would still lack of other things if all had left that may; "" for nothing."""
-    if (
-        refusal.reason is not reasons.Reason.GPUS
-        or not (machine.config.preempt and gang.preempts)
-        or gang.name in machine.held
-    ):
-        return ""
-    if not preemptible_gangs.names(machine, gang):
-        return ""
-    room = preemptible_gangs.room_without(machine, gang, gang.in_pods)
-    left = refusals.refuse(room, gang, [machine.scoring.demand(role.request) for role in gang.roles])
-    if left.reason not in (reasons.Reason.CPU, reasons.Reason.MEMORY) or not left.missing:
-        return ""
-    lacks = f"{left.nearest} would still lack {reasons.amount(left.missing, left.resource)}"
-    return f"; nobody is evicted for it: {lacks}, which other pods keep"
-
-
-def _above_minimum(
-    machine: decision_machine.Machine,
-    workload: observed_gangs.ObservedGang,
-    refusal: reasons.Rejection,
-    objects: outlines.Objects,
-) -> str:
-    """Say why the next pod of an elastic gang waits where the refusal is of all that wait; "" for another gang."""
-    gang, lacks_quota = workload.gang, refusal.reason is reasons.Reason.QUOTA
-    if gang is None or gang.name not in machine.held or not (lacks_quota or refusal.reason in LACKS_ROOM):
-        return ""
-    runs = len(machine.held[gang.name].placement.grants)
-    if not gang.minimum <= runs < gang.size:
-        return ""
-    if not lacks_quota and machine.never(replace(gang, min_member=0)) is not None:
-        return f"; all {gang.size} pods can never run together, even if nothing else does"
-    ledger, said = machine.ledger, ""
-    more = ledger.need(gangs.first(gang, runs + 1)) - ledger.need(gangs.first(gang, runs))
-    if lacks_quota and not any(role.segment for role in gang.roles) and ledger.allows_more(gang.tenant, more):
-        said = "; that is for all pods that wait: the next one has quota, and lacks room"
-    elif lacks_quota:
-        return ""
-    would_evict = machine.config.preempt and any(member.pod.place for member in workload.members)
-    if not (would_evict and batch_pod_groups.is_of_volcano((each.pod for each in workload.members[:1]), objects)):
-        return said
-    larger = replace(gangs.first(gang, runs + 1), min_member=0)
-    if (weaker := preemptible_gangs.names(machine, larger)) and _fits_without(machine, larger, weaker):
-        said += "; above its minimum a PodGroup of Volcano evicts nobody, not even a borrower: raise its minMember"
-    return said
-
-
-def _less_important(
-    machine: decision_machine.Machine,
-    workload: observed_gangs.ObservedGang,
-    refusal: reasons.Rejection,
-    objects: outlines.Objects,
-) -> str:
-    """Name the less important gangs on the nodes of a gang that may not leave for it; "" where it would wait anyway."""
-    gang, lacks_room = workload.gang, refusal.reason in LACKS_ROOM
-    if gang is None or not (machine.config.preempt and lacks_room):
-        return ""
-    if _has_room(machine, gang):  # others have made it since the refusal
-        return ""
-    own = not all(member.pod.preempts for member in workload.members)
-    never = own or not batch_pod_groups.preempts((member.pod for member in workload.members), objects)
-    evicts_from = batch_pod_groups.evicts_from((member.pod for member in workload.members), objects)
-    delayed = evicts_from > time.time()
-    leaving = [each for each in machine.held if each.gang.as_victim < gang.priority or each.ending]
-    staying = [
-        each
-        for each in leaving
-        if (never or delayed or not each.gang.preemptible) and not each.ending and each.gang.name != gang.name
-    ]
-    if not staying:
-        return ""
-    usable = admissions.of_any_pod(machine.scoring.topology, gang).both & machine.snapshot.up
-    names = sorted(each.gang.name for each in staying if any(usable[grant.node] for grant in each.placement.grants))
-    if not names or not _fits_without(machine, gang, {each.gang.name for each in leaving}):
-        return ""
-    who = "it" if own else "the priority class of its PodGroup"
-    why = f"{who} has preemptionPolicy: Never" if never else "they are not preemptible"
-    if not never and any(each.gang.protected_pods for each in staying if each.gang.name in names):
+def _staying(names: Sequence[str], never: bool, by_pods: bool, until: float | None, partly: bool) -> str:
+    why = "they are not preemptible"
+    if never:
+        why = f"{'it' if by_pods else 'the priority class of its PodGroup'} has preemptionPolicy: Never"
+    elif until is not None:
+        why = f"its preemption delay lasts until {timestamps.timestamp(until)}"
+    elif partly:
         why += f"; a mark such as {well_known.VOLCANO_PREEMPTABLE} on some pods protects their gang's minimum"
         why += " and all earlier ranks"
-    if delayed and not never and any(each.gang.preemptible for each in staying if each.gang.name in names):
-        why = f"its preemption delay lasts until {timestamps.timestamp(evicts_from)}"
-    return f"; less important gangs stay ({why}): {reasons.some(names, NAMED)}"
+    return f"less important gangs stay ({why}): {reasons.some(names, NAMED)}"
 
 
-def _borrowers(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> str:
-    """Name the gangs that keep what they borrow from one within its own quota; "" where it would wait anyway."""
-    lacks_quota = refusal.reason is reasons.Reason.QUOTA
+wording.define(
+    LowerPriorityStays=_staying,
+    BorrowersStay=lambda names: (
+        f"gangs that borrow quota stay (they are more important, or not preemptible): {reasons.some(names, NAMED)}"
+    ),
+    Cooldown=lambda ends: (
+        "gangs stay for their cooldown: "
+        + reasons.some([f"{name} until {timestamps.timestamp(at)}" for name, at in ends], NAMED)
+    ),
+    PodPriorityTooLow="kube-scheduler evicts other pods only by the priority of its own: "
+    "write a priorityClassName on them too",
+    Overtaken=lambda wait_s: (
+        "less important gangs that fit may go before it: "
+        f"nodes are kept for it after {run_times.span(wait_s)} of waiting, or after --patience-s"
+    ),
+    PreemptionFutile=lambda domain, missing, unit: (
+        f"nobody is evicted for it: {domain} would still lack {reasons.amount(missing, unit)}, which other pods keep"
+    ),
+    NeverAllPods="all {size} pods can never run together, even if nothing else does",
+    NextPodHasQuota="that is for all pods that wait: the next one has quota, and lacks room",
+    NoPreemptionAboveMinimum="above its minimum a PodGroup of Volcano evicts nobody, not even a borrower: "
+    "raise its minMember",
+    RestartForbidden="PodDisruptionBudget {budget} protects its other pods: delete them to have it start anew",
+)
+
+
+@waits.when()
+def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
+    """Return the gangs that stay although a gang needs their capacity, or else why preemption would not help."""
+    staying = [*_lower_priority(wait, gang)] or [*_borrowers(wait, gang)]
+    staying += [*_by_pod_priority(wait, gang), *_cooling(wait, gang)]
+    return *(staying or _futile(wait, gang)), *([*_above_minimum(wait, gang)] or _overtaken(wait, gang))
+
+
+@waits.when()
+def protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield the PodDisruptionBudget that forbids a restart by which a gang would get all its pods."""
+    if wait.budgets and wait.machine.fits_without(gang, (), (gang.name,)):
+        yield Cause.of("RestartForbidden", budget=wait.budgets[0])
+
+
+def _by_pod_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield that pods without devices would be preempted for a gang if its pods had the priority of their group."""
+    machine, refusal = wait.machine, wait.refusal
+    if refusal.reason not in (Reason.CPU, Reason.MEMORY) or not gang.preempts or refusal.permanent:
+        return
+    if gang.priority <= max(gang.in_pods, machine.foreign.least) or wait.soon or gang.name in machine.held:
+        return
+    nodes = (node.name for node in machine.scoring.topology.nodes)
+    free = machine.foreign.without(machine.snapshot, machine.foreign.pressed(nodes, gang.priority))
+    if engine.fits(free, gang, machine.scoring, machine.tiers):
+        yield Cause("PodPriorityTooLow")
+
+
+def _overtaken(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield for how long lower-priority gangs may go first, where some run on the nodes of a gang that preempts nobody."""
+    machine = wait.machine
+    entry, config = machine.queue.waiting.get(gang.name), machine.config
+    if entry is None or config.mode != "quick" or (config.preempt and gang.preempts):
+        return
+    deadline, lower = entry.key[1], (each for each in machine.held if each.gang.priority < gang.priority)
+    if wait.refusal.reason in LACKS_ROOM and machine.now < deadline and _on_its_nodes(machine, gang, lower):
+        yield Cause.of("Overtaken", wait_s=deadline - machine.submitted.get(gang.name, entry.since))
+
+
+def _futile(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield the CPU or memory that a gang which lacks GPUs would still lack after every possible preemption."""
+    machine = wait.machine
+    if wait.refusal.reason is not Reason.GPUS or not (machine.config.preempt and gang.preempts):
+        return
+    if gang.name in machine.held or not preemptible_gangs.names(machine, gang):
+        return
+    free = preemptible_gangs.room_without(machine, gang, gang.in_pods)
+    left = refusals.refuse(free, gang, [machine.scoring.demand(role.request) for role in gang.roles])
+    if left.reason in (Reason.CPU, Reason.MEMORY) and left.missing:
+        yield Cause.of("PreemptionFutile", domain=left.nearest, missing=left.missing, unit=left.resource)
+
+
+def _above_minimum(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield why the next pod of an elastic gang waits, where the refusal is of all that wait."""
+    machine, members, lacks_quota = wait.machine, wait.workload.members, wait.refusal.reason is Reason.QUOTA
+    if gang.name not in machine.held or not (lacks_quota or wait.refusal.reason in LACKS_ROOM):
+        return
+    runs = len(machine.held[gang.name].placement.grants)
+    if not gang.minimum <= runs < gang.size:
+        return
+    larger = gangs.first(gang, runs + 1)
+    if lacks_quota:
+        more = machine.ledger.need(larger) - machine.ledger.need(gangs.first(gang, runs))
+        if any(role.segment for role in gang.roles) or not machine.ledger.allows_more(gang.tenant, more):
+            return
+        yield Cause("NextPodHasQuota")
+    elif machine.never(replace(gang, min_member=0)) is not None:
+        yield Cause.of("NeverAllPods", size=gang.size)
+        return
+    would_evict, larger = (
+        machine.config.preempt and any(each.pod.place for each in members),
+        replace(larger, min_member=0),
+    )
+    if would_evict and batch_pod_groups.is_of_volcano((each.pod for each in members[:1]), wait.objects):
+        weaker = preemptible_gangs.names(machine, larger)
+        yield from [Cause("NoPreemptionAboveMinimum")] if weaker and _fits_without(machine, larger, weaker) else ()
+
+
+def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield the lower-priority gangs on the nodes of a gang that it may not preempt, unless it would wait anyway."""
+    machine, members = wait.machine, [member.pod for member in wait.workload.members]
+    if not (machine.config.preempt and _lacks_capacity(wait, gang)):
+        return
+    by_pods = not all(pod.preempts for pod in members)
+    never = by_pods or not batch_pod_groups.preempts(members, wait.objects)
+    evicts_from = batch_pod_groups.evicts_from(members, wait.objects)
+    delayed = evicts_from > time.time()
+    lower = [each for each in machine.held if each.gang.as_victim < gang.priority or each.ending]
+    others = (each for each in lower if not each.ending and each.gang.name != gang.name)
+    staying = _on_its_nodes(
+        machine, gang, (each for each in others if never or delayed or not each.gang.preemptible), up=True
+    )
+    if staying and _fits_without(machine, gang, {each.gang.name for each in lower}):
+        until = evicts_from if delayed and any(each.preemptible for each in staying) else None
+        names, partly = tuple(sorted(each.name for each in staying)), any(each.protected_pods for each in staying)
+        yield Cause.of("LowerPriorityStays", names=names, never=never, by_pods=by_pods, until=until, partly=partly)
+
+
+def _borrowers(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield the gangs that keep what they borrow from one within its own quota, unless it would wait anyway."""
+    machine, refusal, lacks_quota = wait.machine, wait.refusal, wait.refusal.reason is Reason.QUOTA
     if not machine.config.preempt or not (lacks_quota or refusal.reason in LACKS_ROOM) or gang.name in machine.held:
-        return ""
+        return
     if refusal.permanent or not (gang.preempts and machine.ledger.entitled(gang)):
-        return ""
+        return
 
     def stays(other: gangs.Gang) -> bool:
         return other.as_victim > gang.priority or not other.preemptible
@@ -177,42 +177,45 @@ def _borrowers(machine: decision_machine.Machine, gang: gangs.Gang, refusal: rea
     names = {other.name for other in borrowed if stays(other) and not machine.held[other.name].ending}
     every = {other.name for other in borrowed} | {each.gang.name for each in machine.held if each.ending}
     if not names or not _fits_without(machine, gang, every):
-        return ""
-    if every - names if lacks_quota else _fits_without(machine, gang, every - names):
-        return ""
-    listed = reasons.some(sorted(names), NAMED)
-    return f"; gangs that borrow quota stay (they are more important, or not preemptible): {listed}"
+        return
+    if not (every - names if lacks_quota else _fits_without(machine, gang, every - names)):
+        yield Cause.of("BorrowersStay", names=tuple(sorted(names)))
 
 
-def _cooling(machine: decision_machine.Machine, gang: gangs.Gang, ends_at: Callable[[str], float]) -> str:
-    """Name the gangs that may leave for one when their cooldown ends; "" where it would wait anyway.
-
-    Parameters
-    ----------
-    ends_at : callable
-        Returns by the name of a gang the time of the wall clock at which its cooldown ends.
-    """
-    if not (machine.config.preempt and gang.preempts) or not any(each.hangs for each in machine.held):
-        return ""
-    usable, names = admissions.of_any_pod(machine.scoring.topology, gang).both, preemptible_gangs.names(machine, gang)
-    leaving = [each for each in machine.held if each.gang.name in names]
-    near = (each for each in leaving if each.hangs and any(usable[grant.node] for grant in each.placement.grants))
-    ends = {name: at for name in (each.gang.name for each in near) if (at := ends_at(name)) > time.time()}
-    if not ends or not _fits_without(machine, gang, names):
-        return ""
-    listed = [f"{name} until {timestamps.timestamp(at)}" for name, at in sorted(ends.items())]
-    return f"; gangs stay for their cooldown: {reasons.some(listed, NAMED)}"
+def _cooling(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield the gangs that may be preempted for one when their cooldown ends, unless it would wait anyway."""
+    machine = wait.machine
+    if not (machine.config.preempt and gang.preempts and _lacks_capacity(wait, gang)):
+        return
+    exempt = [each for each in machine.held if each.hangs]
+    names = preemptible_gangs.names(machine, gang) if exempt else set()
+    near = _on_its_nodes(machine, gang, (each for each in exempt if each.gang.name in names))
+    ends = sorted((each.name, at) for each in near if (at := wait.cooldown_end(each.name)) > time.time())
+    if ends and _fits_without(machine, gang, names):
+        yield Cause.of("Cooldown", ends=tuple(ends))
 
 
-def _has_room(machine: decision_machine.Machine, gang: gangs.Gang) -> bool:
-    if gang.name not in machine.held or machine.lacks_pods(gang.name):
-        return False
-    holding = machine.held[gang.name]
-    return holding.gang == gang and len(holding.placement.grants) == gang.size
+def _on_its_nodes(
+    machine: decision_machine.Machine, gang: gangs.Gang, others: Iterable[holdings.Holding], up: bool = False
+) -> list[gangs.Gang]:
+    """Return those of some gangs that have a pod on a node which a gang may use; with `up`, on one that is schedulable."""
+    if not (others := list(others)):
+        return []
+    usable = admissions.of_any_pod(machine.scoring.topology, gang).both & (machine.snapshot.up if up else True)
+    return [each.gang for each in others if any(usable[grant.node] for grant in each.placement.grants)]
 
 
-def _fits_without(machine: decision_machine.Machine, gang: gangs.Gang, names: set[str]) -> bool:
-    """Return whether a gang would have room in the place of some others, and in its own."""
-    gone = (machine.held[name] for name in sorted(names | {gang.name}) if name in machine.held)
-    room = machine.open_to(gang, [grant for each in gone for grant in each.placement.grants])
-    return engine.fits(room, gang, machine.scoring, machine.tiers)
+def _lacks_capacity(wait: waits.Wait, gang: gangs.Gang) -> bool:
+    """Return whether a gang was refused for capacity and still lacks it: others may have been preempted since."""
+    held = wait.machine.held
+    own = held[gang.name] if gang.name in held and not wait.machine.lacks_pods(gang.name) else None
+    return wait.refusal.reason in LACKS_ROOM and not (
+        own and own.gang == gang and len(own.placement.grants) == gang.size
+    )
+
+
+def _fits_without(machine: decision_machine.Machine, gang: gangs.Gang, names: Set[str]) -> bool:
+    """Return whether a gang would fit in the place of some others, and in its own."""
+    gone = (machine.held[name] for name in sorted({*names, gang.name}) if name in machine.held)
+    free = machine.open_to(gang, [grant for each in gone for grant in each.placement.grants])
+    return engine.fits(free, gang, machine.scoring, machine.tiers)

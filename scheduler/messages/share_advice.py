@@ -1,10 +1,14 @@
-"""Finds claims for a share of a GPU that take more than they seem to ask for."""
+"""Finds claims that take more than they seem to ask for."""
 
 from collections.abc import Iterator, Mapping
 
-from scheduler.cluster import world
-from scheduler.model import claims, reasons, requests
+from scheduler.cluster import shared_claims, world
+from scheduler.messages import waits, wording
+from scheduler.model import claims, gangs, reasons, requests
+from scheduler.model.causes import Cause
 from scheduler.workloads import observed_gangs
+
+wording.define(ShareRoundedUp="a share of {memory} is rounded up to whole thousandths of its GPU")
 
 
 def whole_gpus(known: world.World, workload: observed_gangs.ObservedGang) -> list[str]:
@@ -18,13 +22,18 @@ def whole_gpus(known: world.World, workload: observed_gangs.ObservedGang) -> lis
     return sorted(texts)
 
 
-def rounding(known: world.World, workload: observed_gangs.ObservedGang, refusal: reasons.Rejection) -> str:
-    """Say why a share that lacks room may not get memory that no claim names; "" for other gangs."""
-    asked = _by_memory(known, workload, requests.RequestKind.SHARE) if refusal.reason is reasons.Reason.GPUS else ()
-    return next(
-        (f"; a share of {capacity['memory']} is rounded up to whole thousandths of its GPU" for _, capacity in asked),
-        "",
-    )
+@waits.when({reasons.Reason.GPUS})
+def rounded_up(wait: waits.Wait, _: gangs.Gang) -> list[Cause]:
+    """Return why a share may not get the memory that no claim names."""
+    shares = _by_memory(wait.known, wait.workload, requests.RequestKind.SHARE)
+    return [Cause.of("ShareRoundedUp", memory=capacity["memory"]) for _, capacity in shares][:1]
+
+
+def shared_claim(wait: waits.Wait) -> tuple[Cause, ...]:
+    """Return that several pods count as one, whose sum the refusal names."""
+    if wait.refusal.permanent or wait.refusal.reason in (reasons.Reason.CPU, reasons.Reason.MEMORY):
+        return wording.note(shared_claims.advice([member.pod for member in wait.workload.members], wait.known))
+    return ()
 
 
 def _by_memory(

@@ -15,8 +15,6 @@ from scheduler.cluster import foreign_usage
 from scheduler.gang import decision_machine, effects, events, machine_state, queues, replacements, serving
 from scheduler.gang.constraints import excluded_domains, spread_placement
 from scheduler.gang.reservations import followed_gangs, reserved_capacity
-from scheduler.gang.reservations.reserved_capacity import Purpose
-from scheduler.messages import empty_domains
 from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.placement import alternatives, engine
 from scheduler.placement.feasibility import blocks, node_capacity, refusals, role_pools, short_resources, unsuited_nodes
@@ -142,28 +140,6 @@ def _with_own_nodes(machine: decision_machine.Machine, refusal: reasons.Rejectio
     kept = f"kept for it as they get free: {starving.node_names}"
     detail = refusal.detail if kept in refusal.detail else ", ".join(filter(None, (refusal.detail, kept)))
     return replace(refusal, detail=detail.replace(kept, kept + OTHERS_FIRST))
-
-
-def kept_nodes(machine: decision_machine.Machine, refusal: reasons.Rejection) -> str:
-    """Say for whom the nodes are kept that a refusal calls closed; "" for none."""
-    starving, entry = machine.reservations.starving, machine.queue.waiting.get(refusal.gang)
-    if starving is None or not starving.nodes or refusal.reason in (Reason.QUOTA, Reason.QUEUED):
-        return ""
-    if not (machine.starving_nodes_against(entry) if entry else refusal.reason is Reason.CLOSED):
-        return ""
-    if entry and not selects_any(machine, entry.gang, starving.nodes):
-        return ""
-    return f"; nodes are kept for gang {starving.owner.name}, whose turn has come: {starving.node_names}"
-
-
-def kept_for_followers(machine: decision_machine.Machine, refusal: reasons.Rejection) -> str:
-    """Name the running gangs for whose followers nodes are closed to a waiting one; "" for none."""
-    entry = machine.queue.waiting.get(refusal.gang)
-    if entry is None or refusal.reason in (Reason.QUOTA, Reason.QUEUED):
-        return ""
-    keeping = (each for each in machine.nodes_against(entry.gang, entry.key) if each.purpose is Purpose.FOLLOWERS)
-    names = sorted(other.owner.name for other in keeping if selects_any(machine, entry.gang, other.nodes))
-    return f"; room is kept for further pods of {reasons.some(names, reserved_capacity.NAMED)}" if names else ""
 
 
 def selects_any(machine: decision_machine.Machine, gang: gangs.Gang, nodes: frozenset[str]) -> bool:
@@ -346,7 +322,7 @@ def _without_idle_rules(
         return refusal
     fleet, asked = machine.scoring.topology, machine.asked_whole(entry)
     closed = (vertex for vertex, _ in excluded_domains.excess(asked, machine.held, fleet, soft=False))
-    if empty_domains.may_use(fleet, asked, closed):
+    if admissions.may_use(fleet, asked, closed):
         return refusal
     pod = machine.scoring.demand(asked.roles[0].request)
     idle = unsuited_nodes.crowded(fleet.tree, asked, pod).split(", ")

@@ -133,3 +133,9 @@ def _column(values: Iterable[Value]) -> Column[Value]:
     known: dict[Value, int] = {}
     code = np.array([known.setdefault(value, len(known)) for value in values], dtype=np.intp)
     return Column(tuple(known), code)
+
+
+def may_use(fleet: topologies.Topology, gang: gangs.Gang, domains: Iterable[int]) -> bool:
+    """Return whether the selectors, volumes and tolerations of a gang let a pod of it into one of some domains."""
+    usable = fleet.tree.sums(of_any_pod(fleet, gang).lasting.astype(np.int64))
+    return any(usable[vertex] for vertex in domains)

@@ -8,31 +8,26 @@ import time
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
-from scheduler.cluster import fleet, foreign_devices, shared_claims, world
+from scheduler.cluster import fleet, shared_claims, world
 from scheduler.common.apiserver import backoffs, timestamps
 from scheduler.gang import deadlines, decision_machine, effects, events, holdings
 from scheduler.gang.reservations import reserved_nodes, reserved_quotas
 from scheduler.lifecycle import cooldowns, gang_registry, overdue_pods, preemptible_gangs, queue_places, tracked_gangs
 from scheduler.lifecycle.views import disruption_budgets, gang_views, node_demand, plan_builder, recreated_gangs
 from scheduler.messages import (
-    device_holders,
-    empty_domains,
-    eviction_advice,
+    cause_finders,
     gang_messages,
-    pod_rule_advice,
     reservation_answer,
-    share_advice,
-    silent_nodes,
     true_reasons,
+    waits,
+    wording,
 )
 from scheduler.model import names, reasons
-from scheduler.node_rules import assigned_domains
 from scheduler.objects import pods
 from scheduler.record import journals
 from scheduler.service.loop import executors
 from scheduler.snapshot import snapshots
-from scheduler.workloads import kueue_domains, observed_gangs, plans, well_known
-from scheduler.workloads.operators import labelled_groups
+from scheduler.workloads import observed_gangs, plans, well_known
 from scheduler.writer import evictors, pins
 
 RETRY_S = 2.0
@@ -323,37 +318,29 @@ class Decisions:
             self.executor.say_waiting(gang, refusal, self.beside(gang, refusal))
 
     def beside(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> str:
-        """Say what else keeps GPUs from a gang that waits: closed nodes, pods that do not end, and who has the few that suit."""
-        asked, lacks_gpus = gang.workload.gang, refusal.reason is reasons.Reason.GPUS
-        holders = device_holders.text(self.known, self.machine, asked) if asked and lacks_gpus else ""
-        if asked and refusal.reason in device_holders.LACKING:
-            holders += device_holders.claims_text(self.known, self.machine, asked)
-            if not true_reasons.says_soon(refusal.detail):
-                kept_until = {key: at for key, at in self.executor.kept_until.items() if self.keeps_for_kueue(key)}
-                holders += device_holders.kept_text(self.machine, asked, kept_until)
-                holders += device_holders.idle_text(self.machine, asked, self.idle)
-                holders += device_holders.ending_text(self.machine, asked) if gang.reserver else ""
-                holders += device_holders.rollout_text(self.known, gang.workload)
-        holders += device_holders.drivers_text(self.known, self.compiled.topology, gang.workload, refusal)
-        if asked and not gang.avoided:  # nodes that refused its pods are closed to it too, for a while
-            holders += device_holders.too_few(self.machine, asked)
-        if asked and refusal.reason is reasons.Reason.RESOURCE:
-            holders += foreign_devices.doubles_text(self.known, asked)
-        if asked and refusal.reason in (reasons.Reason.CPU, reasons.Reason.MEMORY):
-            holders += device_holders.companions_text(self.machine, asked, self.view.companions(gang.workload))
-        holders += share_advice.rounding(self.known, gang.workload, refusal)
-        waiting = {member.role for member in gang.workload.members if not member.pod.place} if gang.plan else ()
-        empty = empty_domains.text(self.known, self.machine, asked, refusal, waiting) if asked else ""
-        entry = self.machine.queue.waiting.get(gang.key)
-        queued = asked or (entry.gang if entry else None)  # its pods may be being made anew
-        overdue = self.overdue.in_the_way(queued, self.compiled.topology) if queued else self.overdue.text()
-        closed = "" if refusal.reason in NOT_FOR_ROOM else gang_messages.closed(self.compiled, queued)
-        kept = true_reasons.kept_nodes(self.machine, refusal) + true_reasons.kept_for_followers(self.machine, refusal)
-        staying = eviction_advice.text(self.machine, gang.workload, refusal, self.view.object, self._cooldown_end)
-        budgets = self.budgets_against_move(gang, gang.workload)
-        if budgets and asked and self.machine.fits_without(asked, (), (gang.key,)):
-            staying += f"; PodDisruptionBudget {budgets[0]} protects its other pods: delete them to have it start anew"
-        return f"{holders}{empty}{kept}{staying}{closed}{overdue}{self._advice(gang, refusal)}"
+        """Say what else keeps a gang waiting."""
+        return wording.suffix(cause_finders.find(self._circumstances(gang, refusal), cause_finders.WAITING))
+
+    def _circumstances(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> waits.Wait:
+        return waits.Wait(
+            known=self.known,
+            machine=self.machine,
+            compiled=self.compiled,
+            objects=self.view.object,
+            workload=gang.workload,
+            refusal=refusal,
+            planned=gang.plan is not None,
+            for_kueue=bool(gang.reserver),
+            avoids_nodes=bool(gang.avoided),
+            companions=self.view.companions(gang.workload),
+            budgets=self.budgets_against_move(gang, gang.workload),
+            reserved_until={key: at for key, at in self.executor.kept_until.items() if self.keeps_for_kueue(key)},
+            idle=self.idle,
+            cooldown_end=self._cooldown_end,
+            overdue=lambda asked: (
+                self.overdue.in_the_way(asked, self.compiled.topology) if asked else self.overdue.text()
+            ),
+        )
 
     def budgets_against_move(self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> list[str]:
         """Return the PodDisruptionBudgets that keep a gang from starting anew which runs below its minimum."""
@@ -382,24 +369,6 @@ class Decisions:
         gang = self.registry.gangs.get(key)
         return gang is not None and bool(gang.reserver) and gang.plan is None and key in self.machine.held
 
-    def _advice(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> str:
-        """Say who has narrowed the nodes of a gang where its selectors have not, or that its tenant has no quota."""
-        asked = gang.workload.gang
-        if refusal.reason is reasons.Reason.QUOTA and asked and asked.tenant not in self.machine.ledger.quotas:
-            return f"; --quotas names no tenant {asked.tenant}: add it there, or choose one by the label {names.TENANT}"
-        rules = pod_rule_advice.text(self.compiled.topology, gang.workload, refusal, self.known)
-        if refusal.permanent or refusal.reason in (reasons.Reason.CPU, reasons.Reason.MEMORY):
-            rules += shared_claims.advice([member.pod for member in gang.workload.members], self.known)
-        rules += labelled_groups.executors_text(gang.workload) if gang.plan is None else ""
-        silent = silent_nodes.text(self.known.live, self.compiled.topology, asked, refusal) if asked else ""
-        astray = assigned_domains.advice(gang.workload, self.compiled.topology, self.compiled.spellings)
-        roles = asked.roles if asked else ()
-        explained = astray or true_reasons.says_soon(refusal.detail)  # Kueue may have evicted those pods for this gang
-        uncounted = "" if explained else kueue_domains.advice(gang.workload, refusal)
-        # The devices of a closed node may well be free: advice on how Kueue counts them would mislead.
-        closed = uncounted and all(self.compiled.closes_within(refusal.nearest, role.request.nodes) for role in roles)
-        return rules + silent + astray + ("" if closed else uncounted)
-
     def _apply(self, gang: tracked_gangs.TrackedGang, effect: effects.Effect, now: float) -> None:
         match effect:
             case effects.Refill(keeps=(_, *_)):
@@ -423,9 +392,9 @@ class Decisions:
                 self.places.leave(gang.key)
                 left_out = "" if rejection.reason is reasons.Reason.QUOTA else gang_messages.unread(self.compiled)
                 rejection = shared_claims.restated(rejection, [each.pod for each in gang.workload.members], self.known)
-                advice = self._advice(gang, rejection)
-                if rejection.reason is reasons.Reason.SPREAD:
-                    advice += empty_domains.text(self.known, self.machine, effect.gang, rejection)
+                advice = wording.suffix(
+                    cause_finders.find(self._circumstances(gang, rejection), cause_finders.REJECTED)
+                )
                 self.executor.say_rejected(gang, rejection, left_out + advice)
                 text = gang_messages.refusal_text(rejection) + advice
                 self._answer(gang, reservation_answer.Wait(text))  # another fleet may hold it

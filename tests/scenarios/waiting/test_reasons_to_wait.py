@@ -11,8 +11,8 @@ import pytest
 from scheduler.cluster import world
 from scheduler.gang import effects, events, queue_config
 from scheduler.lifecycle import overdue_pods, patience
-from scheduler.messages import device_holders, true_reasons
-from scheduler.model import node_admission
+from scheduler.messages import operator_advice, true_reasons, wording
+from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.objects import pods
 from scheduler.service.loop import capacity_offers
 from scheduler.workloads import identities, well_known
@@ -232,4 +232,8 @@ def test_an_updated_replica_names_the_older_ones(waits: str, revision: str, node
     for each in (pod("2", revision, node), own):
         known.store["pods"]["ml", each.name] = each  # type: ignore[index]
     workload = SimpleNamespace(identity=identities.lws("ml", "w", waits), members=[SimpleNamespace(pod=own)])
-    assert ("scale the set down" in device_holders.rollout_text(known, cast("Any", workload))) is named
+    workload.gang = gangs.Gang("ml/w", (gangs.Role("worker", 1, requests.PodRequest(gpus=1)),))
+    wait = SimpleNamespace(
+        known=known, workload=workload, refusal=reasons.Rejection("ml/w", reasons.Reason.GPUS), soon=False
+    )
+    assert ("scale the set down" in wording.describe(operator_advice.older_replicas(cast("Any", wait)))) is named

@@ -1,0 +1,59 @@
+"""The finders of causes that the decision machine can't see, in the order in which users read them.
+
+To add a cause, write a module with a finder and its wording (see `quota_advice`), and list the finder here.
+"""
+
+from collections.abc import Iterable
+
+from scheduler.messages import (
+    device_holders,
+    empty_domains,
+    eviction_advice,
+    operator_advice,
+    pod_rule_advice,
+    quota_advice,
+    share_advice,
+    silent_nodes,
+    unavailable_nodes,
+    waits,
+)
+from scheduler.model.causes import Cause
+
+REMEDIES: tuple[waits.Finder, ...] = (
+    pod_rule_advice.rules,
+    share_advice.shared_claim,
+    operator_advice.group_minimum,
+    silent_nodes.without_devices,
+    operator_advice.assignment,
+)
+"""What has narrowed the nodes of a gang or enlarged its request; these apply whether it waits or is rejected."""
+
+
+def _remedies(wait: waits.Wait) -> tuple[Cause, ...]:
+    return tuple(quota_advice.unknown_tenant(wait)) or find(wait, REMEDIES)  # without any quota nothing else helps
+
+
+WAITING: tuple[waits.Finder, ...] = (
+    device_holders.few_suitable,
+    device_holders.unused_claims,
+    device_holders.reserved,
+    operator_advice.older_replicas,
+    operator_advice.idle_drivers,
+    device_holders.never_enough,
+    device_holders.published_twice,
+    device_holders.own_pods,
+    share_advice.rounded_up,
+    empty_domains.counted,
+    unavailable_nodes.reserved,
+    eviction_advice.not_preempted,
+    eviction_advice.protected,
+    unavailable_nodes.unschedulable,
+    _remedies,
+)
+
+REJECTED: tuple[waits.Finder, ...] = (_remedies, empty_domains.of_rejection)
+
+
+def find(wait: waits.Wait, finders: Iterable[waits.Finder]) -> tuple[Cause, ...]:
+    """Return the causes that some finders add to a refusal."""
+    return tuple(cause for finder in finders for cause in finder(wait))

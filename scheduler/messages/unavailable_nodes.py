@@ -1,0 +1,50 @@
+"""Finds nodes that a gang may not use for now: they are reserved for others, unschedulable, or have pods that hang."""
+
+from collections.abc import Iterator
+
+from scheduler.gang.reservations import reserved_capacity
+from scheduler.messages import gang_messages, true_reasons, waits, wording
+from scheduler.model import reasons
+from scheduler.model.causes import Cause
+
+NOT_FOR_CAPACITY = frozenset({reasons.Reason.QUOTA, reasons.Reason.QUEUED})
+"""Reasons to wait in which nodes play no part."""
+
+wording.define(
+    ReservedForGang=lambda gang, nodes: (
+        f"nodes are kept for gang {gang}, whose turn has come: {reasons.some(nodes, reserved_capacity.NAMED)}"
+    ),
+    ReservedForFollowers=lambda gangs: (
+        f"room is kept for further pods of {reasons.some(gangs, reserved_capacity.NAMED)}"
+    ),
+)
+
+
+def reserved(wait: waits.Wait) -> Iterator[Cause]:
+    """Yield the gangs for which nodes are reserved that the waiting one could use."""
+    machine, refusal = wait.machine, wait.refusal
+    if refusal.reason in NOT_FOR_CAPACITY:
+        return
+    starving, entry = machine.reservations.starving, machine.queue.waiting.get(refusal.gang)
+    if starving is not None and starving.nodes:
+        excluded = refusal.reason is reasons.Reason.CLOSED
+        if entry is not None:
+            excluded = true_reasons.selects_any(machine, entry.gang, machine.starving_nodes_against(entry))
+        if excluded:
+            yield Cause.of("ReservedForGang", gang=starving.owner.name, nodes=tuple(sorted(starving.nodes)))
+    if entry is not None:
+        against = machine.nodes_against(entry.gang, entry.key)
+        leaders = (each for each in against if each.purpose is reserved_capacity.Purpose.FOLLOWERS)
+        if names := sorted(
+            each.owner.name for each in leaders if true_reasons.selects_any(machine, entry.gang, each.nodes)
+        ):
+            yield Cause.of("ReservedForFollowers", gangs=tuple(names))
+
+
+def unschedulable(wait: waits.Wait) -> Iterator[Cause]:
+    """Yield the nodes that take no new pods, and the pods that do not terminate."""
+    entry = wait.machine.queue.waiting.get(wait.refusal.gang)
+    gang = wait.workload.gang or (entry.gang if entry else None)  # its pods may be being recreated
+    if wait.refusal.reason not in NOT_FOR_CAPACITY:
+        yield from wording.note(gang_messages.closed(wait.compiled, gang))
+    yield from wording.note(wait.overdue(gang))
