@@ -224,6 +224,7 @@ class Fleet:
     in_use: Counter[tuple[str, str]] = field(default_factory=Counter)
     passed: Counter[str] = field(default_factory=Counter)
     _unowned: dict[str, tuple[str, ...]] = field(default_factory=dict, init=False)
+    _candidates: dict[tuple[str, ...], ownership_rules.Candidates] = field(default_factory=dict, init=False)
     _unchecked: set[str] = field(default_factory=set, init=False)  # nodes whose entry in `_unowned` may be outdated
 
     def __post_init__(self) -> None:
@@ -406,8 +407,17 @@ class Fleet:
         self._check_ownership()
         return self._unowned
 
+    def candidates(self, selectors: tuple[str, ...]) -> ownership_rules.Candidates:
+        """Return the nodes with devices that some selectors select, by who allocates these."""
+        unowned = self.unowned()
+        if selectors not in self._candidates:
+            suiting = frozenset(_suiting_nodes(selectors, self.catalog()))
+            others = frozenset(node for node in suiting if node in unowned)
+            self._candidates[selectors] = ownership_rules.Candidates(suiting - others, others)
+        return self._candidates[selectors]
+
     def _check_ownership(self) -> None:
-        """Read the nodes again whose slices or rules have changed; answers that the catalog keeps depend on the result."""
+        """Read the nodes again whose slices or rules have changed; `candidates` depend on the result."""
         if not self._unchecked:
             return
         rules = list(self._rules.values())
@@ -436,7 +446,7 @@ class Fleet:
                     yield _with_rules(left, rules) if rules else left
 
     def _forget_catalog(self) -> None:
-        self._catalog, self._moved = None, True
+        self._catalog, self._moved, self._candidates = None, True, {}
 
     def _compare_devices(self) -> None:
         """Notify of devices that came or went since the last compilation, or changed hands."""
@@ -797,3 +807,13 @@ def _names(machine: NodeDevices) -> set[str]:
 def _bars(taint: resource_slices.DeviceTaint) -> bool:
     """Return whether a taint is a fault of the device rather than our mark of ownership."""
     return taint.effect == "NoExecute" or taint.key != names.OWNED
+
+
+def _suiting_nodes(selectors: tuple[str, ...], catalog: device_catalog.Catalog) -> list[str]:
+    try:
+        match = catalog.match(device_catalog.DeviceFilter(selectors))
+    except device_catalog.SelectorError:
+        return []
+    alike = (machines for machines, devices in zip(catalog.machines, match.devices, strict=True) if devices)
+    nodes = (machine.topology.name for machines in alike for machine in machines)
+    return [node for node in nodes if match.own.get(node, True)]

@@ -2,13 +2,13 @@
 
 import operator
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field, fields, replace
+from collections.abc import Callable, Collection, Iterable, Iterator
+from dataclasses import KW_ONLY, dataclass, field, fields, replace
 from functools import cache
 from typing import Any, TypeVar
 
 from scheduler.cluster import mirror
-from scheduler.cluster.indexes import pod_terms
+from scheduler.cluster.subscriptions import PUBLISHED_DEVICES, Subscriptions
 from scheduler.model import names
 from scheduler.objects import claims, kueue, pods
 from scheduler.workloads import identities, observed_gangs, outlines, well_known
@@ -50,16 +50,8 @@ class GangIndex:
         Gangs to look at again, in the order of what happened.
     starting : dict of key to dict of UID to Pod
         Pods that run, and of which nothing has changed but `pods.PROGRESS`. Their gangs are what they were.
-    sensitive : set of key
-        Gangs whose places depend on other pods.
-    mounting : set of key
-        Gangs whose places depend on volumes, and so on the pods that have any.
-    by_node : set of key
-        Gangs that ask for what each node has another number of: all devices of a node, or those of other drivers.
-    yielding : set of key
-        Gangs that keep off devices while pods of other allocators wait for them.
-    competition : int
-        Goes up whenever there may be other such pods.
+    subscriptions : Subscriptions
+        What else the gangs depend on.
     objects : callable
         Finds the objects of `GROUPS`.
     tiers : Counter of (int, str)
@@ -69,15 +61,12 @@ class GangIndex:
     """
 
     dirty: dict[str, observed_gangs.Identity] = field(default_factory=dict)
-    sensitive: set[str] = field(default_factory=set)
-    by_node: set[str] = field(default_factory=set)
+    _: KW_ONLY
     objects: outlines.Objects = nothing
     tiers: Counter[tuple[int, str]] = field(default_factory=Counter)
     levels: frozenset[str] = frozenset()
     starting: dict[str, dict[str, pods.Pod]] = field(default_factory=dict)
-    mounting: set[str] = field(default_factory=set, kw_only=True)
-    yielding: set[str] = field(default_factory=set, kw_only=True)
-    competition: int = field(default=0, kw_only=True)
+    subscriptions: Subscriptions = field(default_factory=Subscriptions)
     _grouped: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _sharing: dict[mirror.Key, Counter[str]] = field(default_factory=dict)
     _linking: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
@@ -90,25 +79,19 @@ class GangIndex:
     _users: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _granted: dict[mirror.Key, set[tuple[str, int]]] = field(default_factory=lambda: defaultdict(set))
     _heeded: dict[str, observed_gangs.Identity] = field(default_factory=dict)  # `_known` without bystanders
-    _terms: dict[str, set[pod_terms.Term]] = field(default_factory=dict)  # on which `sensitive` gangs depend
-    _depending: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)  # the same by term, as ("", gang)
 
     def change(self, change: mirror.Change) -> None:
         """Take note of a change of any kind."""
+        self._notify(change)
         match change.kind:
             case "pods":
                 self._pod(change.key, change.before, change.after)
-                if competes(change.before) != competes(change.after):
-                    self._mark_yielding()
             case "claims" if not _alike(change.before, change.after, "version", "finalizers"):
                 self._claim(change)
             case "templates":
                 self._mark(self._of_template(*change.key))
-                self._mark_yielding()
             case "namespaces" if change.before != change.after:
                 self._mark(self._heeded_in(change.key[1]))
-                self.mark_sensitive()  # terms of pods elsewhere may select it by its labels
-                self._mark_yielding()
             case "inferencepools" if _policy(change.before) != _policy(change.after):
                 self._mark(self._heeded_in(change.key[0]))
             case kueue.WORKLOADS:
@@ -194,71 +177,33 @@ class GangIndex:
         """Have every gang looked at again."""
         self._mark(list(self._heeded))
 
-    def mark_sensitive(self, mounting: bool = True) -> None:
-        """Have the gangs looked at again whose places depend on other pods, and with `mounting` on volumes."""
-        self._mark(sorted(self.sensitive | self.mounting if mounting else self.sensitive))
+    def announce(self, kind: str) -> None:
+        """Take note of a change that no watch reports; `subscriptions` has their kinds."""
+        self._notify(mirror.Change(kind, ("", ""), None, None))
 
-    def mark_mounting(self) -> None:
-        """Have the gangs looked at again whose places depend on volumes."""
-        self._mark(sorted(self.mounting))
+    def _notify(self, change: mirror.Change) -> None:
+        matched = self.subscriptions.notify(change)
+        self._mark(
+            sorted(gang for topic, gangs in matched for gang in gangs if not topic.only_unbound or self._waits(gang))
+        )
 
-    def depend(self, gang: str, terms: Iterable[pod_terms.Term]) -> None:
-        """Take note that the place of a gang depends on the pods that some terms select, and on those that have them."""
-        self.sensitive.add(gang)
-        had = self._terms.setdefault(gang, set())
-        new = set(terms) - had
-        self._depending.change(("", gang), set(), new)
-        had |= new
-
-    def mark_depending(self, pod: pods.Pod, namespace_labels: Mapping[str, str]) -> None:
-        """Have the gangs looked at again whose places depend on a pod."""
-        if self._depending:
-            terms = self._depending.about(pod, namespace_labels) | pod_terms.of(pod)
-            self._mark(sorted({gang for term in terms for _, gang in self._depending.get(term, ())}))
-
-    def is_sensitive(self, gang: str) -> bool:
-        """Return whether the place of a gang depends on other pods or on volumes."""
-        return gang in self.sensitive or gang in self.mounting
-
-    def settle(self, gang: str) -> None:
-        """Take note that it does so no more."""
-        self.sensitive.discard(gang)
-        self.mounting.discard(gang)
-        if terms := self._terms.pop(gang, None):
-            self._depending.change(("", gang), terms, set())
+    def unsubscribe_started(self, gang: str) -> None:
+        """End the subscriptions of a gang without pending pods, or every pod that comes would have it evaluated again."""
+        if gang in self.subscriptions and all(pod.phase != "Pending" for pod in self._members[gang].values()):
+            self.subscriptions.remove(gang)
 
     def mark_waiting(self, new_kinds: bool) -> None:
-        """Have gangs with a pod that has no node looked at again, for which other devices may suit now.
+        """Take note that other devices are published; `new_kinds` of them may suit any gang with an unbound pod."""
+        self._mark(list(filter(self._waits, self._heeded)) if new_kinds else ())
+        self.announce(PUBLISHED_DEVICES)
 
-        Parameters
-        ----------
-        new_kinds : bool
-            Otherwise only the gangs `by_node` are.
-        """
-        self._mark_unbound(list(self._heeded) if new_kinds else sorted(self.by_node))
-
-    def _mark_yielding(self) -> None:
-        self.competition += 1
-        self._mark_unbound(sorted(self.yielding))
-
-    def _mark_unbound(self, gangs: list[str]) -> None:
-        self._mark(gang for gang in gangs if any(not pod.node for pod in self._members.get(gang, {}).values()))
+    def _waits(self, gang: str) -> bool:
+        return any(not pod.node for pod in self._members.get(gang, {}).values())
 
     def for_question(self) -> "GangIndex":
         """Return a copy for reading gangs that do not exist; it can't follow changes."""
         identity, members = dict(self._identity), dict(self._members)
-        return replace(
-            self,
-            dirty={},
-            sensitive=set(),
-            mounting=set(),
-            by_node=set(),
-            yielding=set(),
-            _identity=identity,
-            _members=members,
-            _terms={},
-            _depending=pod_terms.PodTerms(),
-        )
+        return replace(self, dirty={}, subscriptions=Subscriptions(), _identity=identity, _members=members)
 
     def suppose(self, gang: observed_gangs.Identity, members: Iterable[pods.Pod]) -> None:
         """Have a copy `for_question` take some pods for all pods of a gang."""
@@ -435,9 +380,7 @@ class GangIndex:
             self._members.pop(gang.key, None)
             self._known.pop(gang.key, None)
             self._heeded.pop(gang.key, None)
-            self.settle(gang.key)
-            self.by_node.discard(gang.key)
-            self.yielding.discard(gang.key)
+            self.subscriptions.remove(gang.key)
             self.starting.pop(gang.key, None)
             _discard(self._named, (gang.namespace, gang.owner), gang.key)
             for group in _links(gang):
@@ -451,13 +394,6 @@ class GangIndex:
             identity = self._identity.get(user)
             if identity is not None:
                 self.dirty[identity.key] = identity
-
-
-def competes(pod: pods.Pod | None) -> bool:
-    """Return whether a pod waits for a node, and a scheduler other than Muster may allocate devices for it."""
-    if pod is None or not (pod.claims or pod.extended):
-        return False
-    return not (pod.node or pod.gone or pod.gates or pod.released)
 
 
 def _is_bystander(pod: pods.Pod | None) -> bool:

@@ -3,12 +3,11 @@
 import functools
 import operator
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, replace
-from typing import cast
+from dataclasses import replace
 
-from scheduler.claims import claim_drivers, device_catalog, needs, passthrough_requests
-from scheduler.cluster import gang_index, ownership_rules, world
-from scheduler.model import causes, names, node_admission
+from scheduler.claims import claim_drivers, needs, passthrough_requests
+from scheduler.cluster import ownership_rules, world
+from scheduler.model import names
 from scheduler.model.claims import DRIVER
 from scheduler.model.resource_slices import extended_resources
 from scheduler.objects import claims, device_classes, node_selection, pods
@@ -80,15 +79,12 @@ def _is_adopted(pod: pods.Pod, known: world.World) -> bool:
     allocated = [claim for claim in made if claim is not None and claim.rows is not None]
     if allocated and len(allocated) == len(made):
         return any(claim.uuids or names.TERM in (claim.annotations or ()) for claim in allocated)
-    gang = known.gangs.gang_of((pod.namespace, pod.name))
-    if gang is not None:
-        known.gangs.by_node.add(gang.key)  # the answer changes when a node changes hands
     wanted = planned_requests(pod, known)
-    nodes = _candidates((request for request in wanted if not ownership_rules.tolerates(request)), known)
+    nodes = candidates((request for request in wanted if not ownership_rules.tolerates(request)), known)
     if pod.node:  # no scheduler looks at such a pod, and no other node can serve it
         return pod.node in nodes.owned
     if nodes.owned and nodes.unowned:
-        nodes = ownership_rules.Candidates(_selected(nodes.owned, pod, known), _selected(nodes.unowned, pod, known))
+        nodes = ownership_rules.Candidates(selected(nodes.owned, pod, known), selected(nodes.unowned, pod, known))
     return ownership_rules.adopts(nodes, bool(pod.unbound) and _is_all_unschedulable(pod, known))
 
 
@@ -105,22 +101,17 @@ def _is_all_unschedulable(pod: pods.Pod, known: world.World) -> bool:
     return known.once(("unschedulable", gang.key), find)
 
 
-def _candidates(wanted: Iterable[claims.Request], known: world.World) -> ownership_rules.Candidates:
+def candidates(wanted: Iterable[claims.Request], known: world.World) -> ownership_rules.Candidates:
     """Return the nodes with devices that suit any of some requests."""
-    unowned, catalog = known.live.unowned(), known.live.catalog()
-    each = []
-    for request in wanted:
-        if device_class := known.store["classes"].get(("", request.device_class)):
-            selectors = device_classes.selectors_of(request, {device_class.name: device_class})
-            if (key := ("candidates", selectors)) not in catalog.supplies:
-                suiting = _suiting_nodes(selectors, catalog)
-                others = frozenset(node for node in suiting if node in unowned)
-                catalog.supplies[key] = ownership_rules.Candidates(frozenset(suiting) - others, others)
-            each.append(cast(ownership_rules.Candidates, catalog.supplies[key]))
+    each = [
+        known.live.candidates(device_classes.selectors_of(request, {device_class.name: device_class}))
+        for request in wanted
+        if (device_class := known.store["classes"].get(("", request.device_class)))
+    ]
     return functools.reduce(operator.or_, each) if each else ownership_rules.Candidates()
 
 
-def _selected(nodes: frozenset[str], pod: pods.Pod, known: world.World) -> frozenset[str]:
+def selected(nodes: frozenset[str], pod: pods.Pod, known: world.World) -> frozenset[str]:
     """Return those of some nodes that the node selector and affinity of a pod admit."""
     if not (terms := node_selection.asked_by(pod.nodes)):
         return nodes
@@ -128,65 +119,12 @@ def _selected(nodes: frozenset[str], pod: pods.Pod, known: world.World) -> froze
     return frozenset(node.name for node in present if node_selection.selects(terms, node.name, dict(node.labels)))
 
 
-def _suiting_nodes(selectors: tuple[str, ...], catalog: device_catalog.Catalog) -> list[str]:
-    try:
-        match = catalog.match(device_catalog.DeviceFilter(selectors))
-    except device_catalog.SelectorError:
-        return []
-    alike = (machines for machines, devices in zip(catalog.machines, match.devices, strict=True) if devices)
-    nodes = (machine.topology.name for machines in alike for machine in machines)
-    return [node for node in nodes if match.own.get(node, True)]
-
-
 def asks_for_owned(spec: claims.Spec, known: world.World) -> bool:
     """Return whether a claim asks for devices that were handed to Muster: owned ones, or those of its own driver."""
     wanted = [way for request in spec.requests for way in request.alternatives or (request,) if not way.admin]
-    nodes = _candidates(wanted, known)
+    nodes = candidates(wanted, known)
     machines = map(known.live.machine, nodes.unowned)
     return bool(nodes.owned) or any(machine is not None and machine.driver == DRIVER for machine in machines)
-
-
-def requirements(pod: pods.Pod, known: world.World) -> tuple[node_admission.Requirement, ...]:
-    """Return what keeps a waiting pod off the nodes where Muster would compete with another allocator."""
-    is_template = not pod.uid  # its pods may yet get the gate
-    if not known.live.unowned() or not pod.claims or is_template or pod.node or pod.released:
-        return ()
-    nodes = _candidates(planned_requests(pod, known), known).unowned
-    why = f"nodes whose devices are left to kube-scheduler outside namespaces with the label {names.MANAGED}=true"
-    if is_given(pod, known):
-        shared, awaited = _shared_nodes(known)
-        if not nodes.isdisjoint(shared) and (gang := known.gangs.gang_of((pod.namespace, pod.name))):
-            known.gangs.yielding.add(gang.key)
-            known.gangs.by_node.add(gang.key)
-        nodes &= awaited
-        why = (
-            "nodes whose devices pods of unmanaged namespaces wait for, so that kube-scheduler goes first "
-            "(the chart value ownedNodes hands nodes to Muster)"
-        )
-    excluded = node_admission.excluding(sorted(nodes), why, causes.Source.OWNERSHIP)
-    return (excluded,) if nodes else ()
-
-
-def _shared_nodes(known: world.World) -> tuple[frozenset[str], frozenset[str]]:
-    """Return the nodes on which Muster yields to other allocators, and those of them that a pod of these waits for."""
-    kept, key = known.live.catalog().supplies, ("shared nodes",)
-    last = cast(tuple[int, frozenset[str], frozenset[str]] | None, kept.get(key))
-    if last is None or last[0] != known.gangs.competition:
-        machines = filter(None, map(known.live.machine, known.live.unowned()))
-        shared = frozenset(machine.topology.name for machine in machines if ownership_rules.yields(machine.driver))
-        waiting = known.indexed.of(known.indexed.waiting) if shared else ()
-        others = (pod for pod in waiting if gang_index.competes(pod) and not is_given(pod, known))
-        distinct = {(_wanted_nodes(pod, known) & shared, pod.nodes): pod for pod in others}
-        awaited = frozenset().union(*(_selected(nodes, pod, known) for (nodes, _), pod in distinct.items()))
-        last = kept[key] = known.gangs.competition, shared, awaited
-    return last[1], last[2]
-
-
-def _wanted_nodes(pod: pods.Pod, known: world.World) -> frozenset[str]:
-    """Return the nodes with unowned devices that suit a pod's claims, or the extended resources that a class stands for."""
-    classes = (device_classes.of_resource(known.store["classes"].values(), resource) for resource, _ in pod.extended)
-    by_limit = [claims.Request(own.name, own.name) for own in classes if own is not None]
-    return _candidates((*planned_requests(pod, known), *by_limit), known).unowned
 
 
 def backed(pod: pods.Pod, known: world.World) -> tuple[str, device_classes.DeviceClass] | None:
@@ -197,7 +135,7 @@ def backed(pod: pods.Pod, known: world.World) -> tuple[str, device_classes.Devic
         if own is None or not count or _served(pod, resource, known):
             continue
         request = claims.Request(resource, own.name, count=count)
-        if _ours(request, known) and (is_given(pod, known) or _candidates((request,), known).only_owned):
+        if _ours(request, known) and (is_given(pod, known) or candidates((request,), known).only_owned):
             return resource, own
     return None
 
@@ -282,7 +220,7 @@ def barred(pod: pods.Pod, known: world.World) -> str:
         elsewhere = pod.scheduler in OTHER_SCHEDULERS
         if not (request.admin or elsewhere) or ownership_rules.tolerates(request):
             continue
-        if not _candidates((request,), known).only_owned:
+        if not candidates((request,), known).only_owned:
             continue
         if elsewhere:
             return (
@@ -367,12 +305,3 @@ def left_alone(pod: pods.Pod, known: world.World) -> bool:
 TAINT = f"{names.OWNED}:NoSchedule"
 
 TOLERATE = f"write a claim or template with tolerations: [{{key: {names.OWNED}, operator: Exists}}] in the request"
-
-
-@dataclass(slots=True, eq=False)
-class Owned:
-    """Which published devices lack the ownership taint."""
-
-    def missing(self, known: world.World) -> dict[str, tuple[str, ...]]:
-        """Return the devices of planned drivers that neither their slice nor a rule taints, by node, both sorted."""
-        return dict(sorted(known.live.unowned().items()))

@@ -12,32 +12,12 @@ from dataclasses import replace
 
 from scheduler.cluster import ownership, world
 from scheduler.model import names, node_admission, reasons
-from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import claims, nodes, pods, volumes
 from scheduler.workloads import observed_gangs
 from scheduler.workloads.operators import batch_pod_groups
 
 GIVEN_UP = "whose pods have still to end"
 """Said of a claim that `given_up` returns."""
-
-NAMED = 3
-"""Pods that a message names."""
-
-
-def problem(members: Iterable[pods.Pod], known: world.World) -> str:
-    """Say which claim of some pods others use too that can't run beside them, and what to do; "" where there is none."""
-    for claim, users in _shared([pod for pod in members if not _served(pod, known)], known):
-        if _keep_apart(users, known):
-            several = reasons.some([user.name for user in users], NAMED)
-            why = "it ties them to one node, and their podAntiAffinity keeps them off each other"
-            remedy = "name a ResourceClaimTemplate in spec.resourceClaims, or use one pod"
-            return f"ResourceClaim {claim.namespace}/{claim.name} is used by pods {several}: {why}; {remedy}"
-    return ""
-
-
-def _keep_apart(users: Sequence[pods.Pod], known: world.World) -> bool:
-    """Return whether any of some pods may not share a domain with another of them."""
-    return any(inter_pod_affinity.are_apart(pod, other, known) for pod, other in itertools.combinations(users, 2))
 
 
 def holder(pod: pods.Pod, known: world.World) -> pods.Pod | None:
@@ -108,7 +88,7 @@ def heir(claim: claims.Claim, known: world.World) -> pods.Pod | None:
 def circles(members: Iterable[pods.Pod], known: world.World) -> list[set[str]]:
     """Return the sets of pods, by UID, that shared claims tie to one node."""
     apart: list[set[str]] = []
-    for _, users in _shared(members, known):
+    for _, users in with_users(members, known):
         circle = {user.uid for user in users}
         apart = [each for each in apart if not each & circle] + [
             circle.union(*(each for each in apart if each & circle))
@@ -120,7 +100,7 @@ def advice(members: Sequence[pods.Pod], known: world.World) -> str:
     """Say that several pods of a gang count as one, whose sum a refusal names; "" for none."""
     for pod in members:
         if beside := followers(pod, known):
-            claim = next(claim.key for claim, _ in _shared([pod], known))
+            claim = next(claim.key for claim, _ in with_users([pod], known))
             return (
                 f"; {len(beside) + 1} pods share ResourceClaim {claim} and so need one node: they count as one pod with "
                 "the requests and node selectors of all of them; for several nodes give each pod a claim of its own"
@@ -201,21 +181,12 @@ def is_counted(pod: pods.Pod, planned: Container[str], known: world.World) -> bo
     return known.gangs.gang_of((pod.namespace, pod.name)) == known.gangs.gang_of((first.namespace, first.name))
 
 
-def kept(seen: observed_gangs.ObservedGang, known: world.World) -> observed_gangs.ObservedGang:
-    """Return a gang that nobody moves while it shares devices, and that leaves only if pods of others on its own can too."""
-    others = _of_other_gangs(seen, known) if seen.gang else []
-    if seen.gang is None or not (others or any(borrowed(member.pod, known) for member in seen.members)):
-        return seen
-    leaves = seen.gang.preemptible and all(_leaves_with(seen, other, known) for other in others)
-    return replace(seen, gang=replace(seen.gang, preemptible=leaves, protected_pods=0, movable=False))
-
-
 def guests(seen: observed_gangs.ObservedGang, known: world.World) -> list[pods.Pod]:
     """Return the lone pods that use the devices of a gang, and leave with it."""
-    return [other for other in _of_other_gangs(seen, known) if _leaves_with(seen, other, known)]
+    return [other for other in of_other_gangs(seen, known) if leaves_with(seen, other, known)]
 
 
-def _of_other_gangs(seen: observed_gangs.ObservedGang, known: world.World) -> list[pods.Pod]:
+def of_other_gangs(seen: observed_gangs.ObservedGang, known: world.World) -> list[pods.Pod]:
     """Return the living pods of other gangs that name a claim for which a gang's pods get the devices."""
     refs = ((member.pod, ref) for member in seen.members for ref in member.pod.claims)
     named = (_common(pod, ref, known) for pod, ref in refs if ref.claim not in borrowed(pod, known))
@@ -228,7 +199,7 @@ def _of_other_gangs(seen: observed_gangs.ObservedGang, known: world.World) -> li
     return [user for user in users.values() if known.gangs.gang_of((user.namespace, user.name)) != gang]
 
 
-def _leaves_with(seen: observed_gangs.ObservedGang, other: pods.Pod, known: world.World) -> bool:
+def leaves_with(seen: observed_gangs.ObservedGang, other: pods.Pod, known: world.World) -> bool:
     """Return whether a pod may be evicted wherever a gang may: it is alone, and no more important."""
     return _may_leave(other, min(member.pod.priority for member in seen.members), known)
 
@@ -271,19 +242,19 @@ def being_deleted(pod: pods.Pod, known: world.World) -> str:
 def follows(pod: pods.Pod, known: world.World) -> bool:
     """Return whether a pod can be bound beside the one whose devices it uses, and does not start before its own gang."""
     first, gang = holder(pod, known), known.gangs.gang_of((pod.namespace, pod.name))
-    if first is None or gang is None or not ((first.node or first.released) and _served(pod, known)):
+    if first is None or gang is None or not ((first.node or first.released) and is_served(pod, known)):
         return False
     fellows = [
         other for other in known.gangs.members(gang.key) if not other.gone and not ownership.foreign(other, known)
     ]
-    return any(other.place for other in fellows) or all(_served(other, known) for other in fellows)
+    return any(other.place for other in fellows) or all(is_served(other, known) for other in fellows)
 
 
 def all_served(members: Iterable[pods.Pod], known: world.World) -> bool:
     """Return whether pods share a claim and have devices without a plan: what it holds is another's, counted once."""
     living = [pod for pod in members if not pod.gone]
-    shares = any(True for _ in _shared(living, known))
-    if not (shares and all(_served(pod, known) and not _planned(pod, known) for pod in living)):
+    shares = any(True for _ in with_users(living, known))
+    if not (shares and all(is_served(pod, known) and not _planned(pod, known) for pod in living)):
         return False
     return not any(_inherits(pod, known) for pod in living)
 
@@ -293,7 +264,7 @@ def _inherits(pod: pods.Pod, known: world.World) -> bool:
     return bool(pod.node) and not pod.deleting and holder(pod, known) is None
 
 
-def _served(pod: pods.Pod, known: world.World) -> bool:
+def is_served(pod: pods.Pod, known: world.World) -> bool:
     """Return whether a pod runs, or all its claims have their devices."""
     own = [known.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, known)]
     allocated = all(claim is not None and claim.rows is not None for claim in own)
@@ -307,7 +278,7 @@ def _planned(pod: pods.Pod, known: world.World) -> bool:
     return names.PLANNED_RANK in pod.annotations or (names.GATE in pod.gates and reserved)
 
 
-def _shared(members: Iterable[pods.Pod], known: world.World) -> Iterator[tuple[claims.Claim, list[pods.Pod]]]:
+def with_users(members: Iterable[pods.Pod], known: world.World) -> Iterator[tuple[claims.Claim, list[pods.Pod]]]:
     """Yield the claims of ours that several living pods name, with the pods."""
     several = (_common(pod, ref, known) for pod in members for ref in pod.claims)
     named = {claim.key: claim for claim in several if claim is not None}

@@ -5,11 +5,11 @@ import contextlib
 import functools
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Any, TypeVar
 
 from scheduler.claims import claim_drivers
-from scheduler.cluster import fleet, gang_index, mirror, node_volumes
+from scheduler.cluster import fleet, gang_index, mirror, node_volumes, subscriptions
 from scheduler.cluster.indexes import pod_sets, pod_terms, pod_twins
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonObject
@@ -161,7 +161,7 @@ KINDS = (
 )
 """What is watched. Kinds that the server does not have are skipped, and picked up when they are installed."""
 
-VOLUMES = ("volumeclaims", "volumes", "storageclasses", "csidrivers", "csistoragecapacities")
+VOLUMES = (*volumes.KINDS, "csidrivers", "csistoragecapacities")
 
 FLEET = ("nodes", "slices", "taintrules", "topologies", "csinodes")
 
@@ -207,13 +207,6 @@ class World:
         Claims that should be free by now: all pods for which they are reserved have left, or should have.
     zone_labels : Counter of frozenset of str
         Nodes, by which of the `volumes.ZONE_LABELS` they have.
-    matching : dict of (AffinityTerm, bool) to Counter of node
-        Pods that a topology spread counts, as far as that was asked since a pod last came, went or changed its labels: all of
-        them, or those that the machine does not know.
-    roomy : dict of (storage class, MiB of the largest volume, MiB of all) to node names
-        Where volumes can be made, as far as that was asked since a node changed, or the free storage.
-    unregistered : dict of storage driver to node names
-        Where it is missing, as far as that was asked since a node or its drivers changed.
     planned : Mapping of pod UID to node
         What the plans in force say, also before it is written.
     holders : Mapping of pod UID to str
@@ -246,15 +239,13 @@ class World:
     moved_pods: dict[str, pods.Pod] = field(default_factory=dict)
     moved_claims: dict[str, claims.Claim] = field(default_factory=dict)
     by_uid: dict[str, mirror.Key] = field(default_factory=dict)
-    rejected_gone: set[str] = field(default_factory=set, kw_only=True)
     moved_pools: set[str] = field(default_factory=set)
     devices_changed: bool = True
     fleet_changed: bool = True
     on_pool: dict[str, dict[mirror.Key, claims.Claim]] = field(default_factory=dict)
     repelling: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)
     mounting: dict[mirror.Key, set[mirror.Key]] = field(default_factory=dict)
-    matching: dict[tuple[pod_spreading.AffinityTerm, bool], Counter[str]] = field(default_factory=dict)
-    roomy: dict[tuple[str, int, int], tuple[str, ...]] = field(default_factory=dict)
+    _: KW_ONLY
     planned: Mapping[str, str] = field(default_factory=dict)
     holders: Mapping[str, str] = field(default_factory=dict)
     leaving: dict[str, observed_gangs.Identity] = field(default_factory=dict)
@@ -264,7 +255,6 @@ class World:
     store: mirror.Mirror = field(init=False)
     live: fleet.Fleet = field(init=False)
     gangs: gang_index.GangIndex = field(default_factory=gang_index.GangIndex)
-    unregistered: dict[str, tuple[str, ...]] = field(default_factory=dict)
     meant: dict[str, set[mirror.Key]] = field(default_factory=dict)
     device_kinds: Counter[claim_drivers.DeviceKind] = field(default_factory=Counter)
     foreign_claims: dict[mirror.Key, claims.Claim] = field(default_factory=dict)
@@ -279,6 +269,7 @@ class World:
     unmade: dict[mirror.Key, str] = field(default_factory=dict)
     wishing: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)
     unsettled: set[mirror.Key] = field(default_factory=set)
+    rejected_gone: set[str] = field(default_factory=set)
     indexed: pod_sets.PodSets = field(init=False)
     _answers: dict[Hashable, Any] | None = field(default=None, init=False)
 
@@ -305,6 +296,19 @@ class World:
             self._answers[question] = find()
         answer: Answer = self._answers[question]
         return answer
+
+    def cached(self, topic: subscriptions.Topic, question: Hashable, find: Callable[[], Answer]) -> Answer:
+        """Return what `find` does; it is called again only after a change that a topic names."""
+        cache = self.gangs.subscriptions.cache(topic)
+        if question not in cache:
+            cache[question] = find()
+        answer: Answer = cache[question]
+        return answer
+
+    def subscribe(self, pod: pods.Pod, topic: subscriptions.Topic) -> None:
+        """Have the gang of a pod evaluated again after each change that a topic names; a template has no gang."""
+        if (gang := self.gangs.gang_of((pod.namespace, pod.name))) is not None:
+            self.gangs.subscriptions.subscribers(topic).add(gang.key)
 
     def _group(self, kind: str, namespace: str, name: str) -> JsonObject | None:
         """Return an object that says of which gang a pod is."""
@@ -351,7 +355,6 @@ class World:
             self._volume(change)
         elif change.kind == "volumeattachments":
             self.mounted.attach(change)
-            self.gangs.mark_sensitive()
         elif change.kind == kueue.WORKLOADS and change.after is not None:
             for podset in change.after.podsets:
                 self.look_for(podset.template.nodes)
@@ -416,7 +419,8 @@ class World:
             self._mount(change)
         if _has_terms(first) or _has_terms(last):
             self._repel(change)
-        self._mark_depending(change)
+        if not (change.before and change.after) or subscriptions.placement(first) != subscriptions.placement(last):
+            self._mark_following(*filter(None, (change.before, change.after)))
         if first.claims or last.claims:
             self.unsettle(change.key[0], (ref.claim for pod in moved.values() for ref in pod.claims))
             self._stall(change)
@@ -430,34 +434,26 @@ class World:
         new = (*self.repelling.change(change.key, repelled, repels), *self.wishing.change(change.key, wished, wishes))
         spread = after.wished_spreads if after is not None and after.claims else ()
         self.look_for_labels((*new, *spread, *(after.affinity if after is not None and not after.finished else ())))
-        for term in new:  # the gangs that it selects are not sensitive yet
+        for term in new:  # the gangs that it selects do not follow it yet
             for pod in self.indexed.selected(term.pods, self.indexed.waiting):
                 gang = self.gangs.gang_of((pod.namespace, pod.name))
-                if gang is not None and (pod.claims or gang.key in self.gangs.sensitive):
-                    self.gangs.depend(gang.key, (term,))
+                if gang is not None and (pod.claims or gang.key in self.gangs.subscriptions):
+                    self.gangs.subscriptions.add_terms(gang.key, (term,))
 
-    def _mark_depending(self, change: mirror.Change) -> None:
-        """Have gangs looked at again that may have waited for a pod to come or go."""
-        before, after = change.before, change.after
-        counted = [
-            pod and (pod.node or pod.pinned, pod.gone, pod.finished, pod.deleting, pod.labels)
-            for pod in (before, after)
-        ]
-        if counted[0] != counted[1]:
-            self.matching.clear()
-            for pod in filter(None, (before, after)):
-                self.gangs.mark_depending(pod, self._namespace_labels(pod))
-            if any(pod and (pod.mounts or pod.claims) for pod in (before, after)):
-                self.gangs.mark_mounting()
+    def _mark_following(self, *moved: pods.Pod) -> None:
+        for pod in moved:
+            for gang in self.gangs.subscriptions.following(pod, self.namespace_labels(pod)):
+                self.gangs.mark(gang)
 
     def follow_terms(self, pod: pods.Pod) -> None:
         """Have the gang of a pod looked at again when a pod comes or goes that it selects, or that selects it."""
         if (gang := self.gangs.gang_of((pod.namespace, pod.name))) is not None:
-            labels = self._namespace_labels(pod)
+            labels = self.namespace_labels(pod)
             of_others = self.repelling.about(pod, labels) | self.wishing.about(pod, labels)
-            self.gangs.depend(gang.key, pod_terms.of(pod) | of_others)
+            self.gangs.subscriptions.add_terms(gang.key, pod_terms.of(pod) | of_others)
 
-    def _namespace_labels(self, pod: pods.Pod) -> Mapping[str, str]:
+    def namespace_labels(self, pod: pods.Pod) -> Mapping[str, str]:
+        """Return the labels of the namespace of a pod."""
         return self.store["namespaces"].get(("", pod.namespace)) or {}
 
     def unsettle(self, namespace: str, named: Iterable[str]) -> None:
@@ -480,17 +476,14 @@ class World:
             self.gangs.mark_waiting(new_kinds=True)
 
     def _zoned(self, change: mirror.Change) -> None:
-        """Keep which zone labels nodes have, and have gangs with volumes looked at again when that changes."""
-        before = set(self.zone_labels)
+        """Keep which zone labels nodes have."""
         for node, step in ((change.after, 1), (change.before, -1)):
             if node is not None:
                 self.zone_labels[frozenset(key for key, _ in node.labels if key in volumes.ZONE_LABELS)] += step
         self.zone_labels = +self.zone_labels
-        if set(self.zone_labels) != before:
-            self.gangs.mark_sensitive()
 
     def _volume(self, change: mirror.Change) -> None:
-        """Keep the labels that a volume reads, and have gangs with volumes looked at again."""
+        """Keep the labels that a volume reads, and the volumes that are meant for a claim."""
         if isinstance(change.after, volumes.StorageClass | volumes.Volume):
             self.look_for(node_admission.Admission(terms=change.after.nodes))
         if isinstance(change.after, volumes.Volume) and change.after.zones:
@@ -503,8 +496,6 @@ class World:
             self.meant.setdefault(change.after.meant_for, set()).add(change.key)
         if change.kind != "csistoragecapacities":
             self.mounted.touch_all()
-        self.roomy.clear()
-        self.gangs.mark_sensitive()
 
     def _named(self, change: mirror.Change) -> None:
         """Keep the key of each pod by its UID."""
@@ -535,7 +526,7 @@ class World:
         if (pod := self.pod_of(uid)) is not None:
             self._place_volumes(self.by_uid[uid], pod)
             if not self.node_of(pod):  # the plan was never written, so no change of the pod tells of its end
-                self.gangs.mark_depending(pod, self._namespace_labels(pod))
+                self._mark_following(pod)
 
     def _place_volumes(self, key: mirror.Key, pod: pods.Pod | None) -> None:
         """Keep on which node the volumes of a pod are; others may keep a gated pod from the one node that it names."""
@@ -581,11 +572,6 @@ class World:
 
     def _fleet(self, change: mirror.Change) -> None:
         self.fleet_changed = self.foreign_changed = True
-        if change.kind in ("nodes", "csinodes"):
-            self.unregistered.clear()
-            self.gangs.mark_sensitive()  # their requests name nodes, or hold the labels of those where other pods are
-        if change.kind == "nodes":
-            self.roomy.clear()
         self.devices_changed |= change.kind in ("slices", "taintrules", "classes")
         before, after, limited = change.before, change.after, self.live.limited_drivers
         if before is not None and (after is None or _moved(before, after)):
@@ -642,6 +628,10 @@ class World:
         """Return a claim that exists."""
         claim: claims.Claim | None = self.store["claims"].get((namespace, name))
         return claim
+
+    def device_classes(self) -> dict[str, device_classes.DeviceClass]:
+        """Return the device classes by name."""
+        return {name: device_class for (_, name), device_class in self.store["classes"].items()}
 
     def present(self, *kinds: str) -> Iterator[mirror.Change]:
         """Yield what is there as if it came just now."""

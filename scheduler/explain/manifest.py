@@ -17,7 +17,7 @@ from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.explain import manifest_fields
 from scheduler.lifecycle.views import gang_views
 from scheduler.model import causes, node_admission, requests
-from scheduler.node_rules import inter_pod_affinity, pod_topology_spread, served_pools
+from scheduler.node_rules import inter_pod_affinity, registry
 from scheduler.objects import claims, pod_defaults, pods
 from scheduler.workloads import identities, observed_gangs, outlines, recognition, roles, well_known
 from scheduler.workloads.operators import batch_pod_groups, group_rules
@@ -151,7 +151,6 @@ def gangs(
     """
     supposed = copy.copy(known)  # reading a gang leaves notes in these parts
     supposed.gangs, supposed.indexed = known.gangs.for_question(), known.indexed.for_question(readable)
-    supposed.matching, supposed.roomy = {}, {}
     reader = _Reader(manifest, supposed, replace(view, known=supposed), compiled, readable)
     asked: list[ManifestGang] = []
     for where, job in reader.jobs():
@@ -225,12 +224,12 @@ class _Reader:
     def _of_pods(
         self, identity: observed_gangs.Identity, members: list[pods.Pod]
     ) -> Sequence[observed_gangs.ObservedGang]:
-        defaults, loose = self.known.pod_defaults(identity.namespace), unpinned_pods.LoosePods(self.known)
+        defaults = self.known.pod_defaults(identity.namespace)
 
         def created(pod: pods.Pod) -> pods.Pod:
             item = self.manifest.written.get((pod.namespace, pod.name))
             pod = pods.read(pod_defaults.applied(item, defaults)) if item else pod
-            return loose.ruled(identity, self._with_volumes(pod))
+            return unpinned_pods.with_own_spread(identity, self._with_volumes(pod), self.known)
 
         members, self.templates = list(map(created, members)), {}
         self.known.gangs.suppose(identity, members)
@@ -248,8 +247,7 @@ class _Reader:
         try:
             if queue := batch_pod_groups.awaited_queue([pod], self.object, self.known.store[gang_index.QUEUES]):
                 raise outlines.NotYet(queue)
-            pod = self.view.counted(replace(self._with_volumes(pod), uid=uid))
-            pod = pod_topology_spread.narrowed(pod, self.known, self.compiled)
+            pod = registry.filter_nodes(replace(self._with_volumes(pod), uid=uid), self.view.context(self.compiled))
         except outlines.NotYet as missing:
             why = f"it waits for {missing}"
             nowhere = node_admission.only((), why, causes.Source.NONE)
@@ -285,11 +283,10 @@ class _Reader:
         """Return a gang of the latest job with the fleet's names of levels, and the rules between its pods."""
         gang, templates = _whole(where, workload).gang, self.templates.get(workload.identity)
         seen = replace(workload, gang=gang and gang_views.spelled(gang, self.compiled.spellings))
-        if templates:
-            seen = self.view.foreseen(seen, self.compiled, templates)
-            seen = served_pools.served(seen, self.known, templates.values())
-        else:
-            seen = self.view.ruled(seen, self.compiled)
+        context = self.view.context(self.compiled)
+        seen = (
+            registry.constrain_templates(seen, templates, context) if templates else registry.constrain(seen, context)
+        )
         gang, by_role = _whole(where, seen).gang, templates or {member.role: member.pod for member in seen.members}
         assert gang is not None
         alike = {**{roles.origin(name): pod for name, pod in by_role.items()}, **by_role}

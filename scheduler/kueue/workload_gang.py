@@ -11,7 +11,7 @@ from scheduler.kueue import admission_check, annotated_sets, coming_pods, plain_
 from scheduler.lifecycle.phases.operators import unannotated_pods
 from scheduler.lifecycle.views import gang_views, workload_priorities
 from scheduler.model import annotations, gangs, names, node_admission, requests
-from scheduler.node_rules import dynamic_resources, served_pools
+from scheduler.node_rules import dynamic_resources, registry
 from scheduler.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.workloads import (
     identities,
@@ -204,7 +204,9 @@ def _of_pods(
     within = _assigned(seen.gang, {member.role: sets[member.pod.name] for member in seen.members}, asked)
     gang = gang_views.spelled(workload_priorities.given(seen.gang, asked), compiled.spellings)
     owner = asked.owner if asked.owner.uid else pods.Owner()
-    ruled = view.ruled(observed_gangs.ObservedGang(identity, owner, gang, seen.members, within=within), compiled)
+    ruled = registry.constrain(
+        observed_gangs.ObservedGang(identity, owner, gang, seen.members, within=within), view.context(compiled)
+    )
     if ruled.problem:
         raise Outdated(ruled.problem)
     return replace(ruled, members=())
@@ -370,10 +372,10 @@ def _bound(
     )
     gang = gang_views.spelled(workload_priorities.given(gang, asked), compiled.spellings)
     within = (*workload.within, *_assigned(gang, named, asked))
-    kept = view.foreseen(replace(workload, gang=gang, within=within), compiled, by_role)
+    kept = registry.constrain_templates(replace(workload, gang=gang, within=within), by_role, view.context(compiled))
     if kept.problem:
         raise Outdated(kept.problem)
-    return served_pools.served(kept, view.known, (podset.template for podset in asked.podsets))
+    return kept
 
 
 def _pod_set(role: str, asked: kueue.Workload) -> kueue.PodSet | None:

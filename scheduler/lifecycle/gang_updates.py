@@ -182,10 +182,7 @@ class GangUpdates:
         for pod in known.gangs.members(identity.key) if identity.kind == "Pod" else ():
             if pod.released and pod.uid not in known.planned and pins.is_displaced(pod, known):
                 self.core.executor.unplan(pod)
-        if known.gangs.is_sensitive(identity.key) and all(
-            pod.phase != "Pending" for pod in known.gangs.members(identity.key)
-        ):  # else each pod that comes or goes in the cluster would have all gangs with volumes read again
-            known.gangs.settle(identity.key)
+        known.gangs.unsubscribe_started(identity.key)
         seen = list(self.core.view.see(identity, self.core.compiled))
         self._stages(identity, seen, now)
         self._subgroups.check(identity, now)

@@ -3,7 +3,7 @@
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
-from scheduler.cluster import fleet, ownership
+from scheduler.cluster import fleet, ownership, subscriptions
 from scheduler.gang import events, machine_state
 from scheduler.lifecycle import tracked_gangs
 from scheduler.model import node_admission
@@ -40,7 +40,7 @@ class ClosedNodes:
             return
         changed = {node for node, _ in closed.items() ^ self._closed.items()}
         self._closed = closed
-        self.core.known.gangs.mark_sensitive()
+        self.core.known.gangs.announce(subscriptions.UNSCHEDULABLE_NODES)
         self.core.registry.fleet_changed()  # what a rejected gang was advised depends on which nodes answer
         for gang in list(self.core.registry.gangs.values()):
             if gang.released_at is not None or _starts_on(gang, changed):

@@ -1,1 +1,1 @@
-"""What a pod's volumes, claims, affinity and topology spread require of nodes."""
+"""Which nodes pods can have: one module per rule, the interface in `framework`, their order in `registry`."""

@@ -7,9 +7,23 @@ from functools import lru_cache
 import numpy as np
 
 from scheduler.model import fabrics, gangs, levels, reasons, requests
-from scheduler.objects import pod_spreading
+from scheduler.node_rules import framework
+from scheduler.objects import pod_spreading, pods
 from scheduler.snapshot import admissions, fleet_caches, topologies, trees
-from scheduler.workloads import observed_gangs, well_known
+from scheduler.workloads import kueue_domains, observed_gangs, well_known
+
+
+class AssignedDomains(framework.NodeRule):
+    """Binds a gang to the domains that Kueue or its leader chose, and replaces the labels in its rules by levels."""
+
+    def admit(self, pod: pods.Pod, request: requests.PodRequest, context: framework.Context) -> requests.PodRequest:
+        """Return a request without Kueue's node selector: the gang has the whole assignment, in which pods may swap."""
+        assigned = kueue_domains.levels_of(pod, context.objects)
+        return request.with_nodes(lambda own: own.without(assigned)) if assigned else request
+
+    def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
+        """Return a gang as `confined` does."""
+        return confined(seen, context.compiled.topology, context.compiled.spellings)
 
 
 def confined(
@@ -103,7 +117,7 @@ def _caps(
     Only where there are too few domains for that, each gets its equal part.
     """
     by_level: dict[str, int] = {}
-    for label, pods in pod.caps:
+    for label, most in pod.caps:
         level = level_of(label.removeprefix(pod_spreading.BALANCED), spellings)
         index = fleet.tree.level_index(level)
         if index is None:
@@ -111,8 +125,8 @@ def _caps(
         if label.startswith(pod_spreading.BALANCED):
             open_to = admissions.admitted(fleet, replace(pod.nodes, closed=())).selected
             domains = np.unique(fleet.tree.ancestor[index][open_to])
-            pods = max(pods, -(-count // max(1, int((domains >= 0).sum()))))
-        by_level[level] = min(pods, by_level.get(level, pods))
+            most = max(most, -(-count // max(1, int((domains >= 0).sum()))))
+        by_level[level] = min(most, by_level.get(level, most))
     return tuple(sorted(by_level.items()))
 
 

@@ -8,34 +8,86 @@ It binds the others only where these can be used, and gives them no further ones
 import functools
 import itertools
 from collections import Counter
-from collections.abc import Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import replace
 
-from scheduler.claims import claim_drivers, device_catalog
-from scheduler.cluster import fleet, ownership, shared_claims, world
-from scheduler.model import causes, gangs, node_admission
-from scheduler.node_rules import shared_volumes
+from scheduler.claims import claim_drivers, device_catalog, pod_requests
+from scheduler.cluster import fleet, ownership, shared_claims, subscriptions, world
+from scheduler.model import causes, gangs, node_admission, requests
+from scheduler.node_rules import framework
 from scheduler.objects import claims, pods, volumes
-from scheduler.workloads import observed_gangs, roles
+from scheduler.workloads import observed_gangs, outlines, roles
 
 MAX_CONSUMERS = 256
 """Entries that the API server takes in ``status.reservedFor`` of a claim."""
 
 
-def narrowed(nodes: node_admission.Admission, pod: pods.Pod, known: world.World) -> node_admission.Admission:
-    """Return what is left of the nodes of a pod where the devices of these claims have to be usable."""
-    several = [_nodes(claim) for claim in _allocated(pod, known)]
-    own = known.holders.get(pod.uid)  # what its own plan allocates is no news to a pod
-    lent = shared_claims.borrowed(pod, known).values()
-    several += [_nodes(claim) for claim in lent if claim.node and not (own and own == known.holders.get(claim.uid))]
-    for claim in _unallocated(pod, known):
-        first = next((other for other in _others(claim, pod, known) if _is_placed(other, known)), None)
-        reach = _reach(claim, known) if first is not None else {}
-        if first is not None and len(set(reach.values())) > 1 and (there := reach.get(known.node_of(first))):
-            near = tuple(sorted(node for node, devices in reach.items() if devices == there))
-            why = f"pod {first.name} gets devices for claim {claim.name} that can't be used there"
-            several.append(((node_admission.only(near, why, causes.Source.ALLOCATED_CLAIMS),),))
-    return volumes.joined(nodes, several) if several else nodes
+class DynamicResources(framework.NodeRule):
+    """Keeps pods to the nodes on which the devices of the claims that they share can be used."""
+
+    def pre_enqueue(self, pod: pods.Pod, known: world.World) -> None:
+        """Raise NotYet while a claim of a pod can't be reserved for it, or another gang has to get its devices first."""
+        if claim := shared_claims.being_deleted(pod, known):
+            raise outlines.NotYet(f"ResourceClaim {claim}, which is being deleted, to be made anew")
+        if claim := shared_claims.given_up(pod, known):
+            raise outlines.NotYet(f"ResourceClaim {claim}, {shared_claims.GIVEN_UP}")
+        if reservation := full(pod, known):
+            raise outlines.NotYet(reservation)
+        if (first := shared_claims.awaited(pod, known)) is not None:
+            raise outlines.NotYet(f"pod {first.key}, whose devices it shares")
+
+    def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
+        """Return whether a pod has claims."""
+        return bool(pod.claims)
+
+    def amend(self, pod: pods.Pod, nodes: node_admission.Admission, known: world.World) -> node_admission.Admission:
+        """Return what is left of the nodes of a pod where the devices of these claims have to be usable."""
+        several = [_nodes(claim) for claim in _allocated(pod, known)]
+        own = known.holders.get(pod.uid)  # what its own plan allocates is no news to a pod
+        lent = shared_claims.borrowed(pod, known).values()
+        several += [_nodes(claim) for claim in lent if claim.node and not (own and own == known.holders.get(claim.uid))]
+        for claim in _unallocated(pod, known):
+            first = next((other for other in _others(claim, pod, known) if _is_placed(other, known)), None)
+            reach = _reach(claim, known) if first is not None else {}
+            if first is not None and len(set(reach.values())) > 1 and (there := reach.get(known.node_of(first))):
+                near = tuple(sorted(node for node, devices in reach.items() if devices == there))
+                why = f"pod {first.name} gets devices for claim {claim.name} that can't be used there"
+                several.append(((node_admission.only(near, why, causes.Source.ALLOCATED_CLAIMS),),))
+        return volumes.joined(nodes, several) if several else nodes
+
+    def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
+        """Return a gang whose pods share a domain where they share a claim that is not allocated yet."""
+        known, compiled = context.known, context.compiled
+        gang, users = seen.gang, dict[str, list[observed_gangs.Member]]()
+        for member in seen.members if gang else ():
+            for claim in _unallocated(member.pod, known):
+                users.setdefault(claim.name, []).append(member)
+        for name, members in sorted(users.items()):
+            shared = known.claim(seen.identity.namespace, name) if len(members) > 1 else None
+            if gang is not None and shared is not None:
+                using = {member.role for member in members}
+                gpus = sum(role.count * role.request.gpus for role in gang.roles if role.name in using)
+                reach = _reach(shared, known)
+                if level := _level(reach, gpus, compiled):
+                    gang = framework.in_one_domain(gang, using, level, compiled.topology.tree)
+                elif label := _label(reach, compiled):
+                    gang = framework.on_one_value(gang, using, label)
+        return _on_one_node(replace(seen, gang=gang), known, compiled)
+
+
+def request_of(pod: pods.Pod, filtered: Callable[[pods.Pod], pods.Pod], known: world.World) -> requests.PodRequest:
+    """Return what a pod asks for, with the pods that use its devices; `filtered` applies the node rules to each."""
+    specs = pod_requests.asked(pod, known.store["claims"], known.store["templates"])
+    if len(specs) > 1:
+        known.subscribe(pod, subscriptions.DEVICES)  # one may be for devices of another driver, which come later
+        for name in (*counted_with_others(pod, known), *shared_claims.borrowed(pod, known)):
+            specs.pop(name, None)
+    whole = shared_claims.together(filtered(pod), map(filtered, shared_claims.followers(pod, known)))
+    request = pod_requests.of(whole, specs, known.device_classes(), known.live)
+    selects = any(part.closed for way in (request, *request.alternatives) for part in way.gpu_parts)
+    if selects or request.nodes.closed != whole.nodes.closed:
+        known.subscribe(pod, subscriptions.DEVICES)
+    return request
 
 
 def counted_with_others(pod: pods.Pod, known: world.World) -> set[str]:
@@ -150,27 +202,6 @@ def undecided(pod: pods.Pod, known: world.World) -> Iterator[tuple[list[tuple[st
             yield reaches, others
 
 
-def confined(
-    seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
-) -> observed_gangs.ObservedGang:
-    """Return a gang whose pods share a domain where they share a claim that is not allocated yet."""
-    gang, users = seen.gang, dict[str, list[observed_gangs.Member]]()
-    for member in seen.members if gang else ():
-        for claim in _unallocated(member.pod, known):
-            users.setdefault(claim.name, []).append(member)
-    for name, members in sorted(users.items()):
-        shared = known.claim(seen.identity.namespace, name) if len(members) > 1 else None
-        if gang is not None and shared is not None:
-            using = {member.role for member in members}
-            gpus = sum(role.count * role.request.gpus for role in gang.roles if role.name in using)
-            reach = _reach(shared, known)
-            if level := _level(reach, gpus, compiled):
-                gang = shared_volumes.in_one_domain(gang, using, level, compiled.topology.tree)
-            elif label := _label(reach, compiled):
-                gang = shared_volumes.on_one_value(gang, using, label)
-    return _on_one_node(replace(seen, gang=gang), known, compiled)
-
-
 def _on_one_node(
     seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
@@ -186,7 +217,7 @@ def _on_one_node(
     members = tuple(sorted((member for _, own in parts for member in own), key=lambda member: member.rank))
     for circle in circles:
         using = {member.role for member in members if member.pod.uid in circle}
-        gang = shared_volumes.in_one_domain(gang, using, compiled.topology.tree.levels[-1], compiled.topology.tree)
+        gang = framework.in_one_domain(gang, using, compiled.topology.tree.levels[-1], compiled.topology.tree)
     return replace(seen, gang=gang, members=members)
 
 
@@ -247,7 +278,7 @@ def _reach(claim: claims.Claim, known: world.World) -> dict[str, Hashable]:
 
 def _groups(claim: claims.Claim, known: world.World) -> Iterator[device_catalog.ForeignDevices]:
     """Yield the devices that suit any request of a claim."""
-    classes = {name: each for (_, name), each in known.store["classes"].items()}
+    classes = known.device_classes()
     for way in (way for request in claim.spec.requests for way in request.alternatives or (request,)):
         yield from claim_drivers.supply(claim_drivers.kind_of(way), classes, known.live.catalog()).groups
 

@@ -10,9 +10,10 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from scheduler.cluster import mirror, world
+from scheduler.cluster import mirror, subscriptions, world
 from scheduler.model import gangs, levels, node_admission
 from scheduler.model.causes import Source
+from scheduler.node_rules import framework
 from scheduler.objects import pod_spreading, pods
 from scheduler.workloads import observed_gangs, well_known
 
@@ -39,22 +40,52 @@ The label's value is a hash, and users have written only the annotation.
 """
 
 
+class InterPodAffinity(framework.NodeRule):
+    """Keeps a pod with, or away from, the pods of other gangs."""
+
+    wake_ups = subscriptions.POD_TERMS
+
+    def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
+        """Return whether the place of a pod depends on where other pods are, or will be."""
+        labels = known.namespace_labels(pod)
+        own = pod.affinity or own_wishes(pod, known) or _own_spreads(pod, known)
+        return bool(own or known.repelling.about(pod, labels) or _wishes_of_others(pod, known))
+
+    def amend(self, pod: pods.Pod, nodes: node_admission.Admission, known: world.World) -> node_admission.Admission:
+        """Return the nodes of a pod with the preferred affinity between it and the placed pods of other gangs.
+
+        As in kube-scheduler, all of that weighs as much as all of the pod's preferred node affinity.
+        """
+        gang, terms = _gang(pod, known), _wishes_of_others(pod, known)
+        own, spreads = own_wishes(pod, known), _own_spreads(pod, known)
+        if not (own or spreads or terms):
+            return nodes
+        wishes, span = known.once(
+            ("wished", own, spreads, terms, gang), lambda: _wishes(_scores(own, spreads, terms, gang, known), spreads)
+        )
+        if not wishes:
+            return nodes
+        whole = sum(weight for weight, _ in nodes.preferred) or 1
+        preferred = [(weight * span, term) for weight, term in nodes.preferred]
+        preferred += [(weight * whole, term) for weight, term in wishes]
+        unit = math.gcd(*(weight for weight, _ in preferred))  # a further pod that changes no order is then no news
+        return replace(nodes, preferred=tuple(sorted((weight // unit, term) for weight, term in preferred)))
+
+    def filter(self, pod: pods.Pod, context: framework.Context) -> Iterable[node_admission.Requirement]:
+        """Return the required terms of both sides, and follow the pods that any term selects."""
+        context.known.follow_terms(pod)
+        return requirements(pod, context.known)
+
+
 def requirements(pod: pods.Pod, known: world.World) -> tuple[Requirement, ...]:
     """Return what the affinity between a pod and the pods of other gangs leaves of the nodes, sorted."""
-    gang, terms = _gang(pod, known), known.repelling.about(pod, _namespace_labels(pod, known))
+    gang, terms = _gang(pod, known), known.repelling.about(pod, known.namespace_labels(pod))
     others = known.once(("repelled", terms, gang), lambda: tuple(_of_others(terms, gang, known))) if terms else ()
     own = set(_own(pod, known))
     # A rule that both sides have closes the same nodes twice, and one reason is enough.
     alike = {(each.key, each.operator, each.values): each for each in sorted(own)}
     pairs = ((each, alike.get((each.key, each.operator, each.values), each)) for each in others)
     return tuple(sorted({*own, *(replace(each, passing=like.passing, source=like.source) for each, like in pairs)}))
-
-
-def is_concerned(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether the place of a pod depends on where other pods are, or will be."""
-    labels = _namespace_labels(pod, known)
-    own = pod.affinity or own_wishes(pod, known) or _own_spreads(pod, known)
-    return bool(own or known.repelling.about(pod, labels) or _wishes_of_others(pod, known))
 
 
 def own_wishes(pod: pods.Pod, known: world.World) -> tuple[tuple[int, Term], ...]:
@@ -70,28 +101,7 @@ def _own_spreads(pod: pods.Pod, known: world.World) -> tuple[Term, ...]:
 
 def _wishes_of_others(pod: pods.Pod, known: world.World) -> frozenset[Term]:
     """Return the preferred terms that select a pod; one that it shares with its like is followed as its own."""
-    return known.wishing.about(pod, _namespace_labels(pod, known)) - {term for _, term in pod.wishes_apart}
-
-
-def as_wished(nodes: node_admission.Admission, pod: pods.Pod, known: world.World) -> node_admission.Admission:
-    """Return the nodes of a pod with what the preferred affinity between it and the placed pods of other gangs asks.
-
-    As in kube-scheduler, all of that weighs as much as all of the pod's preferred node affinity.
-    """
-    gang, terms = _gang(pod, known), _wishes_of_others(pod, known)
-    own, spreads = own_wishes(pod, known), _own_spreads(pod, known)
-    if not (own or spreads or terms):
-        return nodes
-    wishes, span = known.once(
-        ("wished", own, spreads, terms, gang), lambda: _wishes(_scores(own, spreads, terms, gang, known), spreads)
-    )
-    if not wishes:
-        return nodes
-    whole = sum(weight for weight, _ in nodes.preferred) or 1
-    preferred = [(weight * span, term) for weight, term in nodes.preferred]
-    preferred += [(weight * whole, term) for weight, term in wishes]
-    unit = math.gcd(*(weight for weight, _ in preferred))  # a further pod that changes no order is then no news
-    return replace(nodes, preferred=tuple(sorted((weight // unit, term) for weight, term in preferred)))
+    return known.wishing.about(pod, known.namespace_labels(pod)) - {term for _, term in pod.wishes_apart}
 
 
 def _scores(
@@ -185,7 +195,7 @@ def with_near_nodes(pod: pods.Pod, known: world.World) -> pods.Pod:
     if not pod.drawn:
         return pod
     known.follow_terms(pod)
-    return replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted({*pod.nodes.selector, *_near(pod, known)}))))
+    return replace(pod, nodes=framework.requiring(pod.nodes, _near(pod, known)))
 
 
 def undrawn(gang: gangs.Gang) -> gangs.Gang:
@@ -310,11 +320,7 @@ def _placed(others: Iterable[pods.Pod], gang: Gang, known: world.World) -> Itera
 
 def selected(term: pod_spreading.AffinityTerm, pod: pods.Pod, known: world.World) -> bool:
     """Return whether a term is about a pod."""
-    return term.pods.selects(pod.namespace, pod.labels, _namespace_labels(pod, known))
-
-
-def _namespace_labels(pod: pods.Pod, known: world.World) -> Mapping[str, str]:
-    return known.store["namespaces"].get(("", pod.namespace)) or {}
+    return term.pods.selects(pod.namespace, pod.labels, known.namespace_labels(pod))
 
 
 def label_value(topology: str, name: str, known: world.World) -> str | None:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.cluster import fleet, world
 from scheduler.model import gangs, names
-from scheduler.node_rules import assigned_domains, inter_pod_affinity, member_affinity
+from scheduler.node_rules import assigned_domains, framework, inter_pod_affinity, member_affinity
 from scheduler.objects import pod_spreading, pods
 from scheduler.workloads import observed_gangs, roles
 
@@ -25,33 +25,34 @@ class _Unplanned(Exception):
     """A rule that the whole role can't have; the message names it."""
 
 
-def kept(
-    seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
-) -> observed_gangs.ObservedGang:
-    """Return a gang whose roles keep the rules of each of their Jobs; with a problem if they can't, and it has not started.
+class JobRules(framework.NodeRule):
+    """Turns the terms of each Job into segments and caps."""
 
-    The caps of the gang have to name levels already.
-    """
-    gang = seen.gang
-    if gang is None or not seen.of_jobs or seen.missing:
-        return seen
-    by_role, planned = member_affinity.pods_by_role(seen), []
-    for role in gang.roles:
-        jobs = roles.runs(by_role[role.name]) if role.name in seen.of_jobs else []
-        if len(jobs) < 2:
-            planned.append(role)
-            continue
-        others = [[job[0] for job in roles.runs(members)] for name, members in by_role.items() if name != role.name]
-        try:
-            planned.append(_Jobs(gang, jobs, others, known, compiled).ruled(role))
-        except _Unplanned as rule:
-            if not any(member.pod.place for member in seen.members):
-                where = f"{seen.identity.where}, role {role.name}"
-                return replace(
-                    seen, problem=f"{where}: matchLabelKeys: {rule} can't be planned in a role with {LIMITS}"
-                )
-            planned.append(role)
-    return replace(seen, gang=replace(gang, roles=tuple(planned)))
+    def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
+        """Return a gang whose roles keep the rules of each Job; with a problem if they can't, and it has not started.
+
+        Templates have no such rules to tell: the labels that part the Jobs are only on their pods.
+        """
+        gang = seen.gang
+        if gang is None or not seen.of_jobs or seen.missing or context.templates:
+            return seen
+        by_role, planned = member_affinity.pods_by_role(seen), []
+        for role in gang.roles:
+            jobs = roles.runs(by_role[role.name]) if role.name in seen.of_jobs else []
+            if len(jobs) < 2:
+                planned.append(role)
+                continue
+            others = [[job[0] for job in roles.runs(members)] for name, members in by_role.items() if name != role.name]
+            try:
+                planned.append(_Jobs(gang, jobs, others, context.known, context.compiled).ruled(role))
+            except _Unplanned as rule:
+                if not any(member.pod.place for member in seen.members):
+                    where = f"{seen.identity.where}, role {role.name}"
+                    return replace(
+                        seen, problem=f"{where}: matchLabelKeys: {rule} can't be planned in a role with {LIMITS}"
+                    )
+                planned.append(role)
+        return replace(seen, gang=replace(gang, roles=tuple(planned)))
 
 
 @dataclass(frozen=True, slots=True, eq=False)

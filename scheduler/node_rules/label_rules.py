@@ -6,43 +6,41 @@ from dataclasses import replace
 
 from scheduler.cluster import fleet, world
 from scheduler.model import gangs, levels, requests
-from scheduler.node_rules import assigned_domains, inter_pod_affinity, member_affinity, pod_topology_spread
+from scheduler.node_rules import assigned_domains, framework, inter_pod_affinity, member_affinity, pod_topology_spread
 from scheduler.objects import pod_spreading, pods
 from scheduler.workloads import observed_gangs
 
 ByRole = Mapping[str, Sequence[pods.Pod]]
 
 
-def added(
-    seen: observed_gangs.ObservedGang,
-    known: world.World,
-    compiled: fleet.Compiled,
-    templates: Mapping[str, pods.Pod] | None = None,
-) -> observed_gangs.ObservedGang:
-    """Return a gang with its rules over labels; `templates` as in `member_affinity.gathered`.
+class LabelRules(framework.NodeRule):
+    """Keeps the pods of a gang together, apart or even over labels that are no level."""
 
-    The caps and balances of the gang have to name labels still, not levels.
-    """
-    gang = seen.gang
-    if gang is None or seen.identity.kind == "Pod":
-        return seen
-    by_role = member_affinity.pods_by_role(seen, templates)
-    own = (members[0] for members in by_role.values())
-    asked = {term.topology for pod in own for term in (*pod.affinity, *pod.spread)}
-    labels = {label for label in asked if not assigned_domains.is_level(label, compiled.topology, compiled.spellings)}
-    partial = _spread_by_some(gang, by_role)
-    labels |= partial
-    parts = member_affinity.grouped_parts(gang)
-    if not (labels or parts):
-        return seen
-    free = partial - {levels.HOSTNAME}  # nodes are many: with their cap the first answer is mostly even
-    gang = replace(gang, roles=tuple(replace(role, request=_uncapped(role.request, free)) for role in gang.roles))
-    rules = {*_apart(by_role, known), *_even(by_role, labels, known, compiled)}
-    rules = {*gang.label_rules, *(rule for rule in rules if rule.label in labels)}
-    for label, roles in member_affinity.companions(by_role, known, bool(templates)):
-        if label in labels or not parts.isdisjoint(roles):
-            rules.add(gangs.LabelRule(label, "together", tuple(sorted(roles))))
-    return replace(seen, gang=replace(gang, label_rules=tuple(sorted(rules))))
+    def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
+        """Return a gang with its rules over labels."""
+        known, compiled, templates = context.known, context.compiled, context.templates
+        gang = seen.gang
+        if gang is None or seen.identity.kind == "Pod":
+            return seen
+        by_role = member_affinity.pods_by_role(seen, templates)
+        own = (members[0] for members in by_role.values())
+        asked = {term.topology for pod in own for term in (*pod.affinity, *pod.spread)}
+        labels = {
+            label for label in asked if not assigned_domains.is_level(label, compiled.topology, compiled.spellings)
+        }
+        partial = _spread_by_some(gang, by_role)
+        labels |= partial
+        parts = member_affinity.grouped_parts(gang)
+        if not (labels or parts):
+            return seen
+        free = partial - {levels.HOSTNAME}  # nodes are many: with their cap the first answer is mostly even
+        gang = replace(gang, roles=tuple(replace(role, request=_uncapped(role.request, free)) for role in gang.roles))
+        rules = {*_apart(by_role, known), *_even(by_role, labels, known, compiled)}
+        rules = {*gang.label_rules, *(rule for rule in rules if rule.label in labels)}
+        for label, roles in member_affinity.companions(by_role, known, bool(templates)):
+            if label in labels or not parts.isdisjoint(roles):
+                rules.add(gangs.LabelRule(label, "together", tuple(sorted(roles))))
+        return replace(seen, gang=replace(gang, label_rules=tuple(sorted(rules))))
 
 
 def is_outdated(seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled) -> bool:

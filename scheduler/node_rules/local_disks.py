@@ -10,37 +10,73 @@ from dataclasses import replace
 
 from scheduler.cluster import world
 from scheduler.model import causes, fabrics, gangs, levels, node_admission
-from scheduler.node_rules import storage_capacity
+from scheduler.node_rules import framework, storage_capacity
 from scheduler.objects import pods, volumes
 from scheduler.workloads import observed_gangs
 
 
-def limited(seen: observed_gangs.ObservedGang, known: world.World) -> observed_gangs.ObservedGang:
-    """Return a gang of which some roles need such disks, with the rule that it shares with others that need them.
+class LocalDisks(framework.NodeRule):
+    """Leaves each pod a disk on its node."""
 
-    Pods that are released count until their claims are bound: their disks look free for so long. A claim of several pods
-    takes one disk for all of them. It sets no limit within a gang, nor for pods that follow the first.
-    """
-    members = [
-        each for each in seen.members if not (each.pod.node or each.pod.released) or _lacks_disks(each.pod, known)
-    ]
-    waiting = [member.pod for member in members]
-    if seen.gang is None or not any(pod.volumes for pod in waiting):
-        return seen
-    wanted = [{key: storage for storage, (key, _) in _wanted(pod, known)} for pod in waiting]
-    users = Counter(key for own in wanted for key in own)
-    needs = [
-        Counter(storage for key, storage in own.items() if users[key] == 1 and not _follows(pod, key, known))
-        for pod, own in zip(waiting, wanted, strict=True)
-    ]
-    rules = [(_rule(pod, storage, max(each), known), roles) for storage, pod, each, roles in _by_class(members, needs)]
-    sizes = [storage_capacity.needed(pod, known) for pod in waiting]
-    # By the smallest need, so that no gang waits whose volumes fit.
-    rules += (
-        (_storage_rule(storage, min(each), known), roles) for storage, _, each, roles in _by_class(members, sizes)
-    )
-    balances = tuple(sorted({*seen.gang.balances, *(replace(rule, for_roles=roles) for rule, roles in rules if rule)}))
-    return replace(seen, gang=replace(seen.gang, balances=balances))
+    wake_ups = storage_capacity.StorageCapacity.wake_ups
+
+    def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
+        """Return whether a pod has volumes."""
+        return bool(pod.mounts)
+
+    def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_admission.Requirement]:
+        """Yield where each of several claims finds a disk of its own: the smallest that suits, small claims first."""
+        known = context.known
+        wanted = sorted(dict.fromkeys(_wanted(pod, known)), key=lambda each: each[1][1].mib)
+        by_node: dict[str, list[volumes.Volume]] = {}
+        for volume in sorted(unclaimed(known), key=lambda volume: volume.mib) if len(wanted) > 1 else ():
+            if any(volume.suits(key, claim, storage) for storage, (key, claim) in wanted):
+                by_node.setdefault(_node(volume), []).append(volume)
+        if not by_node or "" in by_node:
+            return
+        named, able = _by_hostname(known), []
+        for node, disks in by_node.items():
+            for storage, (key, claim) in wanted:
+                disk = next((disk for disk in disks if disk.suits(key, claim, storage)), None)
+                if disk is None:
+                    break
+                disks.remove(disk)
+            else:
+                able.append(named.get(node, node))
+        why = f"too few free PersistentVolumes for its {len(wanted)} claims"
+        yield node_admission.only(sorted(able), why, causes.Source.VOLUMES)
+
+    def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
+        """Return a gang of which some roles need such disks, with the rule that it shares with others that need them.
+
+        Pods that are released count until their claims are bound: their disks look free for so long. A claim of several pods
+        takes one disk for all of them. It sets no limit within a gang, nor for pods that follow the first.
+        """
+        known = context.known
+        members = [
+            each for each in seen.members if not (each.pod.node or each.pod.released) or _lacks_disks(each.pod, known)
+        ]
+        waiting = [member.pod for member in members]
+        if seen.gang is None or not any(pod.volumes for pod in waiting):
+            return seen
+        wanted = [{key: storage for storage, (key, _) in _wanted(pod, known)} for pod in waiting]
+        users = Counter(key for own in wanted for key in own)
+        needs = [
+            Counter(storage for key, storage in own.items() if users[key] == 1 and not _follows(pod, key, known))
+            for pod, own in zip(waiting, wanted, strict=True)
+        ]
+        rules = [
+            (_rule(pod, storage, max(each), known), roles) for storage, pod, each, roles in _by_class(members, needs)
+        ]
+        sizes = [storage_capacity.needed(pod, known) for pod in waiting]
+        # By the smallest need, so that no gang waits whose volumes fit.
+        rules += (
+            (_storage_rule(storage, min(each), known), roles) for storage, _, each, roles in _by_class(members, sizes)
+        )
+        balances = tuple(
+            sorted({*seen.gang.balances, *(replace(rule, for_roles=roles) for rule, roles in rules if rule)})
+        )
+        return replace(seen, gang=replace(seen.gang, balances=balances))
 
 
 def _follows(pod: pods.Pod, claim: str, known: world.World) -> bool:
@@ -75,28 +111,6 @@ def unclaimed(known: world.World) -> Iterator[volumes.Volume]:
     """Yield the volumes that no claim has; a claim may say so before its volume does."""
     taken = {claim.volume for claim in known.store["volumeclaims"].values()}
     return (volume for (_, name), volume in known.store["volumes"].items() if name not in taken)
-
-
-def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.Requirement]:
-    """Yield where each of several claims finds a disk of its own: the smallest that suits, small claims first."""
-    wanted = sorted(dict.fromkeys(_wanted(pod, known)), key=lambda each: each[1][1].mib)
-    by_node: dict[str, list[volumes.Volume]] = {}
-    for volume in sorted(unclaimed(known), key=lambda volume: volume.mib) if len(wanted) > 1 else ():
-        if any(volume.suits(key, claim, storage) for storage, (key, claim) in wanted):
-            by_node.setdefault(_node(volume), []).append(volume)
-    if not by_node or "" in by_node:
-        return
-    named, able = _by_hostname(known), []
-    for node, disks in by_node.items():
-        for storage, (key, claim) in wanted:
-            disk = next((disk for disk in disks if disk.suits(key, claim, storage)), None)
-            if disk is None:
-                break
-            disks.remove(disk)
-        else:
-            able.append(named.get(node, node))
-    why = f"too few free PersistentVolumes for its {len(wanted)} claims"
-    yield node_admission.only(sorted(able), why, causes.Source.VOLUMES)
 
 
 def _by_hostname(known: world.World) -> dict[str, str]:

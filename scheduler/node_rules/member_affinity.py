@@ -9,11 +9,20 @@ from dataclasses import replace
 
 from scheduler.cluster import fleet, world
 from scheduler.model import gangs
-from scheduler.node_rules import assigned_domains, inter_pod_affinity, shared_volumes
+from scheduler.node_rules import assigned_domains, framework, inter_pod_affinity
 from scheduler.objects import pod_spreading, pods
 from scheduler.workloads import observed_gangs, well_known
 from scheduler.workloads.operators import leader_worker_sets
 from scheduler.workloads.roles import RUNS
+
+
+class MemberAffinity(framework.NodeRule):
+    """Keeps the pods of a gang together or apart over levels."""
+
+    def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
+        """Return a gang with the anti-affinity, then the affinity between its own pods."""
+        known, compiled = context.known, context.compiled
+        return gathered(separated(seen, known, compiled), known, compiled, context.templates)
 
 
 def separated(
@@ -60,7 +69,7 @@ def gathered(
     for label, roles in companions(pods_by_role(seen, templates), known, bool(templates)):
         level = assigned_domains.level_of(label, compiled.spellings)
         if compiled.topology.tree.level_index(level) is not None and roles.isdisjoint(grouped_parts(gang)):
-            gang = shared_volumes.in_one_domain(gang, roles, level, compiled.topology.tree)
+            gang = framework.in_one_domain(gang, roles, level, compiled.topology.tree)
     return replace(seen, gang=gang)
 
 

@@ -3,49 +3,90 @@
 kube-scheduler counts each volume once on each node, however many pods there use it. Here the first of its users
 there counts a ReadWriteOnce volume. A pod that others come before goes where they are, or where one more can be attached. A
 volume for several nodes counts for a pod that is its only user. What no pod counts is reported as held by the node.
+
+A new node registers its drivers some time after it is Ready. kube-scheduler asks for them only if the CSIDriver says so. It
+matters too where a driver limits its volumes: until the node has said its limit, it would get any number, and the pods above
+the limit would hold their devices and never start.
 """
 
+import functools
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from scheduler.cluster import mirror, node_volumes, world
+from scheduler.cluster import mirror, node_volumes, subscriptions, world
 from scheduler.model import causes, fabrics, gangs, node_admission, requests
+from scheduler.node_rules import framework
 from scheduler.objects import pods, volumes
 from scheduler.workloads import observed_gangs
 
-
-def counted(pod: pods.Pod, known: world.World) -> pods.Pod:
-    """Return a pod whose resources have the volumes that its node attaches for it."""
-    if not pod.mounts:
-        return pod
-    own = (driver for claim, driver in _limited(pod, known) if _counts(pod, claim, known))
-    counts = Counter(map(requests.volumes, own))
-    return replace(pod, resources=tuple(sorted((*pod.resources, *counts.items())))) if counts else pod
+REGISTRATIONS = subscriptions.Topic(("nodes", "csinodes"))
 
 
-def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.Requirement]:
-    """Yield which nodes can't attach the volumes of a pod that does not count all of them."""
-    for driver, (own, shared) in _by_driver([pod], known).items():
-        if shared and (closed := tuple(node for node, left in _left(pod, driver, shared, known) if left < own)):
-            why = f"no more volumes of {driver} can be attached"
-            yield node_admission.excluding(closed, why, causes.Source.VOLUMES)
+class NodeVolumeLimits(framework.NodeRule):
+    """Keeps pods off the nodes that can't attach their volumes."""
+
+    wake_ups = subscriptions.Topic(
+        (*volumes.KINDS, *REGISTRATIONS.kinds, "csidrivers", "volumeattachments"),
+        lambda pod: pod.mounts and subscriptions.placement(pod),
+    )
+
+    def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
+        """Return whether a pod has volumes."""
+        return bool(pod.mounts)
+
+    def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_admission.Requirement]:
+        """Yield which nodes lack a driver of a pod, or can't attach the volumes that the pod does not count itself."""
+        for driver, (own, shared) in _by_driver([pod], context.known).items():
+            if shared and (
+                closed := tuple(node for node, left in _left(pod, driver, shared, context.known) if left < own)
+            ):
+                why = f"no more volumes of {driver} can be attached"
+                yield node_admission.excluding(closed, why, causes.Source.VOLUMES)
+        yield from with_drivers(pod, context.known)
+
+    def resources(self, pod: pods.Pod, known: world.World) -> Iterable[tuple[str, int]]:
+        """Yield by storage driver how many volumes the node of a pod attaches for it."""
+        if pod.mounts:
+            own = (driver for claim, driver in _limited(pod, known) if _counts(pod, claim, known))
+            yield from Counter(map(requests.volumes, own)).items()
+
+    def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
+        """Return a waiting gang whose pods leave room on each node for the volumes that they share, beside those of their own."""
+        members = [member.pod for member in seen.members]
+        if seen.gang is None or len(members) < 2 or any(pod.node or pod.released or not pod.mounts for pod in members):
+            return seen
+        rules = set(seen.gang.balances)
+        for driver, (own, shared) in _by_driver(members, context.known).items():
+            room = {node: max(0, left) // own for node, left in _left(members[0], driver, shared, context.known) if own}
+            if shared and (
+                there := tuple((node, len(members) - most) for node, most in room.items() if most < len(members))
+            ):
+                group = f"volumes of {driver} for {seen.gang.name}"
+                rules.add(gangs.Balance(fabrics.NODE_LEVEL, group, most=len(members), there=there))
+        return replace(seen, gang=replace(seen.gang, balances=tuple(sorted(rules))))
 
 
-def limited(seen: observed_gangs.ObservedGang, known: world.World) -> observed_gangs.ObservedGang:
-    """Return a waiting gang whose pods leave room on each node for the volumes that they share, beside those of their own."""
-    members = [member.pod for member in seen.members]
-    if seen.gang is None or len(members) < 2 or any(pod.node or pod.released or not pod.mounts for pod in members):
-        return seen
-    rules = set(seen.gang.balances)
-    for driver, (own, shared) in _by_driver(members, known).items():
-        room = {node: max(0, left) // own for node, left in _left(members[0], driver, shared, known) if own}
-        if shared and (
-            there := tuple((node, len(members) - most) for node, most in room.items() if most < len(members))
+def with_drivers(pod: pods.Pod, known: world.World) -> Iterator[node_admission.Requirement]:
+    """Yield on which nodes the storage drivers of a pod are there."""
+    for driver in sorted({driver for _, driver in drivers(pod, known)}):
+        storage = known.store["csidrivers"].get(("", driver))
+        why = f"the storage driver {driver} is not on the node"
+        if storage is not None and storage.expected:
+            able = sorted(name for (_, name), node in known.store["csinodes"].items() if driver in node.drivers)
+            yield node_admission.only(able, why, causes.Source.VOLUMES)
+        elif known.live.limited(driver) and (
+            lacking := known.cached(REGISTRATIONS, driver, functools.partial(_lacking, driver, known))
         ):
-            group = f"volumes of {driver} for {seen.gang.name}"
-            rules.add(gangs.Balance(fabrics.NODE_LEVEL, group, most=len(members), there=there))
-    return replace(seen, gang=replace(seen.gang, balances=tuple(sorted(rules))))
+            yield node_admission.excluding(lacking, why, causes.Source.VOLUMES)
+
+
+def _lacking(driver: str, known: world.World) -> tuple[str, ...]:
+    """Return the nodes that have not registered a driver; sorted. Mostly they are few, or none."""
+    able = {name for (_, name), node in known.store["csinodes"].items() if driver in node.drivers}
+    return tuple(
+        sorted(name for _, name in known.store["nodes"] if name not in able and not known.live.is_absent(name))
+    )
 
 
 def attached(node: str, known: world.World) -> node_volumes.Attached:

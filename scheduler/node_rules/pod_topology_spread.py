@@ -5,17 +5,77 @@ domain to be even, because others have filled the rest or these take nothing.
 """
 
 from collections import Counter
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterator, Sequence
 from dataclasses import replace
 
 import numpy as np
 
-from scheduler.cluster import fleet, ownership, world
+from scheduler.cluster import fleet, ownership, subscriptions, world
 from scheduler.gang.constraints import domain_counts
 from scheduler.model import causes, gangs, levels, node_admission, requests, topology_spread
-from scheduler.node_rules import assigned_domains
+from scheduler.node_rules import assigned_domains, framework
 from scheduler.objects import pod_spreading, pods
 from scheduler.workloads import observed_gangs
+
+COUNTED_PODS = subscriptions.Topic(of_pod=subscriptions.placement)
+
+
+class PodTopologySpread(framework.NodeRule):
+    """The topology spread of a pod, and of a gang as far as it goes by node labels."""
+
+    def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
+        """Return whether a pod has a spread that must hold."""
+        return bool(pod.spread or pod.spreads_of_others)
+
+    def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_admission.Requirement]:
+        """Yield the nodes that those spreads of a pod exclude which the machine does not follow.
+
+        These are the spreads of a standalone pod over a label that is no level, and all that count only other pods.
+        kube-scheduler compares only the node to which a pod is pinned.
+        """
+        known, compiled = context.known, context.compiled
+        gang = known.gangs.gang_of((pod.namespace, pod.name))
+        if not (gang or (pod.spreads_of_others and not pod.uid)):  # a template is of no gang
+            return
+        terms = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}
+        rules = [(rule, term, False) for rule, term in pod.spreads_of_others]
+        for rule in pod.shared_rules if gang and gang.kind == "Pod" else ():
+            if rule.skew and not (
+                rule.soft or assigned_domains.is_level(rule.level, compiled.topology, compiled.spellings)
+            ):
+                rules.append((rule, terms[rule.level, rule.group], True))
+        for rule, term, self_match in rules:
+            known.follow_terms(pod)
+            counts = by_value(rule, term, pod, known, compiled, {pod.uid})
+            if full := tuple(sorted(topology_spread.SpreadCounter(counts, rule.skew, rule.wanted).full(self_match))):
+                why, by_name = node_admission.SPREAD_OVER + rule.level, rule.level == levels.HOSTNAME
+                key = node_admission.NAME if by_name else rule.level
+                yield (
+                    node_admission.Requirement(
+                        key, "NotIn", full, field=by_name, passing=why, source=causes.Source.TOPOLOGY_SPREAD
+                    )
+                )
+
+    def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
+        """Return a gang with the caps that an even spread needs, and with its soft spreads."""
+        return wished(evened(seen, context.known, context.compiled), context.known, context.compiled)
+
+
+class SpreadCounts(framework.NodeRule):
+    """Adds the pods that the machine does not know to the spreads of a gang, once these name levels."""
+
+    def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
+        """Return a gang of which pods wait, with the pods of others that its rules count."""
+        known, compiled = context.known, context.compiled
+        gang = seen.gang
+        waiting = next((member.pod for member in seen.members if not (member.pod.node or member.pod.released)), None)
+        if gang is None or waiting is None or not (waiting.spread or waiting.affinity):
+            return seen
+        known.follow_terms(waiting)
+        terms = {pod_spreading.group(term.pods): term for term in waiting.spread}
+        rules = (_filled(rule, terms.get(rule.group), waiting, known, compiled) for rule in gang.balances)
+        rules = (_without_deleted_nodes(rule, gang.name, known, compiled) for rule in rules)
+        return replace(seen, gang=replace(gang, balances=tuple(sorted(rules))))
 
 
 def evened(
@@ -59,21 +119,6 @@ def _parts(
     return parts
 
 
-def counted(
-    seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
-) -> observed_gangs.ObservedGang:
-    """Return a gang of which pods wait, with the pods of others that its rules count."""
-    gang = seen.gang
-    waiting = next((member.pod for member in seen.members if not (member.pod.node or member.pod.released)), None)
-    if gang is None or waiting is None or not (waiting.spread or waiting.affinity):
-        return seen
-    known.follow_terms(waiting)
-    terms = {pod_spreading.group(term.pods): term for term in waiting.spread}
-    rules = (_filled(rule, terms.get(rule.group), waiting, known, compiled) for rule in gang.balances)
-    rules = (_without_deleted_nodes(rule, gang.name, known, compiled) for rule in rules)
-    return replace(seen, gang=replace(gang, balances=tuple(sorted(rules))))
-
-
 def wished(
     seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
@@ -114,9 +159,8 @@ def _strangers(
     term = replace(term, apart=not wish.skew)
     if level is None:
         return ()
-    if (term, False) not in known.matching:
-        known.matching[term, False] = _by_node(term, known, False)
-    counts = [(rows[node], count) for node, count in known.matching[term, False].items() if count and node in rows]
+    by_node = known.cached(COUNTED_PODS, (term, False), lambda: _by_node(term, known, False))
+    counts = [(rows[node], count) for node, count in by_node.items() if count and node in rows]
     if not counts:
         return ()
     known.follow_terms(pod)
@@ -142,37 +186,6 @@ def _without_deleted_nodes(
             if known.holders.get(pod.uid, own) != own and any(each.group == rule.group for each in pod.shared_rules):
                 there[tree.names[vertex]] -= 1
     return replace(rule, there=tuple(sorted(there.items())))
-
-
-def narrowed(pod: pods.Pod, known: world.World, compiled: fleet.Compiled, plain: pods.Pod | None = None) -> pods.Pod:
-    """Return a pod that waits without the nodes that those of its spreads close which the machine does not follow.
-
-    These are the spreads of a lone pod over a label that is no level, and all that count only other pods. kube-scheduler
-    compares only the node to which a pod is pinned. `plain` is the pod before volumes and other pods narrowed its nodes.
-    """
-    gang = known.gangs.gang_of((pod.namespace, pod.name)) if pod.spread or pod.spreads_of_others else None
-    if not (gang or (pod.spreads_of_others and not pod.uid)) or pod.node or pod.released:  # a template is of no gang
-        return pod
-    terms = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}
-    rules, closed = [(rule, term, False) for rule, term in pod.spreads_of_others], []
-    for rule in pod.shared_rules if gang and gang.kind == "Pod" else ():
-        if rule.skew and not (
-            rule.soft or assigned_domains.is_level(rule.level, compiled.topology, compiled.spellings)
-        ):
-            rules.append((rule, terms[rule.level, rule.group], True))
-    plain = plain or known.pod_of(pod.uid) or pod  # where its volumes are does not change which domains are compared
-    for rule, term, self_match in rules:
-        known.follow_terms(pod)
-        counts = by_value(rule, term, plain, known, compiled, {pod.uid})
-        if full := tuple(sorted(topology_spread.SpreadCounter(counts, rule.skew, rule.wanted).full(self_match))):
-            why, by_name = node_admission.SPREAD_OVER + rule.level, rule.level == levels.HOSTNAME
-            key = node_admission.NAME if by_name else rule.level
-            closed.append(
-                node_admission.Requirement(
-                    key, "NotIn", full, field=by_name, passing=why, source=causes.Source.TOPOLOGY_SPREAD
-                )
-            )
-    return replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted({*pod.nodes.selector, *closed}))))
 
 
 def by_value(
@@ -226,9 +239,8 @@ def _by_domain(
     above = tree.ancestor[tree.levels.index(rule.level)]
     able = domain_counts.eligible_nodes(compiled.topology, rule, _nodes(pod, rule, known))
     pods_in = Counter[int]()
-    if (term, every) not in known.matching:
-        known.matching[term, every] = _by_node(term, known, every)
-    for node, count in known.matching[term, every].items():
+    by_node = known.cached(COUNTED_PODS, (term, every), lambda: _by_node(term, known, every))
+    for node, count in by_node.items():
         if node in rows and able[rows[node]]:
             pods_in[int(above[rows[node]])] += count
     return domain_counts.empty(tree, rule, able).plus(pods_in)

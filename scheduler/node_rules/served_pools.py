@@ -12,6 +12,7 @@ from dataclasses import replace
 from scheduler.cluster import world
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import gangs, names
+from scheduler.node_rules import framework
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs
 
@@ -36,6 +37,26 @@ STAGES = ("encode", "prefill", "decode", "encode-prefill", "encode-decode")
 """Values of llm-d's label that mean a part of the work; with any other one a pod does all of it."""
 
 
+class ServedPools(framework.NodeRule):
+    """Marks a gang as a replica, which the machine places with regard to the others of its pool."""
+
+    def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
+        """Return a gang with the pool that its pods serve."""
+        every = [member.pod for member in seen.members]
+        if seen.gang is None or not every:
+            return seen
+        selecting = next(selecting_pools(every, context.known), None)
+        pool = _called(selecting) if selecting is not None else next(_named(every), "")
+        if not pool:
+            return seen
+        warm = warm_replicas(selecting) if selecting is not None else 0
+        spread = not any(pod.shared_rules for pod in every)
+        unit = next(("/".join(pod.labels.get(key, "") for key in UNIT) for pod in every if UNIT[0] in pod.labels), "")
+        return replace(
+            seen, gang=replace(seen.gang, replica=gangs.Replica(pool, _stage(every), spread, warm or 0, unit))
+        )
+
+
 def selects(item: JsonObject, pod: pods.Pod) -> bool:
     """Return whether a pool's selector means a pod of its namespace; an empty selector means none, as the API has it."""
     wanted = selector(item)
@@ -46,29 +67,6 @@ def selector(item: JsonObject) -> JsonObject:
     """Return the labels that a pool asks for."""
     labels: JsonObject = ((item.get("spec") or {}).get("selector") or {}).get("matchLabels") or {}
     return labels
-
-
-def served(
-    seen: observed_gangs.ObservedGang, known: world.World, members: Iterable[pods.Pod] = ()
-) -> observed_gangs.ObservedGang:
-    """Return a gang with the pool that its pods serve.
-
-    Parameters
-    ----------
-    members : iterable of Pod
-        What the pods will be like, where there are none yet.
-    """
-    every = [member.pod for member in seen.members] or list(members)
-    if seen.gang is None or not every:
-        return seen
-    selecting = next(selecting_pools(every, known), None)
-    pool = _called(selecting) if selecting is not None else next(_named(every), "")
-    if not pool:
-        return seen
-    warm = warm_replicas(selecting) if selecting is not None else 0
-    spread = not any(pod.shared_rules for pod in every)
-    unit = next(("/".join(pod.labels.get(key, "") for key in UNIT) for pod in every if UNIT[0] in pod.labels), "")
-    return replace(seen, gang=replace(seen.gang, replica=gangs.Replica(pool, _stage(every), spread, warm or 0, unit)))
 
 
 def selecting_pools(members: Sequence[pods.Pod], known: world.World) -> Iterator[JsonObject]:

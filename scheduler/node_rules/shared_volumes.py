@@ -8,38 +8,40 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from scheduler.cluster import fleet, world
-from scheduler.model import gangs, node_admission
-from scheduler.node_rules import assigned_domains
+from scheduler.model import node_admission
+from scheduler.node_rules import assigned_domains, framework
 from scheduler.objects import pods, volumes
-from scheduler.snapshot import admissions, trees
+from scheduler.snapshot import admissions
 from scheduler.workloads import observed_gangs
 
 
-def confined(
-    seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
-) -> observed_gangs.ObservedGang:
-    """Return a gang whose pods share a domain where they share a volume that is not there yet.
+class SharedVolumes(framework.NodeRule):
+    """Keeps the pods of a gang together that share a new volume; it wakes with `VolumeBinding`."""
 
-    It is refused where several of them wait for a volume that is for one pod: kube-scheduler would bind only the first.
-    """
-    gang, tree = seen.gang, compiled.topology.tree
-    users: dict[str, list[observed_gangs.Member]] = {}
-    for member in seen.members if gang else ():
-        for volume in member.pod.volumes if not member.pod.node else ():
-            users.setdefault(volume.claim, []).append(member)
-    for claim, members in sorted(users.items()):
-        if gang is None or len(members) < 2:
-            continue
-        if problem := _for_one_pod(claim, [member.pod for member in members], known):
-            return replace(seen, gang=None, problem=problem)
-        roles, keys = {member.role for member in members}, _keys(seen.identity.namespace, claim, known)
-        if level := _level(keys, compiled):
-            gang = in_one_domain(gang, roles, level, tree)
-        for key in keys:
-            parts_nodes = len(admissions.labelled(compiled.topology, key).values) > 1
-            if parts_nodes and not assigned_domains.is_level(key, compiled.topology, compiled.spellings):
-                gang = on_one_value(gang, roles, key)
-    return replace(seen, gang=gang)
+    def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
+        """Return a gang whose pods share a domain where they share a volume that is not there yet.
+
+        It is refused where several of them wait for a volume that is for one pod: kube-scheduler would bind only the first.
+        """
+        known, compiled = context.known, context.compiled
+        gang, tree = seen.gang, compiled.topology.tree
+        users: dict[str, list[observed_gangs.Member]] = {}
+        for member in seen.members if gang else ():
+            for volume in member.pod.volumes if not member.pod.node else ():
+                users.setdefault(volume.claim, []).append(member)
+        for claim, members in sorted(users.items()):
+            if gang is None or len(members) < 2:
+                continue
+            if problem := _for_one_pod(claim, [member.pod for member in members], known):
+                return replace(seen, gang=None, problem=problem)
+            roles, keys = {member.role for member in members}, _keys(seen.identity.namespace, claim, known)
+            if level := _level(keys, compiled):
+                gang = framework.in_one_domain(gang, roles, level, tree)
+            for key in keys:
+                parts_nodes = len(admissions.labelled(compiled.topology, key).values) > 1
+                if parts_nodes and not assigned_domains.is_level(key, compiled.topology, compiled.spellings):
+                    gang = framework.on_one_value(gang, roles, key)
+        return replace(seen, gang=gang)
 
 
 def _for_one_pod(name: str, waiting: list[pods.Pod], known: world.World) -> str:
@@ -52,33 +54,6 @@ def _for_one_pod(name: str, waiting: list[pods.Pod], known: world.World) -> str:
         f"PersistentVolumeClaim {namespace}/{name}, field spec.accessModes: is {volumes.FOR_ONE_POD}, but pods "
         f"{users[0]} and {users[1]} of one gang both name it; give each pod a claim of its own, or use ReadWriteMany"
     )
-
-
-def on_one_value(gang: gangs.Gang, roles: set[str], label: str) -> gangs.Gang:
-    """Return a gang of which some roles share one value of a node label that is no level."""
-    rule = gangs.LabelRule(label, "together", tuple(sorted(roles)))
-    return replace(gang, label_rules=tuple(sorted({*gang.label_rules, rule})))
-
-
-def in_one_domain(gang: gangs.Gang, roles: set[str], level: str, tree: trees.CompiledTree) -> gangs.Gang:
-    """Return a gang of which some roles share one domain of a level, or of a finer one that they ask for themselves."""
-
-    def finer(constraint: gangs.TopologyConstraint) -> gangs.TopologyConstraint:
-        has = tree.level_index(constraint.required) if constraint.required else -1
-        asked = tree.level_index(level)
-        return constraint if has is None or asked is None or has >= asked else replace(constraint, required=level)
-
-    own = {role.name: finer(role.constraint) for role in gang.roles if role.name in roles}
-    if len(roles) > 1:
-        group = " and ".join(sorted(roles))
-        # A role is in one group at most, and a group has the coarsest level of its roles. Else all roles share the domain.
-        joined = {constraint.together for constraint in own.values()}
-        able = joined == {group} or (joined == {""} and any(each.required == level for each in own.values()))
-        own = {name: replace(constraint, together=group) for name, constraint in own.items()} if able else {}
-    if len(own) in (0, len(gang.roles)):
-        return replace(gang, constraint=finer(gang.constraint))
-    parts = (replace(role, constraint=own.get(role.name, role.constraint)) for role in gang.roles)
-    return replace(gang, roles=tuple(parts))
 
 
 def beside(pod: pods.Pod, claim: str, known: world.World) -> volumes.Terms:

@@ -4,15 +4,41 @@ kube-scheduler compares each volume by itself. Here the volumes of one pod are s
 to its node. Where storage is that of single nodes, so are the volumes of pods that start together.
 """
 
+import functools
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
-from scheduler.cluster import world
+from scheduler.cluster import subscriptions, world
 from scheduler.model import causes, node_admission
+from scheduler.node_rules import framework
 from scheduler.objects import pod_resources, pods, volumes
 
 MOST_PODS = 256
 """More pods than a node takes: storage for so many sets no limit."""
+
+
+class StorageCapacity(framework.NodeRule):
+    """Keeps a pod to the nodes on which its new volumes can be provisioned."""
+
+    wake_ups: subscriptions.Topic = subscriptions.Topic((*volumes.KINDS, "csidrivers", "csistoragecapacities", "nodes"))
+
+    def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
+        """Return whether a pod has volumes."""
+        return bool(pod.mounts)
+
+    def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_admission.Requirement]:
+        """Yield on which nodes the volumes of a pod can be made."""
+        known = context.known
+        sizes: dict[str, list[int]] = {}
+        for name, claim in _to_make(pod, known):
+            if not claim.selected:
+                sizes.setdefault(name, []).append(claim.mib)
+        for name, each in sizes.items():
+            asked = name, max(each), sum(each)
+            able = known.cached(self.wake_ups, asked, functools.partial(_nodes_with_storage, *asked, known))
+            together = f" for its {len(each)} volumes together" if len(each) > 1 else ""
+            why = f"too little free storage of class {name}{together}"
+            yield node_admission.only(able, why, causes.Source.VOLUMES)
 
 
 def claim_of(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.World) -> volumes.VolumeClaim | None:
@@ -21,21 +47,6 @@ def claim_of(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.Wo
         return volume.coming
     claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, volume.claim))
     return claim
-
-
-def requirements(pod: pods.Pod, known: world.World) -> Iterator[node_admission.Requirement]:
-    """Yield on which nodes the volumes of a pod can be made."""
-    sizes: dict[str, list[int]] = {}
-    for name, claim in _to_make(pod, known):
-        if not claim.selected:
-            sizes.setdefault(name, []).append(claim.mib)
-    for name, each in sizes.items():
-        key = name, max(each), sum(each)
-        if key not in known.roomy:
-            known.roomy[key] = tuple(sorted(_roomy(*key, known)))
-        together = f" for its {len(each)} volumes together" if len(each) > 1 else ""
-        why = f"too little free storage of class {name}{together}"
-        yield node_admission.only(known.roomy[key], why, causes.Source.VOLUMES)
 
 
 def needed(pod: pods.Pod, known: world.World) -> Counter[str]:
@@ -78,11 +89,11 @@ def _is_counted(driver: str, known: world.World) -> bool:
     return storage is not None and storage.counted
 
 
-def _roomy(storage_class: str, largest: int, total: int, known: world.World) -> Iterator[str]:
-    """Yield the nodes that have a pool for the largest of some volumes, and enough MiB in all pools together."""
+def _nodes_with_storage(storage_class: str, largest: int, total: int, known: world.World) -> tuple[str, ...]:
+    """Return the nodes that have a pool for the largest of some volumes, and enough MiB in all pools together."""
     # Storage of single nodes has one capacity for each, told apart by one label: 5,000 of them are looked up, not tried.
     by_label: dict[tuple[str, str], list[volumes.StorageCapacity]] = {}
-    others = []
+    others, able = [], []
     for capacity in known.store["csistoragecapacities"].values():
         if capacity.nodes is None or capacity.storage_class != storage_class or (largest and not capacity.mib):
             continue
@@ -97,7 +108,8 @@ def _roomy(storage_class: str, largest: int, total: int, known: world.World) -> 
         pools += (pool for pool in others if all(each.holds(own.get(each.key)) for each in pool.nodes))
         free = sum(max(pool.free_mib, pool.mib) if pool.free_mib else total for pool in pools)  # 0 is unknown
         if free >= total and any(pool.mib >= largest for pool in pools):
-            yield name
+            able.append(name)
+    return tuple(sorted(able))
 
 
 def _is_one_label(nodes: tuple[node_admission.Requirement, ...]) -> bool:

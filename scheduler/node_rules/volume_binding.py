@@ -11,9 +11,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import cast
 
-from scheduler.cluster import world
-from scheduler.model import causes, levels, node_admission
-from scheduler.node_rules import local_disks, missing_drivers, node_volume_limits, shared_volumes, storage_capacity
+from scheduler.cluster import subscriptions, world
+from scheduler.model import causes, levels, node_admission, requests
+from scheduler.node_rules import (
+    framework,
+    local_disks,
+    node_name,
+    shared_volumes,
+    storage_capacity,
+)
 from scheduler.objects import pod_resources, pods, volumes
 from scheduler.workloads import outlines
 
@@ -21,35 +27,41 @@ NAMED = 3
 """Places of volumes that a message lists."""
 
 
-def admission(pod: pods.Pod, known: world.World) -> node_admission.Admission:
-    """Return what a pod says about its nodes, with what its volumes add.
-
-    Raises
-    ------
-    NotYet
-        A claim of the pod is not there or not bound, or can't get a volume beside the pod's others, or another pod has its
-        volume for itself.
-    """
-    if not pod.mounts:
-        return pod.nodes
-    gang = known.gangs.gang_of((pod.namespace, pod.name))
-    if gang is not None:
-        known.gangs.mounting.add(gang.key)
-    places = {volume.claim: _nodes(pod, volume, known) for volume in pod.volumes}
-    _check_together(pod.namespace, places, known)
-    nodes = volumes.joined(pod.nodes, [_named(pod, terms) for terms in places.values()])
-    rules = storage_capacity, missing_drivers, node_volume_limits, local_disks
-    more = (requirement for rule in rules for requirement in rule.requirements(pod, known))
-    return replace(nodes, selector=tuple(sorted({*nodes.selector, *more})))
+def _holder(pod: pods.Pod) -> object:
+    """Return the placement of a pod that may hold a volume, or devices that a gang needs together with one."""
+    return subscriptions.placement(pod) if pod.mounts or pod.claims else None
 
 
-def bound(pod: pods.Pod, known: world.World) -> volumes.Terms:
-    """Return where the volumes that a pod has already can be used; () for everywhere."""
-    claims = (known.store["volumeclaims"].get((pod.namespace, volume.claim)) for volume in pod.volumes)
-    own = (known.store["volumes"].get(("", claim.volume)) for claim in claims if claim is not None and claim.volume)
-    places = [terms for volume in own if volume is not None and (terms := volume.among(known.zone_labels))]
-    terms = tuple(tuple(itertools.chain(*each)) for each in itertools.product(*places))
-    return terms if all(terms) else ()
+class VolumeBinding(framework.NodeRule):
+    """Keeps a pod to the nodes of its volumes."""
+
+    wake_ups: subscriptions.Topic = subscriptions.Topic(
+        (*volumes.KINDS, "nodes", subscriptions.UNSCHEDULABLE_NODES, subscriptions.RESERVED_VOLUMES), _holder
+    )
+
+    def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
+        """Return whether a pod has volumes."""
+        return bool(pod.mounts)
+
+    def amend(self, pod: pods.Pod, nodes: node_admission.Admission, known: world.World) -> node_admission.Admission:
+        """Return those of some nodes on which the volumes of a pod can be used.
+
+        Raises
+        ------
+        NotYet
+            A claim of the pod is not there or not bound, or can't get a volume beside the pod's others, or another pod has
+            its volume for itself.
+        """
+        places = {volume.claim: _nodes(pod, volume, known) for volume in pod.volumes}
+        _check_together(pod.namespace, places, known)
+        return volumes.joined(nodes, [_named(pod, terms) for terms in places.values()])
+
+    def admit(self, pod: pods.Pod, request: requests.PodRequest, context: framework.Context) -> requests.PodRequest:
+        """Return the request of a pod; one that was created with its node has to have its volumes first."""
+        if pod.node and pod.volumes and node_name.is_fixed(pod, context.known):
+            context.known.subscribe(pod, self.wake_ups)
+            check_without_scheduler(pod, context.known)
+        return request
 
 
 def check_without_scheduler(pod: pods.Pod, known: world.World) -> None:
@@ -60,9 +72,6 @@ def check_without_scheduler(pod: pods.Pod, known: world.World) -> None:
     NotYet
         A claim that a container uses is not there, or is neither bound nor promised to a node.
     """
-    gang = known.gangs.gang_of((pod.namespace, pod.name))
-    if gang is not None and pod.volumes:
-        known.gangs.mounting.add(gang.key)
     for volume in (volume for volume in pod.volumes if volume.used):
         claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, volume.claim))
         key = f"{pod.namespace}/{volume.claim}"
@@ -81,6 +90,15 @@ def check_without_scheduler(pod: pods.Pod, known: world.World) -> None:
             f"a volume for PersistentVolumeClaim {key}: class {name} gives one only when kube-scheduler places a pod, and it "
             f"places none with spec.nodeName; make the pod anew with the nodeSelector {levels.HOSTNAME}: {host} instead"
         )
+
+
+def bound(pod: pods.Pod, known: world.World) -> volumes.Terms:
+    """Return where the volumes that a pod has already can be used; () for everywhere."""
+    claims = (known.store["volumeclaims"].get((pod.namespace, volume.claim)) for volume in pod.volumes)
+    own = (known.store["volumes"].get(("", claim.volume)) for claim in claims if claim is not None and claim.volume)
+    places = [terms for volume in own if volume is not None and (terms := volume.among(known.zone_labels))]
+    terms = tuple(tuple(itertools.chain(*each)) for each in itertools.product(*places))
+    return terms if all(terms) else ()
 
 
 def _check_together(namespace: str, places: Mapping[str, volumes.Terms], known: world.World) -> None:

@@ -10,6 +10,9 @@ from scheduler.objects import node_selection
 Terms = tuple[tuple[node_admission.Requirement, ...], ...]
 """One has to hold whole; () for every node."""
 
+KINDS = ("volumeclaims", "volumes", "storageclasses")
+"""The mirror's names of the objects that say which volume a pod gets."""
+
 ZONES = ("topology.kubernetes.io/zone", "topology.kubernetes.io/region")
 """Labels of volumes that bind them to nodes with one of the values, which "__" sets apart."""
 

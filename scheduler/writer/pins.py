@@ -8,7 +8,7 @@ A pin also stays on a pod that runs. cluster-autoscaler then finds no other node
 """
 
 from collections.abc import Container
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 
 from scheduler.cluster import unpinned_pods, world
 from scheduler.objects import pods
@@ -24,10 +24,6 @@ class Pins:
     """Decides that for the plans of one leader."""
 
     known: world.World
-    _loose: unpinned_pods.LoosePods = field(init=False)
-
-    def __post_init__(self) -> None:
-        self._loose = unpinned_pods.LoosePods(self.known)
 
     def loosened(self, plan: plans.Plan, workload: observed_gangs.ObservedGang, full: Container[str]) -> plans.Plan:
         """Return a plan whose lone pod gets no pin, where it is better off without.
@@ -47,7 +43,7 @@ class Pins:
         asks = bool(pod.loose_rules) or pod.annotations.get(well_known.SAFE_TO_EVICT) == "true"
         harms = not pod.owner.uid or (pod.owner.kind == "ReplicaSet" and not (pod.spread or pod.spreads_of_others))
         cheap = len(self.known.store["nodes"]) <= MOST_NODES
-        return (asks or (harms and cheap)) and self._loose.is_led_by_claim(pod)
+        return (asks or (harms and cheap)) and unpinned_pods.is_led_by_claim(pod, self.known)
 
 
 def is_displaced(pod: pods.Pod, known: world.World) -> bool:

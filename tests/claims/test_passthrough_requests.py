@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from scheduler.claims import claim_drivers, device_catalog
-from scheduler.cluster import ownership
 from scheduler.common.apiserver import paths
 from scheduler.model import names
 from scheduler.objects import claims, device_classes
@@ -115,4 +114,4 @@ async def test_a_pod_hears_that_the_ownership_taint_keeps_it_off_such_gpus(
         await asyncio.sleep(30)
         assert ("write a claim or template with tolerations" in " ".join(await notes(home, "machine"))) is is_barred
         assert not (await home.pods())["machine"]["spec"].get("schedulingGates")
-        assert home.scheduler and home.scheduler.loop and not ownership.Owned().missing(home.scheduler.loop.known)
+        assert home.scheduler and home.scheduler.loop and not home.scheduler.loop.known.live.unowned()

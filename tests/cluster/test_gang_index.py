@@ -92,7 +92,7 @@ def test_a_template_concerns_the_gangs_whose_pods_name_it() -> None:
 def test_a_label_of_a_namespace_concerns_gangs_elsewhere_that_depend_on_its_pods() -> None:
     index, key = settled(), ("", "elsewhere")
     [gang] = index.identities()
-    index.sensitive.add(gang.key)
+    index.subscriptions.add_terms(gang.key, ())
     index.change(mirror.Change("namespaces", key, {}, {}))
     assert not index.dirty
     index.change(mirror.Change("namespaces", key, {}, {"team": "a"}))
@@ -105,7 +105,9 @@ def test_pods_that_run_concern_gangs_that_depend_on_them_also_when_their_labels_
     known = world.World(cast(client.Client, None))
     known.changed(mirror.Change("pods", ("ml", "w"), None, POD))
     [gang] = known.gangs.identities()
-    known.gangs.depend(gang.key, [pod_spreading.AffinityTerm("zone", pod_spreading.PodSelector((), ("ml",)))])
+    known.gangs.subscriptions.add_terms(
+        gang.key, [pod_spreading.AffinityTerm("zone", pod_spreading.PodSelector((), ("ml",)))]
+    )
     before, key = replace(POD, name="db", uid="uid-db", node="n", claims=()), ("ml", "db")
     for after in (
         replace(before, labels={"app": "db"}),

@@ -100,8 +100,7 @@ async def test_pods_go_where_it_was_said(home: live.Cluster, rule: str, count: i
     known, machine = home.scheduler.loop.known, home.scheduler.loop.machine
     said = await tried(asker, *members)
     assert bool(said) == fits and await tried(asker, as_job(pod, count)) == said
-    assert not known.gangs.mounting
-    assert not (known.gangs.sensitive or known.matching or known.gangs.gang_of(("default", "w-0")) or machine.decisions)
+    assert not (known.gangs.subscriptions or known.gangs.gang_of(("default", "w-0")) or machine.decisions)
     await home.create(*members)
     if fits:
         assert sorted((await home.bound(*(f"w-{i}" for i in range(count)))).values()) == sorted(said)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from scheduler.node_rules import node_declared_features
+from scheduler.node_rules import framework, registry
 from scheduler.objects import pods
 from tests.support.worlds import known
 
@@ -15,6 +15,6 @@ def test_only_a_node_that_is_known_to_declare_a_feature_takes_its_pods(declared:
     there = known(nodes={"metadata": {"name": "n"}, "status": {"declaredFeatures": declared}})
     container = {"name": "c", "restartPolicyRules": [{"action": "RestartAllContainers"}]}
     pod = pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": {"containers": [container]}})
-    [requirement] = node_declared_features.requirements(pod, there)
+    [requirement] = registry.filter_nodes(pod, framework.Context(there, None)).nodes.selector
     assert requirement.holds("n") is able
     assert not requirement.holds("joins-later")

@@ -8,13 +8,19 @@ import pytest
 
 from scheduler.cluster import world
 from scheduler.common.apiserver import paths, watch
-from scheduler.node_rules import node_volume_limits, volume_binding
+from scheduler.model import node_admission
+from scheduler.node_rules import framework, registry
 from scheduler.objects import pods, volumes
 from scheduler.workloads import outlines
 from tests.support import clocks, cluster_pods, live
 from tests.support.worlds import known
 
 ZONE = "topology.kubernetes.io/zone"
+
+
+def admission(pod: pods.Pod, there: world.World) -> node_admission.Admission:
+    """Return the nodes that the rules leave a pod without a topology spread, which alone reads the compiled fleet."""
+    return registry.filter_nodes(pod, framework.Context(there, None)).nodes
 
 
 def test_a_zone_that_a_volume_asks_for_is_not_called_the_pods_own_wish() -> None:
@@ -28,7 +34,7 @@ def test_a_zone_that_a_volume_asks_for_is_not_called_the_pods_own_wish() -> None
         mounted = [{"name": "home", "persistentVolumeClaim": {"claimName": "home"}}]
         spec = {"containers": [], "volumes": mounted, "nodeSelector": selector}
         pod = pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": spec})
-        assert str(volume_binding.admission(pod, there)) == text
+        assert str(admission(pod, there)) == text
 
 
 OLD = "failure-domain.beta.kubernetes.io/zone"
@@ -51,7 +57,7 @@ def test_the_zone_label_of_a_volume_is_compared_as_kube_scheduler_does(
     for name in present:
         there.store._put(kind, ("", name), watch.Changed({"metadata": {"name": name, "labels": LABELS[name]}}))
     spec = {"containers": [], "volumes": [{"name": "home", "persistentVolumeClaim": {"claimName": "home"}}]}
-    rule = volume_binding.admission(pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": spec}), there)
+    rule = admission(pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": spec}), there)
     for name in present:
         terms = ((*rule.selector, *term) for term in rule.terms or ((),))
         assert any(all(each.holds(LABELS[name].get(each.key)) for each in term) for term in terms) == (name in able)
@@ -84,7 +90,7 @@ def test_no_plan_is_made_for_a_claim_that_keeps_its_pods_off_every_node(
     mounted = [{"name": "home", "persistentVolumeClaim": {"claimName": "home"}}]
     pod = pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": {"containers": [], "volumes": mounted}})
     with pytest.raises(outlines.NotYet, match=awaited):
-        volume_binding.admission(pod, there)
+        admission(pod, there)
 
 
 def test_disks_of_storage_that_was_built_in_count_for_the_driver_that_attaches_them_now() -> None:
@@ -101,7 +107,7 @@ def test_disks_of_storage_that_was_built_in_count_for_the_driver_that_attaches_t
         {"name": "scratch", "ephemeral": {"volumeClaimTemplate": {"spec": {}}}},
     ]
     pod = pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": {"containers": [], "volumes": mounted}})
-    assert node_volume_limits.counted(pod, there).resources == (("volumes of ebs.csi.aws.com", 2),)
+    assert registry.with_resources(pod, there).resources == (("volumes of ebs.csi.aws.com", 2),)
 
 
 @pytest.mark.parametrize("provisioner", [volumes.NO_PROVISIONER, "disks.example.com"])
@@ -128,7 +134,7 @@ def test_a_volume_that_is_meant_for_a_claim_is_the_only_one_for_it(provisioner: 
     there.store._put(kind, ("", "b"), watch.Changed(disk("b", claimRef={"namespace": "ml", "name": "home"})))
     mounted = [{"name": "home", "persistentVolumeClaim": {"claimName": "home"}}]
     pod = pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": {"containers": [], "volumes": mounted}})
-    assert [each.values for each in volume_binding.admission(pod, there).selector] == [("b",)]
+    assert [each.values for each in admission(pod, there).selector] == [("b",)]
 
 
 @pytest.mark.parametrize("free", ["a", "b"])
@@ -156,10 +162,10 @@ def test_a_pod_waits_for_a_volume_beside_the_one_that_it_has(free: str) -> None:
     mounted = [{"name": name, "persistentVolumeClaim": {"claimName": name}} for name in ("scratch", "home")]
     pod = pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": {"containers": [], "volumes": mounted}})
     if free == "a":
-        assert str(volume_binding.admission(pod, there)) == f"{ZONE}=a (the nodes of its volume)"
+        assert str(admission(pod, there)) == f"{ZONE}=a (the nodes of its volume)"
         return
     with pytest.raises(outlines.NotYet, match=f"ml/scratch on the nodes of claim home .{ZONE}=a.; .* only at {ZONE}=b"):
-        volume_binding.admission(pod, there)
+        admission(pod, there)
 
 
 @pytest.mark.parametrize(
@@ -195,7 +201,7 @@ def test_free_volumes_serve_outside_the_zones_in_which_their_class_makes_some(
         put("pods", "default", f"w-{number}", item)
     pod = there.pod(("default", "w-0"))
     assert pod is not None
-    rule = volume_binding.admission(pod, there)
+    rule = admission(pod, there)
     terms = [(*rule.selector, *term) for term in rule.terms or ((),)]
     assert "".join(zone for zone in "abc" if any(all(each.holds(zone) for each in term) for term in terms)) == able
 

@@ -4,7 +4,7 @@ import contextlib
 import functools
 import math
 from collections.abc import Container, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from scheduler.claims import device_catalog, needs, pod_requests
@@ -13,26 +13,19 @@ from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import running_parts
 from scheduler.model import annotations, gangs, names, node_admission, requests
 from scheduler.node_rules import (
-    assigned_domains,
+    device_ownership,
     dynamic_resources,
-    inter_pod_affinity,
-    job_rules,
+    framework,
     label_rules,
-    local_disks,
-    member_affinity,
-    node_declared_features,
-    node_volume_limits,
-    pod_topology_spread,
-    served_pools,
-    shared_volumes,
-    volume_binding,
+    node_name,
+    registry,
+    shared_devices,
 )
-from scheduler.objects import claims, device_classes, node_selection, pods, tenants
+from scheduler.objects import claims, device_classes, pods, tenants
 from scheduler.placement import engine
 from scheduler.snapshot import admissions, snapshots
 from scheduler.workloads import (
     identities,
-    kueue_domains,
     model_gangs,
     observed_gangs,
     outlines,
@@ -62,10 +55,10 @@ class GangView:
     """Reads gangs from a world."""
 
     known: world.World
-    _loose: unpinned_pods.LoosePods = field(init=False)
 
-    def __post_init__(self) -> None:
-        self._loose = unpinned_pods.LoosePods(self.known)
+    def context(self, compiled: fleet.Compiled) -> framework.Context:
+        """Return what the node rules read."""
+        return framework.Context(self.known, compiled, self.object)
 
     def see(
         self, identity: observed_gangs.Identity, compiled: fleet.Compiled, without: Container[str] = ()
@@ -79,8 +72,8 @@ class GangView:
         self, identity: observed_gangs.Identity, compiled: fleet.Compiled, without: Container[str]
     ) -> Iterator[observed_gangs.ObservedGang]:
         every = self.known.gangs.members(identity.key)
-        members = [self._loose.ruled(identity, pod) for pod in every if pod.uid not in without]
-        if not any(self._concerns(pod) for pod in members):
+        members = [unpinned_pods.with_own_spread(identity, pod, self.known) for pod in every if pod.uid not in without]
+        if not device_ownership.manages_any(members, self.known):
             yield from self._ignored(identity, members)
             return
         if shared_claims.all_served(members, self.known):
@@ -90,55 +83,10 @@ class GangView:
         for workload in recognition.recognize(identity, members, self.object, asked, wanted, hopeless):
             if workload.gang is None or any(map(_devices, workload.gang.roles)):
                 known = replace(workload, gang=workload.gang and spelled(workload.gang, compiled.spellings))
-                known = replace(known, problem=known.problem or shared_claims.problem(members, self.known))
+                known = replace(known, problem=known.problem or shared_devices.problem(members, self.known))
                 if not known.problem:
-                    known = self.ruled(known, compiled)
+                    known = registry.constrain(known, self.context(compiled))
                 yield replace(known, unpublished=tuple(self.unpublished(known, compiled))) if known.problem else known
-
-    def ruled(self, seen: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> observed_gangs.ObservedGang:
-        """Return a gang with the rules between its pods, or with its problem."""
-        seen = self._related(seen, compiled)
-        seen = job_rules.kept(seen, self.known, compiled)
-        seen = local_disks.limited(seen, self.known)
-        seen = node_volume_limits.limited(seen, self.known)
-        seen = shared_claims.kept(seen, self.known)
-        return served_pools.served(seen, self.known)
-
-    def foreseen(
-        self, seen: observed_gangs.ObservedGang, compiled: fleet.Compiled, templates: Mapping[str, pods.Pod]
-    ) -> observed_gangs.ObservedGang:
-        """Return the same of a gang that has only a template for each role."""
-        assert seen.gang is not None
-        templates = member_affinity.with_shared_labels(templates)
-        alike = {role: member_affinity.stand_in(pod, templates.values()) for role, pod in templates.items()}
-        members = tuple(
-            observed_gangs.Member(rank, role.name, index, pods.like(alike[role.name], f"{role.name}/{index}"))
-            for rank, role, index in seen.gang.ranks()
-            if role.name in alike
-        )
-        coming = self._related(replace(seen, members=members), compiled, alike)
-        coming = node_volume_limits.limited(local_disks.limited(coming, self.known), self.known)
-        gang = coming.gang
-        if gang is not None and gang.roles_apart != seen.gang.roles_apart:  # those of the owner are in no template
-            gang = replace(gang, roles_apart=tuple(sorted({*seen.gang.roles_apart, *gang.roles_apart})))
-        return replace(coming, gang=gang, members=seen.members)
-
-    def _related(
-        self,
-        seen: observed_gangs.ObservedGang,
-        compiled: fleet.Compiled,
-        templates: Mapping[str, pods.Pod] | None = None,
-    ) -> observed_gangs.ObservedGang:
-        """Return a gang with the rules that keep its pods together, apart or even."""
-        seen = shared_volumes.confined(seen, self.known, compiled)
-        seen = dynamic_resources.confined(seen, self.known, compiled)
-        seen = pod_topology_spread.evened(seen, self.known, compiled)
-        seen = label_rules.added(seen, self.known, compiled, templates)
-        seen = pod_topology_spread.wished(seen, self.known, compiled)
-        seen = assigned_domains.confined(seen, compiled.topology, compiled.spellings)
-        seen = pod_topology_spread.counted(seen, self.known, compiled)
-        seen = member_affinity.separated(seen, self.known, compiled)
-        return member_affinity.gathered(seen, self.known, compiled, templates)
 
     def able(self, identity: observed_gangs.Identity, compiled: fleet.Compiled) -> observed_gangs.ObservedGang | None:
         """Return a gang without its waiting pods that can't be planned; None if there are none, or it can't be read anyhow."""
@@ -200,7 +148,7 @@ class GangView:
         members = self.known.gangs.members(identity.key)
         living = [pod for pod in members if not pod.gone and pod.scheduler not in ownership.OTHER_SCHEDULERS]
         group = batch_pod_groups.of(living[0], self.object) if living else None
-        if group is None or group.item is None or any(map(self._concerns, members)):
+        if group is None or group.item is None or device_ownership.manages_any(members, self.known):
             return None
         try:
             has_level = group.level or group.neighbours(living)
@@ -212,11 +160,6 @@ class GangView:
         """Return whether pods are still to come, which may ask for devices: those of a driver or a head are there first."""
         seen = recognition.recognize(identity, members, self.object, lambda pod: requests.PodRequest(pod.cpu_milli))
         return any(each.missing for each in seen)
-
-    def _concerns(self, pod: pods.Pod) -> bool:
-        """Return whether a pod asks for devices of ours; devices of a device plugin are its node's business."""
-        claimed = bool(pod.claims) and not ownership.foreign(pod, self.known)
-        return claimed or ownership.backed(pod, self.known) is not None
 
     def strays(self, identity: observed_gangs.Identity) -> list[pods.Pod]:
         """Return the pods that were gated in vain: none of their claims is ours, or others have got the devices for them."""
@@ -260,24 +203,8 @@ class GangView:
         ValueError
             It can't be planned; the message says why.
         """
-        mirror = self.known.store
-        specs = pod_requests.asked(pod, mirror["claims"], mirror["templates"])
-        gang = self.known.gangs.gang_of((pod.namespace, pod.name))
-        if gang is not None and len(specs) > 1:  # one of them may be for devices of another driver, which come later
-            self.known.gangs.by_node.add(gang.key)
-        if len(specs) > 1:
-            for name in (
-                *dynamic_resources.counted_with_others(pod, self.known),
-                *shared_claims.borrowed(pod, self.known),
-            ):
-                specs.pop(name, None)
-        counted, *beside = map(self.counted, (pod, *shared_claims.followers(pod, self.known)))
-        pod = shared_claims.together(pod_topology_spread.narrowed(counted, self.known, compiled, pod), beside)
-        request = pod_requests.of(pod, specs, self.classes(), self.known.live)
-        selects = any(part.closed for way in (request, *request.alternatives) for part in way.gpu_parts)
-        if gang is not None and (selects or request.nodes.closed != pod.nodes.closed):
-            self.known.gangs.by_node.add(gang.key)
-        return request
+        filtered = functools.partial(registry.filter_nodes, context=self.context(compiled))
+        return dynamic_resources.request_of(pod, filtered, self.known)
 
     def may_come(self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> bool:
         """Return whether a gang that can't be planned only lacks devices which the cluster may still get."""
@@ -326,24 +253,6 @@ class GangView:
                 return sorted(named)
         return []
 
-    def counted(self, pod: pods.Pod) -> pods.Pod:
-        """Return a pod with all that it asks of its node beside devices."""
-        return node_volume_limits.counted(self._with_nodes(pod), self.known)
-
-    def _with_nodes(self, pod: pods.Pod) -> pods.Pod:
-        """Return a pod that still needs a node with what its volumes and other pods leave of the nodes."""
-        if pod.node or names.PLANNED_RANK in pod.annotations:
-            return pod
-        nodes = dynamic_resources.narrowed(volume_binding.admission(pod, self.known), pod, self.known)
-        beside = (
-            *inter_pod_affinity.requirements(pod, self.known),
-            *node_declared_features.requirements(pod, self.known),
-        )
-        nodes = inter_pod_affinity.as_wished(nodes, pod, self.known)
-        if beside or inter_pod_affinity.is_concerned(pod, self.known):
-            self.known.follow_terms(pod)
-        return replace(pod, nodes=replace(nodes, selector=tuple(sorted({*nodes.selector, *beside}))))
-
     def offered(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest | None:
         """Return what a pod asks of nodes that kube-scheduler offers for it, None where that is nothing of ours.
 
@@ -369,7 +278,7 @@ class GangView:
             It asks by an extended resource, so that there is no claim to write into.
         """
         ownership.check_claims(pod, self.known)
-        expected = not pod.node or self.fixed(pod)
+        expected = not pod.node or node_name.is_fixed(pod, self.known)
         if expected and any(self.known.claim(pod.namespace, ref.claim) is None for ref in pod.claims):
             if awaited := self.known.awaited_templates(pod):
                 why = self.known.unmade.get((pod.namespace, awaited[0]))
@@ -377,36 +286,10 @@ class GangView:
                 raise outlines.NotYet(f"ResourceClaimTemplate {pod.namespace}/{awaited[0]}{refused}")
             self.wanted(pod, compiled)  # a claim that can't be planned is reported before it is waited for
             raise outlines.NotYet(f"claims of pod {pod.key}")
-        if claim := shared_claims.being_deleted(pod, self.known):
-            raise outlines.NotYet(f"ResourceClaim {claim}, which is being deleted, to be made anew")
-        if claim := shared_claims.given_up(pod, self.known):
-            raise outlines.NotYet(f"ResourceClaim {claim}, {shared_claims.GIVEN_UP}")
-        if room := dynamic_resources.full(pod, self.known):
-            raise outlines.NotYet(room)
-        if (first := shared_claims.awaited(pod, self.known)) is not None:
-            raise outlines.NotYet(f"pod {first.key}, whose devices it shares")
+        registry.pre_enqueue(pod, self.known)
         if shared_claims.holder(pod, self.known) is not None:
             return requests.PodRequest(cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib)
-        wanted, levels = self.wanted(pod, compiled), kueue_domains.levels_of(pod, self.object)
-        if self.fixed(pod):
-            if pod.node:
-                volume_binding.check_without_scheduler(pod, self.known)
-            return wanted.with_nodes(lambda own: replace(node_selection.only(pod.place), closed=own.closed))
-        if owned := ownership.requirements(pod, self.known):
-            wanted = wanted.with_nodes(lambda own: node_selection.both(own, node_admission.Admission(owned)))
-        return wanted.with_nodes(lambda own: own.without(levels)) if levels else wanted
-
-    def fixed(self, pod: pods.Pod) -> bool:
-        """Return whether a pod can start on one node alone, and waits there for devices.
-
-        It was made with that node, so that no scheduler looks at it; or released for it, and its devices were taken back
-        while no scheduler led.
-        """
-        planned = names.PLANNED_RANK in pod.annotations if pod.node else pod.uid in self.known.planned
-        if pod.gone or planned or pod.loose or self.known.live.node(pod.place) is None:
-            return False
-        own = (self.known.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, self.known))
-        return any(claim is None or claim.rows is None for claim in own)
+        return registry.admit(pod, self.wanted(pod, compiled), self.context(compiled))
 
     def grants(
         self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
@@ -570,7 +453,7 @@ class GangView:
         for member, grant in zip(gang.workload.members, gang.placement.grants, strict=False):
             identity = self.known.gangs.gang_of((member.pod.namespace, member.pod.name))
             index = self.known.gangs
-            if identity is None or not (index.is_sensitive(identity.key) or identity.key in index.by_node):
+            if identity is None or identity.key not in index.subscriptions:
                 return False
             try:
                 asked = self._asked(member.pod, compiled)
@@ -598,7 +481,7 @@ class GangView:
         had |= {
             member.pod.uid
             for member, node in zip(gang.workload.members, nodes, strict=False)
-            if member.pod.place == node and self.fixed(member.pod)
+            if member.pod.place == node and node_name.is_fixed(member.pod, self.known)
         }
         for pod in (member.pod for member in gang.workload.members):
             if pod.deleting or pod.evicted:
@@ -615,7 +498,7 @@ class GangView:
 
     def classes(self) -> dict[str, device_classes.DeviceClass]:
         """Return the device classes by name."""
-        return {name: device_class for (_, name), device_class in self.known.store["classes"].items()}
+        return self.known.device_classes()
 
     def claims_of(self, pod: pods.Pod) -> dict[str, claims.Claim]:
         """Return the claims of a pod that exist, by their own names; without those that it only borrows."""

@@ -8,7 +8,7 @@ evict too, and only where the other gang fits afterwards. Pods that Muster did n
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
-from scheduler.cluster import fleet
+from scheduler.cluster import fleet, subscriptions
 from scheduler.gang import capacity_search, decision_machine
 from scheduler.lifecycle import gang_registry, tracked_gangs
 from scheduler.lifecycle.views import gang_views, workload_priorities
@@ -65,7 +65,7 @@ class VolumeHolders:
         }
         if len(kept) < len(known.kept_volumes):
             known.kept_volumes = kept
-            known.gangs.mark_sensitive()
+            known.gangs.announce(subscriptions.RESERVED_VOLUMES)
 
     def _keep(self, claims: list[ClaimKey], gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Keep volumes for a gang from now on."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from scheduler.cluster import foreign_devices, foreign_usage, pending_daemons, shared_claims, world
 from scheduler.gang import events
 from scheduler.model import claims, node_admission, nodes, requests
-from scheduler.node_rules import node_volume_limits
+from scheduler.node_rules import node_name, node_volume_limits, registry
 from scheduler.objects import pods
 from scheduler.placement import scoring_policies
 from scheduler.placement.pricing import targets
@@ -152,13 +152,15 @@ class UsageUpdates:
         planned = self.core.executor.members
         if uid in planned or uid not in self.known.by_uid:
             return True
-        return bool(pod.claims) and (self.core.view.fixed(pod) or shared_claims.is_counted(pod, planned, self.known))
+        return bool(pod.claims) and (
+            node_name.is_fixed(pod, self.known) or shared_claims.is_counted(pod, planned, self.known)
+        )
 
     def _changes(self, pod: pods.Pod, ours: bool, now: float) -> Iterator[events.Event]:
         """Yield what the machine has to learn of a pod."""
         identity = self.known.gangs.gang_of((pod.namespace, pod.name))
         gang = identity.key if identity is not None and identity.kind != "Pod" else ""
-        yield from self.foreign.pod(node_volume_limits.counted(pod, self.known), ours, self.known.live, gang)
+        yield from self.foreign.pod(registry.with_resources(pod, self.known), ours, self.known.live, gang)
         if pod.uid in self.core.victims:  # before the next event has a gang look for victims
             yield from self.foreign.ends((pod.uid,), self._leaves, now)
 

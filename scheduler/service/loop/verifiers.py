@@ -80,8 +80,8 @@ class Verifier:
         self.known.devices_changed = False
         # Another driver's devices lack the taint unless an administrator has asked for it.
         published = {part.node for part in self.known.store["slices"].values() if part.driver == DRIVER}
-        missing = ownership.Owned().missing(self.known)
-        before, self.unowned = self.unowned, {node: own for node, own in missing.items() if node in published}
+        missing = sorted(self.known.live.unowned().items())
+        before, self.unowned = self.unowned, {node: own for node, own in missing if node in published}
         fresh = [node for node in self.unowned if node not in before]
         if fresh:
             log.warning("devices without the ownership taint", nodes=len(self.unowned), first=fresh[0], remedy=REMEDY)

@@ -1,0 +1,205 @@
+"""The functions that were called in turn before the node rules had a registry, and the sets of gangs that were woken."""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import Any, cast
+
+from scheduler.cluster import fleet, gang_index, subscriptions, unpinned_pods, world
+from scheduler.cluster.indexes import pod_terms
+from scheduler.lifecycle.views import gang_views
+from scheduler.model.node_admission import Admission, Requirement
+from scheduler.node_rules import (
+    dynamic_resources,
+    framework,
+    inter_pod_affinity,
+    job_rules,
+    label_rules,
+    local_disks,
+    node_declared_features,
+    node_name,
+    node_volume_limits,
+    pod_topology_spread,
+    registry,
+    served_pools,
+    shared_devices,
+    shared_volumes,
+    storage_capacity,
+    volume_binding,
+)
+from scheduler.objects.pods import Pod
+from scheduler.workloads.observed_gangs import Identity, Member, ObservedGang
+
+_VOLUMES = volume_binding.VolumeBinding.wake_ups
+
+
+def _context(known: world.World) -> framework.Context:
+    """Return the context for a rule that does not read the compiled fleet."""
+    return framework.Context(known, cast(fleet.Compiled, None))
+
+
+def _filter(rule: framework.NodeRule) -> Callable[..., Iterator[Requirement]]:
+    return lambda pod, known: iter(rule.filter(pod, _context(known)))
+
+
+def _amend(rule: framework.NodeRule) -> Callable[..., Admission]:
+    return lambda nodes, pod, known: rule.amend(pod, nodes, known)
+
+
+def _constrain(rule: framework.NodeRule) -> Callable[..., ObservedGang]:
+    return lambda seen, known, compiled=None, templates=None: rule.constrain(
+        seen, framework.Context(known, compiled, templates=templates)
+    )
+
+
+feature_requirements = _filter(node_declared_features.NodeDeclaredFeatures())
+storage_requirements = _filter(storage_capacity.StorageCapacity())
+disk_requirements = _filter(local_disks.LocalDisks())
+narrowed_by_claims = _amend(dynamic_resources.DynamicResources())
+as_wished = _amend(inter_pod_affinity.InterPodAffinity())
+is_concerned = inter_pod_affinity.InterPodAffinity().applies_to
+confined_by_claims = _constrain(dynamic_resources.DynamicResources())
+confined_by_volumes = _constrain(shared_volumes.SharedVolumes())
+with_job_rules = _constrain(job_rules.JobRules())
+with_label_rules = _constrain(label_rules.LabelRules())
+with_spread_counts = _constrain(pod_topology_spread.SpreadCounts())
+limited_by_disks = _constrain(local_disks.LocalDisks())
+limited_by_attachments = _constrain(node_volume_limits.NodeVolumeLimits())
+kept_on_devices = _constrain(shared_devices.SharedDevices())
+
+
+def attachment_requirements(pod: Pod, known: world.World) -> Iterator[Requirement]:
+    """Yield what `NodeVolumeLimits` requires, but for the drivers."""
+    drivers = set(node_volume_limits.with_drivers(pod, known))
+    return (each for each in node_volume_limits.NodeVolumeLimits().filter(pod, _context(known)) if each not in drivers)
+
+
+def volume_admission(pod: Pod, known: world.World) -> Admission:
+    """Return the nodes of a pod by the rules about volumes."""
+    if not pod.mounts:
+        return pod.nodes
+    rules = storage_capacity.StorageCapacity(), local_disks.LocalDisks(), node_volume_limits.NodeVolumeLimits()
+    for topic in filter(None, (_VOLUMES, *(rule.wake_ups for rule in rules))):
+        known.subscribe(pod, topic)
+    nodes = volume_binding.VolumeBinding().amend(pod, pod.nodes, known)
+    return framework.requiring(nodes, (each for rule in rules for each in rule.filter(pod, _context(known))))
+
+
+def narrowed_by_spread(pod: Pod, known: world.World, compiled: fleet.Compiled, plain: Pod | None = None) -> Pod:
+    """Return a pod with what `PodTopologySpread` requires."""
+    if pod.node or pod.released:
+        return pod
+    own = replace(pod, nodes=(plain or known.pod_of(pod.uid) or pod).nodes)
+    more = pod_topology_spread.PodTopologySpread().filter(own, framework.Context(known, compiled))
+    return replace(pod, nodes=framework.requiring(pod.nodes, more))
+
+
+def served(seen: ObservedGang, known: world.World, members: Iterable[Pod] = ()) -> ObservedGang:
+    """Return a gang as `ServedPools` does; `members` stand in where it has none."""
+    every = seen.members or tuple(Member(0, "", 0, pod) for pod in members)
+    return replace(seen, gang=served_pools.ServedPools().constrain(replace(seen, members=every), _context(known)).gang)
+
+
+@dataclass(slots=True, eq=False)
+class LoosePods:
+    """The functions of `unpinned_pods` for one world."""
+
+    known: world.World
+
+    def is_led_by_claim(self, pod: Pod) -> bool:
+        """Do what `unpinned_pods.is_led_by_claim` does."""
+        return unpinned_pods.is_led_by_claim(pod, self.known)
+
+    def ruled(self, identity: Identity, pod: Pod) -> Pod:
+        """Do what `unpinned_pods.with_own_spread` does."""
+        return unpinned_pods.with_own_spread(identity, pod, self.known)
+
+
+class Owned:
+    """Which published devices lack the ownership taint."""
+
+    def missing(self, known: world.World) -> dict[str, tuple[str, ...]]:
+        """Return what `Fleet.unowned` does, sorted."""
+        return dict(sorted(known.live.unowned().items()))
+
+
+def ruled(self: gang_views.GangView, seen: ObservedGang, compiled: fleet.Compiled) -> ObservedGang:
+    """Do what `registry.constrain` does."""
+    return registry.constrain(seen, self.context(compiled))
+
+
+def foreseen(
+    self: gang_views.GangView, seen: ObservedGang, compiled: fleet.Compiled, templates: Mapping[str, Pod]
+) -> ObservedGang:
+    """Do what `registry.constrain_templates` does."""
+    return registry.constrain_templates(seen, templates, self.context(compiled))
+
+
+def counted(self: gang_views.GangView, pod: Pod) -> Pod:
+    """Do what `registry.filter_nodes` does, without the topology spread, which needs the compiled fleet."""
+    asked = registry.filter_nodes(replace(pod, spread=(), spreads_of_others=()), _context(self.known))
+    return replace(pod, nodes=asked.nodes, resources=asked.resources)
+
+
+def fixed(self: gang_views.GangView, pod: Pod) -> bool:
+    """Do what `node_name.is_fixed` does."""
+    return node_name.is_fixed(pod, self.known)
+
+
+def _subscribers(topic: subscriptions.Topic) -> property:
+    def assign(index: gang_index.GangIndex, gangs: Iterable[str]) -> None:
+        own, new = index.subscriptions.subscribers(topic), set(gangs)
+        own.clear()
+        own.update(new)
+
+    return property(lambda index: index.subscriptions.subscribers(topic), assign)
+
+
+def _cache(topic: subscriptions.Topic) -> property:
+    def assign(known: world.World, answers: Mapping[Any, Any]) -> None:
+        own, new = known.gangs.subscriptions.cache(topic), dict(answers)
+        own.clear()
+        own.update(new)
+
+    return property(lambda known: known.gangs.subscriptions.cache(topic), assign)
+
+
+sensitive, mounting, by_node = map(_subscribers, (subscriptions.POD_TERMS, _VOLUMES, subscriptions.DEVICES))
+matching = _cache(pod_topology_spread.COUNTED_PODS)
+roomy = _cache(storage_capacity.StorageCapacity.wake_ups)
+unregistered = _cache(node_volume_limits.REGISTRATIONS)
+
+
+def _mark(index: gang_index.GangIndex, *topics: subscriptions.Topic) -> None:
+    for gang in sorted({gang for topic in topics for gang in index.subscriptions.subscribers(topic)}):
+        index.mark(gang)
+
+
+def mark_sensitive(self: gang_index.GangIndex, mounting: bool = True) -> None:
+    """Wake the gangs that depend on other pods, and with `mounting` those that depend on volumes."""
+    _mark(self, subscriptions.POD_TERMS, *([_VOLUMES] if mounting else []))
+
+
+def mark_mounting(self: gang_index.GangIndex) -> None:
+    """Wake the gangs that depend on volumes."""
+    _mark(self, _VOLUMES)
+
+
+def mark_depending(self: gang_index.GangIndex, pod: Pod, namespace_labels: Mapping[str, str]) -> None:
+    """Wake the gangs that follow a pod by a term."""
+    for gang in self.subscriptions.following(pod, namespace_labels):
+        self.mark(gang)
+
+
+def depend(self: gang_index.GangIndex, gang: str, terms: Iterable[pod_terms.Term]) -> None:
+    """Do what `Subscriptions.add_terms` does."""
+    self.subscriptions.add_terms(gang, terms)
+
+
+def is_sensitive(self: gang_index.GangIndex, gang: str) -> bool:
+    """Return whether a gang depends on other pods or on volumes."""
+    return any(gang in self.subscriptions.subscribers(topic) for topic in (subscriptions.POD_TERMS, _VOLUMES))
+
+
+def settle(self: gang_index.GangIndex, gang: str) -> None:
+    """Do what `Subscriptions.remove` does."""
+    self.subscriptions.remove(gang)
