@@ -11,7 +11,7 @@ from fractions import Fraction
 from scheduler.claims import request_policies
 from scheduler.claims.other_drivers import shared_counters
 from scheduler.claims.selectors import cel, cel_device
-from scheduler.model import claims, devices
+from scheduler.model import claims, devices, requests
 from scheduler.objects import node_devices, node_selection, resource_slices
 
 Key = tuple[object, ...]
@@ -188,6 +188,8 @@ class Catalog:
         Devices of other drivers that several nodes publish as their own. kube-scheduler allocates each only once.
     layouts : mapping of (node, driver, pool) to Layout
         The counters that devices of other drivers share.
+    pod_requests : dict
+        What `pod_requests` derived from claims, by their content.
     """
 
     shapes: tuple[Shape, ...]
@@ -204,6 +206,7 @@ class Catalog:
     groups: dict[str, dict[str, tuple[frozenset[str], ...]]] = field(default_factory=dict)
     doubles: Mapping[tuple[str, str, str], list[str]] = field(default_factory=dict)
     layouts: Mapping[tuple[str, str, str], shared_counters.Layout] = field(default_factory=dict)
+    pod_requests: dict[bytes, tuple[requests.PodRequest, ...]] = field(default_factory=dict, init=False)
 
     def shape(self, machine: node_devices.NodeDevices) -> Shape | None:
         """Return the shape of a machine, None for one that publishes nothing."""

@@ -6,6 +6,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol
 
+import msgspec
+
 from scheduler.claims import claim_drivers, constraints, device_catalog, gpu_layouts, needs, passthrough_requests
 from scheduler.claims.needs import RequestError
 from scheduler.model import devices, levels, names, node_admission, requests
@@ -18,6 +20,8 @@ Key = tuple[str, str]
 """Namespace and name, as `mirror` has it."""
 
 Specs = Mapping[str, Spec]
+
+Amounts = tuple[tuple[str, int], ...]
 
 
 class Fleet(Protocol):
@@ -56,6 +60,9 @@ def asked(pod: pods.Pod, claims: Mapping[Key, Claim], templates: Mapping[Key, Sp
 MAX_CHOICES = 32
 """Combinations of alternatives that are tried for one pod; prioritised lists have at most eight."""
 
+MAX_CACHED = 1024
+"""Different sets of claims whose requests a catalog caches."""
+
 
 def of(
     pod: pods.Pod, specs: Specs, classes: Mapping[str, device_classes.DeviceClass], fleet: Fleet
@@ -75,26 +82,73 @@ def of(
         still come; otherwise the pod has to change.
     """
     catalog = fleet.catalog()
+    key = msgspec.json.encode((tuple(specs.values()), pod.extended, classes))
+    ways = catalog.pod_requests.get(key)
+    if ways is None:  # the names of the pod and its claims are only for errors, and these are not cached
+        ways = _device_requests(f"pod {pod.key}", specs, pod.extended, classes, catalog)
+        if len(catalog.pod_requests) >= MAX_CACHED:
+            catalog.pod_requests.clear()
+        catalog.pod_requests[key] = ways
+    preferred, *others = itertools.islice(dict.fromkeys(_for_pod(way, pod) for way in ways), MAX_CHOICES)
+    return replace(preferred, alternatives=tuple(others), mixes=True) if others else preferred
+
+
+def _device_requests(
+    where: str,
+    specs: Specs,
+    extended: Amounts,
+    classes: Mapping[str, device_classes.DeviceClass],
+    catalog: device_catalog.Catalog,
+) -> tuple[requests.PodRequest, ...]:
+    """Return the ways to serve some claims and extended resources, best first: the same for all pods of a template.
+
+    Raises
+    ------
+    RequestError
+    """
     planned, left = claim_drivers.split(specs, classes, catalog)
     passthrough_requests.check_apart(planned, left, classes, catalog)
     limits = claim_drivers.limits(left, classes, catalog)
-    plugged, counted = _of_resources(pod, classes, fleet)
-    pod = _bounded(replace(pod, resources=tuple(sorted((*pod.resources, *counted)))), limits)
+    plugged, counted = _of_resources(extended, classes, catalog)
     merged: list[requests.PodRequest] = []
     for wanted in choices(planned, classes, catalog):
         try:
             rules = constraints.of(planned, wanted, catalog)
             together = _together(wanted) if constraints.on_one_gpu(planned, wanted) else wanted
             layouts = gpu_layouts.of(planned, [*together, *plugged], catalog)
-            merged += [_laid_out(pod, together, rules, layout) for layout in layouts]
-            merged += [] if layouts else [_merged(pod, [*together, *plugged], rules)]
+            merged += [_laid_out(where, together, rules, layout) for layout in layouts]
+            merged += [] if layouts else [_merged(where, [*together, *plugged], rules)]
         except RequestError:
             if not merged:
                 raise
-    tolerated = device_tolerations(planned)
-    ways = itertools.islice(dict.fromkeys(merged), MAX_CHOICES)
-    preferred, *others = (replace(way, device_tolerations=tolerated) for way in ways)
-    return replace(preferred, alternatives=tuple(others), mixes=True) if others else preferred
+    return tuple(
+        replace(
+            way,
+            nodes=replace(way.nodes, selector=limits.closed),
+            resources=tuple(sorted((*counted, *limits.resources))),
+            caps=((levels.HOSTNAME, limits.most),) if limits.most else (),
+            device_tolerations=device_tolerations(planned),
+        )
+        for way in dict.fromkeys(merged)
+    )
+
+
+def _for_pod(way: requests.PodRequest, pod: pods.Pod) -> requests.PodRequest:
+    """Add what a pod asks of its node itself to what its devices ask."""
+    nodes, caps = pod.nodes, dict(pod.caps)
+    if way.nodes.selector:
+        nodes = replace(nodes, selector=tuple(sorted({*nodes.selector, *way.nodes.selector})))
+    if way.nodes.closed:
+        nodes = replace(nodes, closed=tuple(sorted({*nodes.closed, *way.nodes.closed})))
+    caps |= {label: min(most, caps.get(label, most)) for label, most in way.caps}
+    return replace(
+        way,
+        cpu_milli=pod.cpu_milli,
+        memory_mib=pod.memory_mib,
+        nodes=nodes,
+        resources=tuple(sorted((*pod.resources, *way.resources))),
+        caps=tuple(sorted(caps.items())),
+    )
 
 
 def device_tolerations(specs: Specs) -> tuple[node_admission.Toleration, ...]:
@@ -180,22 +234,8 @@ def _beside(parts: Sequence[needs.Need]) -> str:
     return devices.BESIDE.join(sorted(need.sort for need in parts for _ in range(need.count)))
 
 
-def _bounded(pod: pods.Pod, limits: claim_drivers.Limits) -> pods.Pod:
-    """Return a pod that keeps to what nodes have of other drivers' devices."""
-    selector = tuple(sorted({*pod.nodes.selector, *limits.closed}))
-    caps = dict(pod.caps)
-    if limits.most:
-        caps[levels.HOSTNAME] = min(limits.most, caps.get(levels.HOSTNAME, limits.most))
-    return replace(
-        pod,
-        nodes=replace(pod.nodes, selector=selector) if limits.closed else pod.nodes,
-        caps=tuple(sorted(caps.items())),
-        resources=tuple(sorted((*pod.resources, *limits.resources))),
-    )
-
-
 def _of_resources(
-    pod: pods.Pod, classes: Mapping[str, device_classes.DeviceClass], fleet: Fleet
+    extended: Amounts, classes: Mapping[str, device_classes.DeviceClass], catalog: device_catalog.Catalog
 ) -> tuple[list[needs.Need], list[tuple[str, int]]]:
     """Return what extended resources need: devices of a class or of a device plugin, and what nodes have a number of.
 
@@ -205,12 +245,12 @@ def _of_resources(
     """
     devices_of: list[needs.Need] = []
     counted: list[tuple[str, int]] = []
-    for resource, count in pod.extended:
-        own, plugged = device_classes.of_resource(classes.values(), resource), fleet.catalog().plugged
+    for resource, count in extended:
+        own, plugged = device_classes.of_resource(classes.values(), resource), catalog.plugged
         if not count:
             continue
         if own is not None:
-            devices_of.append(needs.of_exact("", Request(resource, own.name, count=count), classes, fleet.catalog()))
+            devices_of.append(needs.of_exact("", Request(resource, own.name, count=count), classes, catalog))
         elif resource == extended_resources.GPU_RESOURCE and plugged:
             whole = devices.WHOLE_GPU_MILLI
             wanted = device_catalog.DeviceFilter(())
@@ -229,7 +269,7 @@ def _together(wanted: Sequence[needs.Need]) -> list[needs.Need]:
 
 
 def _laid_out(
-    pod: pods.Pod,
+    where: str,
     wanted: Sequence[needs.Need],
     rules: tuple[requests.DeviceConstraint, ...],
     layout: gpu_layouts.Layout,
@@ -247,8 +287,8 @@ def _laid_out(
     elif any(rule.gpus and (rule.distinct or rule.sets > 1) for rule in rules):
         problem = "can be planned by Muster only with a matchAttribute for all of them: leave other constraints out"
     if problem:
-        raise RequestError(f"pod {pod.key}", f"the GPUs of {needs.listed(gpus)} {problem}, or use two pods")
-    rest = _merged(pod, [need for need in wanted if need.kind != "gpu"], ())
+        raise RequestError(where, f"the GPUs of {needs.listed(gpus)} {problem}, or use two pods")
+    rest = _merged(where, [need for need in wanted if need.kind != "gpu"], ())
     closed = {*rest.nodes.closed, *(name for need in gpus for name in need.closed if "/" not in name)}
     models = {model for part in parts for model in part.models} if all(part.models for part in parts) else ()
     return replace(
@@ -262,9 +302,7 @@ def _laid_out(
     )
 
 
-def _merged(
-    pod: pods.Pod, wanted: list[needs.Need], rules: tuple[requests.DeviceConstraint, ...]
-) -> requests.PodRequest:
+def _merged(where: str, wanted: list[needs.Need], rules: tuple[requests.DeviceConstraint, ...]) -> requests.PodRequest:
     """Put the needs of a pod together.
 
     Raises
@@ -280,17 +318,15 @@ def _merged(
         remedy = "use one kind, or two pods"
         if all(need.kind == "mig" for need in gpus):
             remedy += ", or keep them on one GPU by one claim with matchAttribute on parentUUID"
-        raise RequestError(f"pod {pod.key}", f"{listed} can't be planned by Muster in one pod: {remedy}")
+        raise RequestError(where, f"{listed} can't be planned by Muster in one pod: {remedy}")
     for alike, name_of in ((gpus, "GPUs"), ([need for need in wanted if need.kind == "nic"], "NICs")):
         if len({tuple(name for name in need.closed if "/" in name) for need in alike}) > 1:
             problem = f"{needs.listed(alike)} are for different {name_of} of a node: can't be planned by Muster"
-            raise RequestError(f"pod {pod.key}", f"{problem}; write one request for all of them, or use two pods")
+            raise RequestError(where, f"{problem}; write one request for all of them, or use two pods")
     kind, profile, milli = next(iter(kinds), ("", "", devices.WHOLE_GPU_MILLI))
     closed = {node for need in wanted for node in need.closed}
     kinds_of = sorted({need.sort for need in wanted if need.kind == "accelerator"})
     return requests.PodRequest(
-        cpu_milli=pod.cpu_milli,
-        memory_mib=pod.memory_mib,
         gpus=count,
         gpu_milli=milli,
         mig=profile if kind == "mig" else "",
@@ -299,9 +335,7 @@ def _merged(
         accelerators=tuple(
             (sort, sum(n.count for n in wanted if (n.kind, n.sort) == ("accelerator", sort))) for sort in kinds_of
         ),
-        nodes=replace(pod.nodes, closed=tuple(sorted({*pod.nodes.closed, *closed}))) if closed else pod.nodes,
-        resources=pod.resources,
-        caps=pod.caps,
+        nodes=node_admission.Admission(closed=tuple(sorted(closed))),
         device_constraints=rules,
     )
 

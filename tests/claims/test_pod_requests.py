@@ -350,6 +350,25 @@ def test_extended_resources_of_a_class_of_a_plugin_and_of_neither() -> None:
     assert asks(pod=fleets.pod(extended={"rdma/hca": "3"}), of=plugged) == expected(resources=(("rdma/hca", 3),))
 
 
+def test_claims_of_one_template_are_evaluated_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    evaluated, choices = [], pod_requests.choices
+    monkeypatch.setattr(pod_requests, "choices", lambda *args: evaluated.append(args) or choices(*args))
+    own, classes = fleets.told(named("hgx-h100", "h0")), fleets.device_classes()
+
+    def of(name: str, gpus: int = 2, cpu_milli: int = 1) -> requests.PodRequest:
+        pod = replace(fleets.pod(name), cpu_milli=cpu_milli)
+        return pod_requests.of(pod, {f"{name}-claim": spec(exactly("g", GPU, gpus))}, classes, own)
+
+    assert replace(of("a"), cpu_milli=7) == of("b", cpu_milli=7) and len(evaluated) == 1
+    assert of("c", gpus=4).gpus == 4 and len(evaluated) == 2
+    classes[GPU] = replace(classes[GPU], selectors=("false",))
+    assert of("a").gpus == 0
+    del classes[GPU]
+    for name in "de":
+        with pytest.raises(ValueError, match=f"claim {name}-claim"):
+            of(name)
+
+
 def test_asked_takes_claims_or_templates_and_names_what_is_missing() -> None:
     gpu_claim, other = spec(exactly("g", GPU)), spec(exactly("n", NIC))
     made = Claim("ml", "c", "u", "1", gpu_claim)
