@@ -225,11 +225,11 @@ def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.
 def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) -> explanations.Explanation:
     """Place a gang as the last of its equals in the queue; one that `starts` takes its devices."""
     entry = machine.queue.add(gang, sys.maxsize, machine.now, *machine.due(gang, machine.now))
-    machine.pressing = ""
+    machine.preemptor = ""
     decision = machine.never(gang) or machine.place(entry)
-    if isinstance(decision, reasons.Rejection) and not decision.permanent and machine.press(gang):
-        pressed = machine.place(entry)
-        decision = pressed if isinstance(pressed, placements.Placement) else decision
+    if isinstance(decision, reasons.Rejection) and not decision.permanent and machine.assume_preemption(gang):
+        assumed = machine.place(entry)
+        decision = assumed if isinstance(assumed, placements.Placement) else decision
     story = explanations.explain(machine.open_to(gang), machine.asked_whole(entry), machine.scoring, machine.tiers)
     engines, own = (
         each.nodes if isinstance(each, placements.Placement) else None for each in (story.decision, decision)

@@ -151,6 +151,10 @@ class Holders:
             return 0
         return self.ledger.lacking(waits, own=any(victim.gang.tenant != waits.tenant for victim in weaker))
 
+    def pods_left(self, victim: victim_search.Running) -> int:
+        """Return with how many pods a victim runs on; 0 if it is evicted whole."""
+        return len(self.held[victim.gang.name].placement.grants) - len(victim.grants)
+
     def lost_gpu_s(self, name: str) -> int:
         """Return what a gang loses that has to leave, at least 1."""
         return max(1, self.held[name].unsaved_gpu_s(self.now))
@@ -359,20 +363,21 @@ def borrowing(
     for victim in victims:
         holding = held[victim.gang.name]
         ledger.charge(holding.counted(), -1)
-        if keeps := len(holding.placement.grants) - len(victim.grants):
+        if keeps := holders.pods_left(victim):
             ledger.charge(gangs.first(holding.gang, keeps), +1)
     need = ledger.need(gangs.first(gang, len(plan.placement.grants)))
     for own in sorted(plan.victims, key=lambda each: (-held[each.gang.name].importance, -each.burden, each.gang.name)):
         rest = [victim for victim in victims if victim is not own]
-        if own.quota and ledger.allows_more(gang.tenant, need + own.quota) and _is_free(search, rest, plan.placement):
+        allowed = own.quota and ledger.allows_more(gang.tenant, need + own.quota)
+        if allowed and is_free(victim_search.without(search.snapshot, rest), plan.placement.grants):
             victims, need = rest, need + own.quota
     return replace(plan, victims=tuple(victims), cost=sum(victim.price for victim in victims))
 
 
-def _is_free(search: searches.Search, gone: Sequence[victim_search.Running], placement: placements.Placement) -> bool:
-    """Return whether the devices of a placement are free without some gangs."""
+def is_free(free: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> bool:
+    """Return whether some grants could be taken."""
     try:
-        bulk.take_all(victim_search.without(search.snapshot, gone), placement.grants)
+        bulk.take_all(free.copy(), grants)
     except snapshots.InvariantError:
         return False
     return True
@@ -532,5 +537,5 @@ def _offer(
     moves = plan.moves if isinstance(plan, defragmentation.Defragmentation) else ()
     lost_gpu_s = tuple(map(holders.lost_gpu_s, names))
     held = tuple(holders.held[name] for name in names)
-    keeps = tuple(len(whole.placement.grants) - len(part.grants) for whole, part in zip(held, gone, strict=True))
+    keeps = tuple(map(holders.pods_left, gone))
     return Offer(way, held, moves, plan.placement, lost_gpu_s, keeps if any(keeps) else ())

@@ -72,7 +72,7 @@ class Machine(machine_state.MachineState):
         self._queued = []
         self._because = events.describe(event)
         self.now = now
-        self.pressing = ""
+        self.preemptor = ""
         freed = self._expire(now)
         freed |= self._note(event, now)
         if freed:
@@ -461,10 +461,7 @@ class Machine(machine_state.MachineState):
         """Have others make room for the new pods of a gang that runs; return whether any did."""
         leaving = growing_gangs.Growth(self, event.gang, event.stays).leaving(now)
         for other in leaving:
-            if other.pods:
-                self.shrink(self.held[other.name], other.pods, other.reason, now)
-            else:
-                self.evict(self.held[other.name], other.reason, now)
+            self.preempt(self.held[other.name], other.pods, other.reason, now)
         return bool(leaving)
 
     def _resize(self, event: events.GangChanged) -> bool:
@@ -615,10 +612,7 @@ class Machine(machine_state.MachineState):
                 room, asked = self.open_to(event.gang, victim.grants), self.asked(event.gang, gone=gone)
                 answer = self._fill_in(room, asked, kept, gone=gone)
                 if isinstance(answer, placements.Placement):
-                    if pods := self._may_keep(victim, event.gang, kept, now):
-                        self.shrink(holding, pods, reason, now)
-                    else:
-                        self.evict(holding, reason, now)
+                    self.preempt(holding, self._may_keep(victim, event.gang, kept, now), reason, now)
                     return True
         return False
 

@@ -180,8 +180,8 @@ class ForeignPods:
                 mask = pod.wanted.mask
                 yield from ((pod.node, gpu) for gpu in range(mask.bit_length()) if mask >> gpu & 1)
 
-    def pressed(self, nodes: Iterable[str], priority: int) -> set[str]:
-        """Return the holders on some nodes that kube-scheduler has leave for a pod of a priority if it lacks room there."""
+    def preemptible(self, nodes: Iterable[str], priority: int) -> set[str]:
+        """Return the holders on some nodes that kube-scheduler may preempt for a pod of a priority."""
         there = (holder for node in nodes for holder in self._by_node.get(node, ()))
         yields = ((holder, self._by_holder[holder].yields) for holder in there)
         return {holder for holder, own in yields if own is not None and own < priority}
@@ -212,7 +212,7 @@ class ForeignPods:
             return frozenset()
         there = {holder: self._by_holder[holder] for holder in self._by_node.get(node, ())}
         gone = self.ending | self.yielding((), gang.in_pods)
-        gone |= self.pressed((node,), gang.in_pods) if gang.preempts else set()
+        gone |= self.preemptible((node,), gang.in_pods) if gang.preempts else set()
         staying = {holder: pod for holder, pod in there.items() if holder not in gone and counts(holder)}
         free = {name: snapshot.resource_free(name) for name, _ in grant.resources}
         free |= {"cpu": snapshot.cpu_free, "memory": snapshot.memory_free, "pods": snapshot.pods_free}

@@ -86,8 +86,8 @@ class MachineState:
         Where the models of inference pools ran.
     entrances : dict of str to tuple of Taint
         Cordoned nodes that are open to pods which tolerate these taints by name.
-    pressing : str
-        The gang that is looked at, if less important pods without devices may have to leave for it: those `pressed`.
+    preemptor : str
+        The gang for which the foreign holders in `assumed_gone` count as preempted; see `assume_preemption`.
     hidden : dict of str to Gang
         Gangs that run on devices which are not published now: they count for quotas, and hold nothing themselves.
     hidden_as : dict of str to (tuple of str, float)
@@ -127,8 +127,8 @@ class MachineState:
     _tainted: set[tuple[str, int]] = field(default_factory=set)
     _best: dict[object, int] = field(default_factory=dict)
     common_budgets: shared_budgets.SharedBudgets = field(default_factory=shared_budgets.SharedBudgets)
-    pressing: str = ""
-    pressed: set[str] = field(default_factory=set)
+    preemptor: str = ""
+    assumed_gone: set[str] = field(default_factory=set)
     hidden: dict[str, gangs.Gang] = field(default_factory=dict)
     read_holdings: holding_tables.Memory = field(default_factory=holding_tables.Memory)
     lasts_s: dict[str, float] = field(default_factory=dict)
@@ -308,7 +308,15 @@ class MachineState:
         given_back : sequence of Grant
             What others would leave for it.
         """
-        return self._entered(gang, self.foreign.without(self.snapshot, self._yielding(gang), given_back))
+        return self._entered(gang, self._without(self._yielding(gang), given_back))
+
+    def _without(self, gone: Collection[str], given_back: Sequence[snapshots.Grant]) -> snapshots.Snapshot:
+        """Return the snapshot without some foreign holders and grants. Tainted GPUs that are given back have failed in it."""
+        free = self.foreign.without(self.snapshot, gone, given_back)
+        for node, gpu in self._tainted - self._failed_gpus if given_back else ():
+            if free.is_free(free.topology.row[node], gpu):
+                free.set_gpu_failed(free.topology.row[node], gpu, True)
+        return free
 
     def idle_for(self, gang: gangs.Gang) -> snapshots.Snapshot | None:
         """Return what would be free for a gang if nothing ran; None where that is the whole fleet."""
@@ -326,30 +334,30 @@ class MachineState:
         """Return the foreign holders that keep nothing from a gang."""
         yielding = self.foreign.yielding(tolerated_by_all(gang), gang.in_pods)
         yielding |= self.foreign.of_other_profiles(gang)
-        return yielding | self.pressed if gang.name == self.pressing else yielding
+        return yielding | self.assumed_gone if gang.name == self.preemptor else yielding
 
-    def press(self, gang: gangs.Gang, everywhere: bool = False) -> bool:
-        """Look for room for a gang from now on as if the pods had left that kube-scheduler has leave for it.
+    def assume_preemption(self, gang: gangs.Gang, everywhere: bool = False) -> bool:
+        """From now on, ignore the pods that kube-scheduler would preempt for this gang.
 
         Parameters
         ----------
         everywhere : bool
-            Also where GPUs lack, because other gangs leave too.
+            Also where GPUs lack, because other gangs are evicted too.
 
         Returns
         -------
         bool
             Whether there are any such pods.
         """
-        self.pressing, self.pressed = gang.name, set()
+        self.preemptor, self.assumed_gone = gang.name, set()
         if gang.preempts and self.foreign.least < gang.in_pods:
             need = 0 if everywhere else min(role.request.total_gpu_milli for role in gang.roles)
             rows = np.flatnonzero(self.snapshot.up & (self.snapshot.gpu_free.sum(axis=1) >= need))
             fleet = self.scoring.topology.nodes
-            self.pressed = self.foreign.pressed((fleet[row].name for row in rows), gang.in_pods)
+            self.assumed_gone = self.foreign.preemptible((fleet[row].name for row in rows), gang.in_pods)
             # Members leave only with their gangs: kube-scheduler might take another pod of these in their place.
-            self.pressed -= {holder for holder, name in self.foreign.members.items() if name in self.held}
-        return bool(self.pressed)
+            self.assumed_gone -= {holder for holder, name in self.foreign.members.items() if name in self.held}
+        return bool(self.assumed_gone)
 
     def _entered(self, gang: gangs.Gang, room: snapshots.Snapshot) -> snapshots.Snapshot:
         """Return a snapshot on which the cordoned nodes are up that all pods of a gang may enter; a copy where there are any."""
@@ -376,11 +384,11 @@ class MachineState:
     ) -> snapshots.Snapshot:
         """Return what is free for a gang as soon as the holders are gone that end, `but` some; `given_back` as in `open_to`."""
         gone = (self.foreign.ending - but) | self._yielding(gang)
-        return self._entered(gang, self.foreign.without(self.snapshot, gone, given_back))
+        return self._entered(gang, self._without(gone, given_back))
 
     def take(self, gang: gangs.Gang, grants: Sequence[snapshots.Grant]) -> None:
         """Take devices for a gang, from the taints that it tolerates and the pods that yield to it or end now too."""
-        contested = self.foreign.waiting or self.foreign.ending or gang.name == self.pressing
+        contested = self.foreign.waiting or self.foreign.ending or gang.name == self.preemptor
         tolerates = self.foreign.profiles or tolerated_by_all(gang)
         nodes = self._nodes(grants) if contested or tolerates else ()
         for node in nodes:
@@ -728,6 +736,10 @@ class MachineState:
         self._tainted.add((node, gpu))
         self._fail_tainted(node)
 
+    def tainted_nodes(self) -> set[str]:
+        """Return the nodes with a GPU that fails as soon as its gangs give it back."""
+        return {node for node, _ in self._tainted - self._failed_gpus}
+
     def _fail_tainted(self, node: str) -> None:
         """Mark the tainted GPUs of a node that are free as failed."""
         for name, gpu in sorted(self._tainted - self._failed_gpus):
@@ -747,6 +759,15 @@ class MachineState:
         lost_gpu_s = self.holders(now).lost_gpu_s(holding.gang.name) if why in effects.CHOSEN else 0
         self.release(holding.gang.name)
         self.requeue(holding, why, now, lost_gpu_s, spared if lost_gpu_s else "")
+
+    def preempt(
+        self, holding: holdings.Holding, pods: int, why: effects.Eviction, now: float, spared: str = ""
+    ) -> None:
+        """Shrink a gang to some pods, or evict it if that is 0."""
+        if pods:
+            self.shrink(holding, pods, why, now)
+        else:
+            self.evict(holding, why, now, spared)
 
     def shrink(self, holding: holdings.Holding, pods: int, why: effects.Eviction, now: float) -> None:
         """Take the devices of a gang's last pods away; it runs on as if it had started with so many."""

@@ -11,25 +11,18 @@ appears that could matter, which changes no decision.
 import heapq
 import itertools
 import math
-from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence, Set
+from collections.abc import Collection, Iterator, Set
 from dataclasses import dataclass, field, replace
-from functools import partial
 
-from scheduler.gang import backfill, better_placements, capacity_search, effects, machine_state, queues
+from scheduler.gang import backfill, better_placements, capacity_search, effects, machine_state, queues, victims
 from scheduler.gang.constraints import separate_roles
 from scheduler.gang.reservations import reserved_nodes, reserved_quotas
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.model import gangs, reasons
-from scheduler.placement import engine, placements, searches
-from scheduler.placement.evictions import preemption, victim_search
-from scheduler.placement.packing import separate_shares
-from scheduler.snapshot import bulk, snapshots
+from scheduler.placement import engine, placements
+from scheduler.snapshot import bulk
 
 ENDING = "pods that are being deleted still hold enough for it"
-
-CONTESTED_SEARCHES = 8
-"""Searches for victims in one pass for one gang; each closes the nodes by which the one before has failed."""
 
 
 @dataclass(slots=True, eq=False)
@@ -46,10 +39,6 @@ class Service:
         When moves are to be looked for again, infinite for never.
     left_quota_to : set of str
         Gangs for which others did not start that their tenants' quotas allow.
-    _members : dict of holder to str
-        Pods without devices that a search takes for gone, with the gangs that have to leave for that.
-    _for_members : bool
-        Whether these gangs may leave for that alone.
     """
 
     state: machine_state.MachineState
@@ -59,8 +48,6 @@ class Service:
     search_again_at: float = math.inf
     left_quota_to: set[str] = field(default_factory=set)
     _decisions: int = -1
-    _members: dict[str, str] = field(default_factory=dict)
-    _for_members: bool = False
 
     def run(self) -> None:
         """Start the gangs that may start.
@@ -148,13 +135,13 @@ class Service:
             same = id(entry.shape), entry.gang.priority, entry.gang.tenant
             evicts = may_evict and not entry.absent
             if evicts and same not in asked and self._may_regain_quota(entry):
-                if self._make_room(entry):
+                if self._preempt_or_move(entry):
                     evicted = True
                     continue
                 asked.add(same)
             if entry.gone or self._held_back(entry) or self._try(entry):
                 continue
-            if evicts and not entry.gone and same not in asked and self._make_room(entry):
+            if evicts and not entry.gone and same not in asked and self._preempt_or_move(entry):
                 evicted = True
             elif not entry.gone:
                 asked.update(() if entry.absent else (same,))
@@ -224,13 +211,13 @@ class Service:
     def _fit(self, entry: queues.Waiting, gone: Collection[str] = ()) -> placements.Placement | None:
         """Ask the engine, unless its refusal is certain; take note of a refusal."""
         state = self.state
-        state.pressing = ""
+        state.preemptor = ""
         if entry.shape.closed(state.snapshot.free_gpus):
             return None
         answer = self._ask(entry, gone)
-        if not isinstance(answer, placements.Placement) and state.press(entry.gang, everywhere=bool(gone)):
-            pressed = state.place(entry, gone)
-            answer = pressed if isinstance(pressed, placements.Placement) else answer
+        if not isinstance(answer, placements.Placement) and state.assume_preemption(entry.gang, everywhere=bool(gone)):
+            other = state.place(entry, gone)
+            answer = other if isinstance(other, placements.Placement) else answer
         if isinstance(answer, placements.Placement):
             slow = self._too_slow(entry, answer)
             if slow is None:
@@ -283,310 +270,21 @@ class Service:
         ends = ((holding.expected_end, holding.placement.grants) for holding in self.state.held)
         return backfill.shadow(self.state.snapshot, head, ends, self.state.scoring, self.state.tiers)
 
-    def _make_room(self, entry: queues.Waiting, pressing: bool = False) -> bool:
-        """Preempt, reclaim or move for a gang; return whether it started.
-
-        Where that does not suffice, it is tried again as if the pods had left that kube-scheduler has leave: `pressing`.
-        """
+    def _preempt_or_move(self, entry: queues.Waiting) -> bool:
+        """Preempt, reclaim or move for a gang; return whether it started."""
         state = self.state
-        if not pressing:
-            state.pressing = ""
-        gang = state.asked_whole(entry)
-        followed = gang.size > entry.gang.size
-        gang = state.ledger.startable(gang, own=True)
-        holders = state.holders(self.now, entry.gang)
-        if not gang.preempts:
+        state.preemptor = ""
+        if not entry.gang.preempts:
             return False
-        if self._fits_soon(gang, holders.held_back is not None):
-            return not (pressing or followed or holders.held_back) and self._take_soon(entry, gang)
-        enough_ends = holders.held_back is None and self._fits_after_ending_gangs(gang)
-        sets = capacity_search.victim_sets(gang, holders, widely=True, shrink=state.config.shrink)
-        for reason, able in sets if state.config.preempt else ():
-            weaker = [each for each in able if state.held[each.gang.name].ending] if enough_ends else able
-            plan = self._victims(entry, gang, weaker, holders) if weaker else None
-            if plan is not None:
-                if not pressing and self._spares_by_pressing(entry, gang, weaker, holders, plan):
-                    return True
-                soon = not followed and self._is_free_soon(entry, plan)
-                contested = followed or (bool(state.foreign.short) and not soon)
-                names = self._clear(plan, reason, weaker, holders, gang)
-                # Foreign pods may have had a right to what is free now, and followers take nothing yet.
-                if contested:
-                    state.queue.unblock(state.snapshot.free_gpus)
-                    return self._try(entry, set(names))
-                self._start_soon(entry, gang, plan.placement)
-                return True
+        search = victims.Preemptor(state, entry, self.now, self._try)
+        if (started := search.preempt()) is not None:
+            return started
         if any(each.gang.protected_pods and each.since >= self.now for each in state.held):
             self.search_again_at = min(self.search_again_at, self.now + capacity_search.SETTLED_S)
-        if pressing or enough_ends:
+        if search.only_ending:
             return False
-        moved = state.config.defragment and not (followed or holders.held_back) and self._move(entry)
-        if moved or not state.config.preempt:
-            return moved
-        if state.press(gang, everywhere=True) and self._make_room(entry, True):
-            return True
-        return not followed and self._evict_with_members(entry, gang, holders)
-
-    def _spares_by_pressing(
-        self,
-        entry: queues.Waiting,
-        gang: gangs.Gang,
-        weaker: Sequence[victim_search.Running],
-        holders: capacity_search.Holders,
-        plan: preemption.Preemption,
-    ) -> bool:
-        """Start a gang without the most important victims of a plan, if less important pods have the CPU that it lacks."""
-        state, top = self.state, max((each.gang.as_victim for each in plan.victims), default=-math.inf)
-        if state.foreign.least >= top:
-            return False
-        state.press(gang, everywhere=True)
-        state.pressed &= state.foreign.pressed((node.name for node in state.scoring.topology.nodes), int(top))
-        other = self._victims(entry, gang, weaker, holders) if state.pressed else None
-        lower = other is not None and other.victims and all(each.gang.as_victim < top for each in other.victims)
-        started = bool(lower) and self._make_room(entry, True)
-        if not started:
-            state.pressing = ""
-        return started
-
-    def _evict_with_members(self, entry: queues.Waiting, gang: gangs.Gang, holders: capacity_search.Holders) -> bool:
-        """Make room once more, as if the pods without devices had left with the gangs that may; return whether it started.
-
-        At first only those gangs leave whose GPUs it needs.
-        """
-        state = self.state
-        if not state.foreign.members:
-            return False
-        weaker = {
-            each.gang.name for _, able in capacity_search.victim_sets(gang, holders, widely=True) for each in able
-        }
-        state.press(gang, everywhere=True)
-        members = state.foreign.members.items()
-        self._members = {holder: name for holder, name in members if name in weaker and holder not in state.pressed}
-        state.pressed |= self._members.keys()
-        started = bool(self._members) and self._make_room(entry, True)
-        state.pressed -= self._members.keys()
-        if self._members and not started:
-            self._for_members = True
-            started = self._make_room(entry, True)
-            state.pressed -= self._members.keys()
-        self._members, self._for_members = {}, False
-        return started
-
-    def _with_members(
-        self, gang: gangs.Gang, weaker: Sequence[victim_search.Running], holders: capacity_search.Holders
-    ) -> preemption.Preemption | reasons.Rejection:
-        """Choose victims that give back what their pods without devices have too; from now on those pods count as gone."""
-        state = self.state
-        state.pressed -= self._members.keys()
-        theirs = defaultdict(list)
-        for holder, name in self._members.items():
-            if holder not in state.foreign.ending and (taken := state.foreign.taken(holder)):
-                theirs[name].append(taken)
-        whole = {
-            each.gang.name: each
-            for each in weaker
-            if len(each.grants) == len(state.held[each.gang.name].placement.grants)
-        }
-        larger = [replace(each, grants=(*each.grants, *theirs[name])) for name, each in whole.items()]
-        plan = capacity_search.preempt(self._search_soon(gang), gang, larger, holders)
-        if isinstance(plan, reasons.Rejection):
-            return plan
-        names = [each.gang.name for each in plan.victims]
-        state.pressed |= {holder for holder, name in self._members.items() if name in names}
-        return replace(plan, victims=tuple(whole[name] for name in names))
-
-    def _with_whole_owners(self, plan: preemption.Preemption, less: preemption.Preemption) -> preemption.Preemption:
-        """Return a lessened plan in which those victims still leave whole whose pods without devices are on its nodes."""
-        owners = {name for holder, name in self._members.items() if _is_on(self.state, holder, less.placement.nodes)}
-        victims = {each.gang.name: each for each in less.victims}
-        victims |= {each.gang.name: each for each in plan.victims if each.gang.name in owners}
-        return replace(less, victims=tuple(victims.values()))
-
-    def _start_soon(self, entry: queues.Waiting, gang: gangs.Gang, answer: placements.Placement) -> None:
-        """Start a gang in room that others have just left, or that pods still have which end now."""
-        state = self.state
-
-        def place(wished: gangs.Gang) -> placements.Placement | reasons.Rejection:
-            return separate_roles.place(state.search.on(state.open_soon(gang)), wished, state.held)
-
-        state.start(entry, replace(separate_shares.preferred(place, gang, answer), gang=entry.gang), self.now)
-
-    def _lacks_room_of_members(self, gang: gangs.Gang, plan: preemption.Preemption) -> bool:
-        """Return whether a plan counts on the room of pods whose gangs stay. From now on these pods stay too."""
-        state = self.state
-        if not self._members:
-            return False
-        whole = {
-            each.gang.name
-            for each in plan.victims
-            if len(each.grants) == len(state.held[each.gang.name].placement.grants)
-        }
-        staying = {holder for holder, name in self._members.items() if name not in whole} & state.pressed
-        if not staying:
-            return False
-        state.pressed -= staying
-        if self._has_places_soon(gang, plan):
-            return False
-        state.pressed |= {holder for holder in staying if not _is_on(state, holder, plan.placement.nodes)}
-        return True
-
-    def _take_soon(self, entry: queues.Waiting, gang: gangs.Gang) -> bool:
-        """Give a gang the places that pods still have which end now, if less important gangs wait; return whether it got them.
-
-        Those would take each part that gets free before the rest, and be evicted for it then. So would elastic gangs that
-        run: the machine is not told of their pods that wait.
-        """
-        state = self.state
-        if not state.config.preempt:
-            return False
-        waiting = (other.gang for other in state.queue.waiting.values())
-        elastic = (other.gang for other in state.held if other.gang.min_member)
-        if not any(other.priority < gang.priority for other in itertools.chain(waiting, elastic)):
-            return False
-        answer = separate_roles.place(state.search.on(state.open_soon(gang)), gang, state.held)
-        if isinstance(answer, reasons.Rejection):
-            return False
-        self._start_soon(entry, gang, answer)
-        return True
-
-    def _victims(
-        self,
-        entry: queues.Waiting,
-        gang: gangs.Gang,
-        weaker: Sequence[victim_search.Running],
-        holders: capacity_search.Holders,
-    ) -> preemption.Preemption | None:
-        """Return who of some gangs has to leave, None where that would not help.
-
-        The search takes all that victims hold for free. Nodes where some of it is tainted, or due to foreign pods, are closed
-        when a plan fails by them.
-        """
-        state, closed = self.state, set[str]()
-        followed = state.asked_whole(entry).size > entry.gang.size
-        for _ in range(CONTESTED_SEARCHES):
-            with_members = self._with_members(gang, weaker, holders) if self._for_members else None
-            search = state.search_for(gang) if followed else self._search_soon(gang)
-            plan = capacity_search.preempt(search, gang, weaker, holders) if with_members is None else with_members
-            if capacity_search.is_uneven(search, gang, plan, holders):
-                plan = capacity_search.preempt_evenly(state.search.on(state.open_to(gang)), gang, weaker, holders)
-            first = plan
-            plan = plan if closed else self._with_nodes_opened(entry, weaker, holders, plan)
-            opens = plan is not first
-            if not isinstance(plan, preemption.Preemption):
-                break
-            if state.config.shrink:
-                less = capacity_search.lessened(search, gang, plan, weaker, holders)
-                plan = self._with_whole_owners(plan, less) if self._for_members else less
-            if not capacity_search.is_fair(gang, plan.victims, holders):
-                break
-            plan = plan if opens else capacity_search.borrowing(search, gang, plan, holders)
-            if self._lacks_room_of_members(gang, plan):
-                continue
-            if (not followed and self._is_free_soon(entry, plan)) or self._stands(entry, plan):
-                return plan
-            contested = {state.snapshot.topology.nodes[row].name for row in plan.placement.nodes} & state.foreign.short
-            if contested <= closed:
-                break
-            closed |= contested
-            gang = gangs.closed_to(gang, contested)
-        return None
-
-    def _search_soon(self, gang: gangs.Gang) -> searches.Search:
-        """Return where victims are looked for: if a gang lacks room, they give up only what pods that end now do not."""
-        state = self.state
-        search = state.search_for(gang)
-        if not state.foreign.ending:
-            return search
-        fits = engine.fits(search.snapshot, gang, state.scoring, state.tiers)
-        return search if fits else search.on(state.open_soon(gang))
-
-    def _clear(
-        self,
-        plan: preemption.Preemption,
-        reason: effects.Eviction,
-        weaker: Sequence[victim_search.Running],
-        holders: capacity_search.Holders,
-        gang: gangs.Gang,
-    ) -> list[str]:
-        """Take from the victims what they lose for a gang; return those that leave whole."""
-        state = self.state
-        left = {
-            each.gang.name: len(state.held[each.gang.name].placement.grants) - len(each.grants) for each in plan.victims
-        }
-        rivals = capacity_search.in_the_way(state.snapshot.topology, gang, weaker)
-        why = {name: capacity_search.spared(name, left, rivals, holders) for name in left}
-        for name, pods in left.items():
-            holding = state.held[name]
-            cause = reason.between(holding.gang, gang)
-            if pods:
-                state.shrink(holding, pods, cause, self.now)
-            else:
-                state.evict(holding, cause, self.now, why[name])
-        return [name for name, pods in left.items() if not pods]
-
-    def _is_free_soon(self, entry: queues.Waiting, plan: preemption.Preemption) -> bool:
-        """Return whether a gang can have its places once pods are gone that end now, for which those that leave waited too."""
-        state = self.state
-        if not (state.foreign.short and state.foreign.ending):
-            return False
-        return self._has_places_soon(entry.gang, plan)
-
-    def _has_places_soon(self, gang: gangs.Gang, plan: preemption.Preemption) -> bool:
-        """Return whether the places of a plan are free once its victims are gone, and the pods that end now."""
-        room = self.state.open_soon(gang, [grant for victim in plan.victims for grant in victim.grants]).copy()
-        try:
-            bulk.take_all(room, plan.placement.grants)
-        except snapshots.InvariantError:
-            return False
-        return True
-
-    def _stands(self, entry: queues.Waiting, plan: preemption.Preemption) -> bool:
-        """Return whether a gang has room once others have left, also where foreign pods have a right to what they leave."""
-        state = self.state
-        if not state.foreign.short:
-            return True
-        room = state.open_to(entry.gang, [grant for victim in plan.victims for grant in victim.grants])
-        gang = state.asked_whole(entry, {victim.gang.name for victim in plan.victims})
-        return engine.fits(room, gang, state.scoring, state.tiers)
-
-    def _with_nodes_opened(
-        self,
-        entry: queues.Waiting,
-        weaker: Sequence[victim_search.Running],
-        holders: capacity_search.Holders,
-        plan: preemption.Preemption | reasons.Rejection,
-    ) -> preemption.Preemption | reasons.Rejection:
-        """Return the better of a plan and one for nodes that are closed to the gang only until others leave."""
-        state = self.state
-        search = state.search_for(entry.gang)
-        other = capacity_search.open_nodes(search, partial(state.asked_whole, entry), weaker, holders)
-        if other is None:
-            return plan
-        stands = isinstance(plan, preemption.Preemption) and self._loss(plan) <= self._loss(other)
-        return plan if stands else other
-
-    def _loss(self, plan: preemption.Preemption) -> tuple[float, int]:
-        """Return the priority of the most important victim, and what all of them cost."""
-        held = self.state.held
-        return max((held[victim.gang.name].importance for victim in plan.victims), default=0), plan.cost
-
-    def _fits_soon(self, gang: gangs.Gang, held_back: bool = False) -> bool:
-        """Return whether a gang fits as soon as pods are gone that end now: no other gang has to leave for it.
-
-        One that is held back by quota alone, and fits already, does not wait for them.
-        """
-        state = self.state
-        if not state.foreign.ending:
-            return False
-        if held_back and engine.fits(state.open_to(gang), gang, state.scoring, state.tiers):
-            return False
-        return engine.fits(state.open_soon(gang), gang, state.scoring, state.tiers)
-
-    def _fits_after_ending_gangs(self, gang: gangs.Gang) -> bool:
-        """Return whether a gang fits once the gangs are gone too whose pods are all being deleted."""
-        state = self.state
-        grants = [grant for holding in state.held if holding.ending for grant in holding.placement.grants]
-        return bool(grants) and engine.fits(state.open_soon(gang, grants), gang, state.scoring, state.tiers)
+        moved = state.config.defragment and not (search.followed or search.holders.held_back) and self._move(entry)
+        return moved or (state.config.preempt and search.preempt_with_pods())
 
     def _move(self, entry: queues.Waiting) -> bool:
         """Put gangs elsewhere so that another one fits; return whether it started.
@@ -600,6 +298,10 @@ class Service:
         asked = state.asked(entry.gang, entry.key)
         plan = capacity_search.find_moves(state.search_for(asked), asked, state.holders(now))
         fleet = state.snapshot.topology
+        if plan is not None and state.tainted_nodes():  # a tainted GPU fails when its gang moves away
+            free = state.open_to(asked, [grant for move in plan.moves for grant in move.running.grants])
+            taken = [grant for each in (plan, *plan.moves) for grant in each.placement.grants]
+            plan = plan if capacity_search.is_free(free, taken) else None
         if plan is None or separate_roles.is_broken(fleet, entry.gang, plan.placement, state.held):
             entry.search_after = now + capacity_search.SEARCH_REST_S
             self.search_again_at = min(self.search_again_at, entry.search_after)
@@ -636,8 +338,3 @@ def starts_soon(state: machine_state.MachineState, entry: queues.Waiting, but: S
     if not (gang.roles_apart or gang.balances or gang.label_rules):
         return True
     return isinstance(separate_roles.place(state.search.on(room), gang, state.held), placements.Placement)
-
-
-def _is_on(state: machine_state.MachineState, holder: str, nodes: Collection[int]) -> bool:
-    taken = state.foreign.taken(holder)
-    return taken is not None and taken.node in nodes

@@ -35,7 +35,7 @@ def room_without(
     grants = [grant for name in sorted(leaving) for grant in machine.held[name].placement.grants]
     own = {holder for holder, name in foreign.members.items() if name in leaving}
     nodes = (node.name for node in machine.scoring.topology.nodes) if foreign.least < priority else ()
-    gone = own | foreign.ending | foreign.pressed(nodes, priority) | holders
+    gone = own | foreign.ending | foreign.preemptible(nodes, priority) | holders
     return foreign.without(machine.snapshot, gone, grants)
 
 

@@ -85,7 +85,7 @@ def _by_pod_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if gang.priority <= max(gang.in_pods, machine.foreign.least) or wait.soon or gang.name in machine.held:
         return
     nodes = (node.name for node in machine.scoring.topology.nodes)
-    free = machine.foreign.without(machine.snapshot, machine.foreign.pressed(nodes, gang.priority))
+    free = machine.foreign.without(machine.snapshot, machine.foreign.preemptible(nodes, gang.priority))
     if engine.fits(free, gang, machine.scoring, machine.tiers):
         yield Cause("PodPriorityTooLow")
 

@@ -53,7 +53,7 @@ def _has_room(machine: decision_machine.Machine, member: pods.Pod, leaving: set[
     """Return the nodes with room for a member once some gangs have left, and all pods below a priority: these go first."""
     foreign = machine.foreign
     gangs_gone = [each for each in machine.held if each.gang.name in leaving or each.gang.in_pods < least]
-    gone = foreign.pressed((node.name for node in machine.scoring.topology.nodes), least) | foreign.ending
+    gone = foreign.preemptible((node.name for node in machine.scoring.topology.nodes), least) | foreign.ending
     gone |= {holder for holder, name in foreign.members.items() if name in leaving}
     room = foreign.without(machine.snapshot, gone, [grant for each in gangs_gone for grant in each.placement.grants])
     return (room.cpu_free >= member.cpu_milli) & (room.memory_free >= member.memory_mib)
