@@ -1,7 +1,7 @@
 """Serves the rows ``function(old, ...) -> ignored``: parameters that are accepted, warn, and have no effect.
 
 They stood after today's positional parameters. Those that followed them have to be keyword-only today, so that a call by
-position has one meaning.
+position has one meaning. A row also lists those of today's parameters that stood between the removed ones.
 """
 
 import functools
@@ -18,8 +18,9 @@ def accept(function: Callable[..., Any], removed: Sequence[str]) -> Callable[...
     """Return a function that also takes some removed parameters, by name or in their former positions."""
     signature = inspect.signature(function)
     today = list(signature.parameters.values())
-    named = [each for each in today if each.kind is each.KEYWORD_ONLY]
-    first, later, gone = len(today) - len(named), [*removed, *(each.name for each in named)], frozenset(removed)
+    first = sum(each.kind is not each.KEYWORD_ONLY for each in today)
+    named = [each for each in today[first:] if each.name not in removed]
+    later, gone = [*removed, *(each.name for each in named)], frozenset(removed) - signature.parameters.keys()
 
     @functools.wraps(function)
     def call(*args: Any, **kwargs: Any) -> Any:

@@ -1,0 +1,71 @@
+"""A node rule is one class and one entry of the registry: it holds for pods and templates, and wakes its gangs."""
+
+import asyncio
+from collections.abc import Iterator
+
+import pytest
+
+from scheduler.cluster import subscriptions, world
+from scheduler.common.apiserver import client, paths
+from scheduler.model import causes, node_admission
+from scheduler.node_rules import framework, registry, served_pools
+from scheduler.objects import pods
+from tests.support import fake_kueue, live
+from tests.support.cluster_nodes import nodes
+
+pytestmark = pytest.mark.usefixtures("virtual_time")
+
+home = fake_kueue.home
+
+RUNTIMES = paths.of("node.k8s.io/v1", "runtimeclasses")
+
+
+class Maintenance(framework.NodeRule):
+    """Keeps pods off each node after which a RuntimeClass is named; nothing else wakes a gang for that kind."""
+
+    wake_ups = subscriptions.Topic(("runtimeclasses",))
+
+    def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
+        return True
+
+    def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_admission.Requirement]:
+        named = sorted(name for _, name in context.known.store["runtimeclasses"])
+        yield node_admission.excluding(named, "it is in maintenance", causes.Source.NONE)
+
+
+@pytest.fixture
+async def serviced(home: live.Cluster, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Register the rule, and return the nodes, all of which are in maintenance."""
+    monkeypatch.setattr(registry, "RULES", (Maintenance(), *registry.RULES))
+    every = await nodes(home)
+    for node in every:
+        await home.api.create(RUNTIMES, {"metadata": {"name": node}})
+    return every
+
+
+async def test_a_rule_holds_a_gang_off_nodes_and_wakes_it(home: live.Cluster, serviced: list[str]) -> None:
+    await home.start()
+    await home.create(live.pod("w-0", "ring", 2, "one"), live.pod("w-1", "ring", 2, "one"))
+    await asyncio.sleep(30)
+    assert not (await home.api.get(paths.of("v1", "pods", "default", "w-0")))["spec"].get("nodeName")
+    await home.api.delete(f"{RUNTIMES}/{serviced[2]}")
+    assert await home.bound("w-0", "w-1") == dict.fromkeys(("w-0", "w-1"), serviced[2])
+
+
+async def test_a_rule_holds_for_the_templates_of_a_workload(home: live.Cluster, serviced: list[str]) -> None:
+    await home.api.delete(f"{RUNTIMES}/{serviced[3]}")
+    await fake_kueue.job(home, "ring", 1)
+    await home.start()
+    await fake_kueue.admit(home, "ring", 1)
+    assert serviced[3] in (await fake_kueue.state(home, "ring", "Ready"))["message"]
+
+
+async def test_the_templates_of_a_workload_say_which_pool_it_serves(home: live.Cluster) -> None:
+    await fake_kueue.job(home, "ring", 1)
+    labels = {"spec": {"template": {"metadata": {"labels": {served_pools.KSERVE: "chat"}}}}}
+    await home.api.patch(paths.of("batch/v1", "jobs", "default", "ring"), labels, client.MERGE)
+    await home.start()
+    await fake_kueue.admit(home, "ring", 1)
+    await fake_kueue.state(home, "ring", "Ready")
+    [holding] = fake_kueue.shell(home).machine.held
+    assert holding.gang.replica.pool == "InferenceService default/chat"
