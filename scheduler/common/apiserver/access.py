@@ -1,13 +1,15 @@
 """Where the API server is and how to speak with it: from kubeconfig files, or from a pod's service account.
 
-The official client's loader costs 15 MiB in every process. This one reads what clusters use today; the providers that
-kubectl itself dropped (``auth-provider``) are refused by name.
+The official ``kubernetes`` package reads kubeconfigs. It takes 0.2 s and 19 MiB to import, so it is imported only when one is
+read. What is done here instead is what it gets wrong; ``tests/common/apiserver/test_library_faults.py`` shows each case.
 """
 
 from __future__ import annotations
 
 import base64
 import binascii
+import contextlib
+import importlib
 import os
 import re
 import ssl
@@ -15,6 +17,7 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 from urllib.parse import quote
 
@@ -33,6 +36,10 @@ Entry = Mapping[str, Any]
 
 EXEC = "client.authentication.k8s.io/exec"
 """The extension of a cluster that is for its credential plugin."""
+
+_PEM_FIELDS = ("certificate-authority", "client-certificate", "client-key")
+_OWN_FIELDS = frozenset({"exec", "tokenFile", "password", *_PEM_FIELDS, *(f"{field}-data" for field in _PEM_FIELDS)})
+"""Hidden from the library's loader, which leaves keys in temporary files, only logs a failed plugin, and reads a token once."""
 
 
 class KubeconfigError(ValueError):
@@ -196,39 +203,43 @@ async def read(paths: Sequence[Path], context: str | None = None) -> Access:
     chosen = merged.entry("contexts", "context", context or merged.current)
     cluster = merged.entry("clusters", "cluster", chosen.text("cluster"))
     user = merged.entry("users", "user", chosen.text("user")) if chosen.text("user") else _Named({}, "user", paths[0])
-    server = cluster.text("server").rstrip("/")
-    if not server.startswith(("https://", "http://")):
+    if not (server := cluster.text("server")).startswith(("https://", "http://")):
         raise cluster.error("server", f"{server!r} is no address; it begins with https://")
+    if "auth-provider" in user.fields:
+        raise user.error("auth-provider", "not supported, as in kubectl since 1.26; use exec, a token or a certificate")
+    settings = _load(cluster, user)
     access = Access(
-        server,
+        settings.host,
+        user.own_credentials(cluster) or credentials.FixedHeader(next(iter(settings.api_key.values()), "")),
         authority=cluster.pem("certificate-authority"),
         certificate=user.pem("client-certificate"),
         key=user.pem("client-key"),
-        verify=not cluster.fields.get("insecure-skip-tls-verify", False),
-        server_name=cluster.text("tls-server-name"),
-        proxy=cluster.text("proxy-url"),
+        verify=settings.verify_ssl,
+        server_name=settings.tls_server_name or "",
+        proxy=cluster.text("proxy-url"),  # the library's falls back on the environment, by other rules than kubectl's
         acting=user.acting(),
     )
-    return await _with_credentials(access, user, cluster)
+    return await access.current()
 
 
-async def _with_credentials(access: Access, user: _Named, cluster: _Named) -> Access:
-    """Add what says who the user is: ``exec``, then ``tokenFile``, then ``token``, then name and password."""
-    if "auth-provider" in user.fields:
-        raise user.error("auth-provider", "not supported, as in kubectl since 1.26; use exec, a token or a certificate")
-    if "exec" in user.fields:
-        program = user.program(cluster)
-        given = await program.given()
-        certificate, key = given.certificate or access.certificate, given.key or access.key
-        return replace(access, credentials=program, certificate=certificate, key=key)
-    if user.text("tokenFile"):
-        return replace(access, credentials=credentials.TokenFile(user.path(user.text("tokenFile"))))
-    if user.text("token"):
-        return replace(access, credentials=credentials.FixedHeader(f"Bearer {user.text('token')}"))
-    if user.text("username"):
-        pair = f"{user.text('username')}:{user.text('password')}".encode()
-        return replace(access, credentials=credentials.FixedHeader(f"Basic {base64.b64encode(pair).decode()}"))
-    return access
+def _library() -> ModuleType:
+    """Import the official client's kubeconfig module."""
+    try:
+        return importlib.import_module("kubernetes.config.kube_config")
+    except ModuleNotFoundError as error:
+        raise KubeconfigError(f"a kubeconfig cannot be read: {error}; run: pip install kubernetes") from error
+
+
+def _load(cluster: _Named, user: _Named) -> Any:
+    """Return the ``Configuration`` that the library makes of a cluster and a user."""
+    cluster.text("tls-server-name"), user.text("token")  # the library does not check types
+    config: dict[str, Any] = {"contexts": [{"name": "chosen", "context": {"cluster": "chosen", "user": "chosen"}}]}
+    for kind, entry in (("cluster", cluster), ("user", user)):
+        fields = {field: value for field, value in entry.fields.items() if value and field not in _OWN_FIELDS}
+        config[f"{kind}s"] = [{"name": "chosen", kind: fields}]
+    settings = _library().Configuration()
+    _library().load_kube_config_from_dict(config, "chosen", settings)
+    return settings
 
 
 @dataclass(frozen=True, slots=True)
@@ -276,22 +287,33 @@ class _Named:
             rows += [(f"Impersonate-Extra-{quote(str(key).lower(), safe='')}", str(value)) for value in values]
         return tuple(rows)
 
+    def own_credentials(self, cluster: _Named) -> credentials.Credentials | None:
+        """Return the credentials that are not left to the library: ``exec``, ``tokenFile``, or else name and password."""
+        if "exec" in self.fields:
+            return self.program(cluster)
+        if self.text("tokenFile"):
+            return credentials.TokenFile(self.path(self.text("tokenFile")))
+        if self.text("username") and not self.text("token"):
+            pair = f"{self.text('username')}:{self.text('password')}".encode()
+            return credentials.FixedHeader(f"Basic {base64.b64encode(pair).decode()}")
+        return None
+
     def program(self, cluster: _Named) -> credentials.Program:
         """Return the credential plugin; a name with a slash starts at the file's folder, others are looked for in PATH."""
         asked = self.fields["exec"]
         if not isinstance(asked, dict) or not isinstance(asked.get("command"), str):
             raise self.error("exec.command", "missing")
-        if asked.get("apiVersion") not in credentials.VERSIONS:
-            raise self.error(
-                "exec.apiVersion", f"{asked.get('apiVersion')!r}; one of {', '.join(credentials.VERSIONS)}"
-            )
-        command = asked["command"]
-        if "/" in command:
-            command = str(self.path(command))
-        variables = {str(variable["name"]): str(variable["value"]) for variable in asked.get("env") or ()}
-        argv = [command, *(str(each) for each in asked.get("args") or ())]
+        if (version := asked.get("apiVersion")) not in credentials.VERSIONS:
+            raise self.error("exec.apiVersion", f"{version!r}; one of {', '.join(credentials.VERSIONS)}")
+        try:
+            plugin = _library().ExecProvider(_library().ConfigNode("exec", asked), None)
+        except (_library().ConfigException, TypeError) as error:
+            raise self.error("exec", "args must be a list of texts, and env a list of names with values") from error
+        command, *args = map(str, plugin.args)
+        argv = [str(self.path(command)) if "/" in command else command, *args]
+        variables = {str(name): str(value) for name, value in plugin.env.items() if os.environ.get(str(name)) != value}
         about = cluster.for_plugin() if asked.get("provideClusterInfo") else None
-        return credentials.Program(argv, asked["apiVersion"], variables, about)
+        return credentials.Program(argv, version, variables, about)
 
     def for_plugin(self) -> Entry:
         """Return the cluster as ``ExecCredential`` has it, for plugins that ask which one is meant."""
@@ -311,31 +333,38 @@ class _Named:
 
 
 class _Merged:
-    """Several files as one."""
+    """Several files as one. The library's errors are not passed on: they quote whole entries, tokens and keys included."""
 
     def __init__(self, paths: Sequence[Path]) -> None:
-        self._paths = paths
-        self._files = [(path, _parsed(path)) for path in paths if path.exists() or len(paths) == 1]
-        self.current = next((str(x["current-context"]) for _, x in self._files if x.get("current-context")), "")
+        self._paths, self._merger = paths, _library().KubeConfigMerger("")
+        for path in (path for path in paths if path.exists() or len(paths) == 1):
+            self._add(path)
+        # The first file that names a context decides, as in kubectl; the library takes the last.
+        contexts = (content.get("current-context") for content in self._merger.config_files.values())
+        self.current = str(next(filter(None, contexts), ""))
+
+    def _add(self, path: Path) -> None:
+        try:
+            if path.stat().st_size > MAX_FILE:
+                raise KubeconfigError(f"kubeconfig: {path} has more than {MAX_FILE} bytes")
+            self._merger.load_config(path)
+        except (OSError, UnicodeDecodeError) as error:
+            raise KubeconfigError(f"kubeconfig: {path} cannot be read: {error}") from error
+        except yaml.YAMLError as error:
+            raise KubeconfigError(f"kubeconfig {path}: {error}") from error
+        except (_library().ConfigException, TypeError, KeyError, AttributeError):
+            if path.stat().st_size and yaml.safe_load(_text(path, "kubeconfig")):  # kubectl accepts an empty file
+                problem = "no mapping at its top, or a cluster, context or user without a name"
+                raise KubeconfigError(f"kubeconfig {path}: {problem}; see kubectl config view") from None
 
     def entry(self, group: str, kind: str, name: str) -> _Named:
         """Return what a list of the files has under a name."""
-        for path, content in self._files:
-            for entry in content.get(group) or ():
-                if isinstance(entry, dict) and entry.get("name") == name and isinstance(entry.get(kind) or {}, dict):
-                    return _Named(entry.get(kind) or {}, f"{kind} {name!r}", path)
+        with contextlib.suppress(_library().ConfigException, TypeError):
+            found = self._merger.config[group].get_with_name(name)
+            if isinstance(fields := found.safe_get(kind) or {}, dict):
+                return _Named(fields, f"{kind} {name!r}", found.path)
         files = ", ".join(map(str, self._paths))
         raise KubeconfigError(f"kubeconfig {files}: {group}: none is called {name!r}")
-
-
-def _parsed(path: Path) -> Entry:
-    try:
-        content = yaml.safe_load(_text(path, "kubeconfig")) or {}
-    except yaml.YAMLError as error:
-        raise KubeconfigError(f"kubeconfig {path}: {error}") from error
-    if not isinstance(content, dict):
-        raise KubeconfigError(f"kubeconfig {path}: no mapping at its top; see kubectl config view")
-    return content
 
 
 def _text(path: Path, what: str) -> str:

@@ -1,7 +1,7 @@
 """One connection pool to an API server, with bodies as bytes or as plain dicts.
 
-The official client costs 15 MiB to import, and its typed calls decode whole objects, 1.7 s for 5,000 nodes; the callers
-here read only the fields that they need, from the bytes.
+The official client's typed calls decode whole objects, 1.7 s for 5,000 nodes; the callers here read only the fields that they
+need, from the bytes.
 """
 
 from __future__ import annotations

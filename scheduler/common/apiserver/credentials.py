@@ -91,6 +91,8 @@ class PluginCredential:
 class Program:
     """A credential plugin as kubeconfigs name it under ``exec``; run again when what it gave has ended, or was refused.
 
+    The official client's runner is not used: it blocks, can't stop a plugin that hangs, and loses its error on a terminal.
+
     Attributes
     ----------
     cluster : Mapping or None

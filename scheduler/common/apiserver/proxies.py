@@ -1,4 +1,7 @@
-"""Which proxy leads to an address, by the variables that kubectl reads too."""
+"""Which proxy leads to an address, by the variables that kubectl reads too.
+
+The official client's rules differ from kubectl's, and a pod that uses its service account does not import it.
+"""
 
 from __future__ import annotations
 
