@@ -101,7 +101,9 @@ class Trial:
         self.refusals = []
         for asked in self.wanted:
             gang, without_leader = self._beside_leader(asked)
-            gang = replace(gang, name=gang.name.replace("/", AGAIN, 1)) if again else gang
+            if again:
+                name, *parents = (each.replace("/", AGAIN, 1) for each in (gang.name, *gang.parents))
+                gang = replace(gang, name=name, parents=tuple(parents))
             refused = machine.ledger.refusal(gang) or without_leader
             self.refusals.append(refused)
             story, opened = _tried(machine, gang, starts=refused is None), None

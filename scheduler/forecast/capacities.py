@@ -197,8 +197,8 @@ def start_together(machine: decision_machine.Machine, wanted: Sequence[gangs.Gan
 
 def _copied(gang: gangs.Gang, number: int, leaders: Sequence[str] = ()) -> gangs.Gang:
     """Return a gang like one, of a name that no gang has; a follower of one of some leaders follows that one's copy."""
-    first = next((name for name in leaders if gang.name.startswith(f"{name}.")), gang.name)
-    return replace(gang, name=f"{first}{COPY}{number}{gang.name.removeprefix(first)}")
+    parents = tuple(f"{name}{COPY}{number}" if name in leaders else name for name in gang.parents)
+    return replace(gang, name=f"{gang.name}{COPY}{number}", parents=parents)
 
 
 def _behind(trial: decision_machine.Machine, name: str) -> Start | None:

@@ -305,6 +305,9 @@ class Gang:
         Whether it is made for one node, as the pod of a DaemonSet is. It can't start elsewhere, so its equals leave first.
     guaranteed : bool
         Whether it may hold only what is its tenant's own: all such gangs together stay within the nominal quota.
+    parents : tuple of str
+        The gangs of its workload among whose `Followers` its pods may count, the nearest first. The followers of a later
+        stage of a JobSet have two: that stage, and the first.
 
     Raises
     ------
@@ -341,6 +344,7 @@ class Gang:
     anchored: bool = False
     stateful: bool = field(default=False, compare=False)
     separate_gpus: bool = False
+    parents: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         for problem in _problems(self):

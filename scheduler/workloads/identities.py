@@ -166,6 +166,12 @@ def staged(identity: observed_gangs.Identity, stage: str) -> observed_gangs.Iden
     return replace(identity, name=_fitting(f"{identity.name}.{stage}"))
 
 
+def parents(identity: observed_gangs.Identity) -> tuple[str, ...]:
+    """Return `Gang.parents`: the keys of the stages that may have the leaders of a later one, the nearest first."""
+    first = base(identity)
+    return () if first == identity else tuple(filter(None, dict.fromkeys((identity.key.rpartition(".")[0], first.key))))
+
+
 def base(identity: observed_gangs.Identity) -> observed_gangs.Identity:
     """Return the identity of a gang's first stage, which is what `of` says of the pods of every stage."""
     match identity.kind:

@@ -7,7 +7,7 @@ from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import annotations, gangs, names, reasons
 from scheduler.objects import pods
-from scheduler.workloads import outlines, roles, templates, topology_requests, well_known
+from scheduler.workloads import identities, outlines, roles, templates, topology_requests, well_known
 from scheduler.workloads.operators import batch_pod_groups, group_rules
 
 Constraint = gangs.TopologyConstraint
@@ -95,6 +95,7 @@ def _described(
     by_pod = protected and allowed and not guaranteed
     return replace(
         shape,
+        parents=identities.parents(outline.identity),
         tenant=_tenant(outline, [latest, *members] if latest else members, objects),
         priority=priority,
         pod_priority=least if members and priority != least else None,

@@ -1,5 +1,6 @@
 """Leaders whose followers come later start only where these have room too."""
 
+import json
 from dataclasses import replace
 
 import pytest
@@ -9,6 +10,7 @@ from scheduler.gang.reservations import reserved_nodes
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.messages import true_reasons
 from scheduler.model import gangs, node_admission
+from scheduler.record import lines
 from tests.gang.spread_checks import where
 from tests.support.small_core import NAMES, core, gang, gpus
 
@@ -18,6 +20,27 @@ def led(name: str, jobs: int, priority: int = 0) -> gangs.Gang:
     leaders = gang(name, jobs, 4, priority=priority)
     role = replace(leaders.roles[0], spread=gangs.Spread("rack", 1), followers=gangs.Followers("rack", 2))
     return replace(leaders, roles=(role,))
+
+
+def follower(name: str, *size: int, **fields: str) -> gangs.Gang:
+    return replace(gang(name, *size, **fields), parents=(name.partition(".")[0],))
+
+
+@pytest.mark.parametrize(("name", "parents", "starts"), [("workers", ("first",), True), ("first.0", (), False)])
+def test_a_follower_is_known_by_its_parents_and_not_by_its_name(name, parents, starts) -> None:
+    machine = core()
+    machine.handle(events.GangSubmitted(replace(led("first", 1), within="b0/r0")), 0)
+    machine.handle(events.GangSubmitted(replace(gang(name, 2, 4, within="b0/r0"), parents=parents)), 1)
+    assert (name in machine.held) is starts
+
+
+@pytest.mark.parametrize(("old", "parents"), [(True, ("a.b", "a")), (False, ())])
+def test_only_the_gangs_of_old_logs_get_their_parents_from_their_names(old, parents) -> None:
+    line = json.loads(lines.encode(1, 0.0, events.GangSubmitted(gang("a.b.0", 1)), "", (), core()))
+    if old:
+        del line["event"]["gang"]["parents"]
+    _, _, event = lines.decode(json.dumps(line).encode(), bytes)
+    assert event.gang.parents == parents
 
 
 def test_a_leader_goes_where_its_followers_fit() -> None:
@@ -53,8 +76,8 @@ def test_of_two_that_start_in_stages_one_gets_through(later: int, starts: str) -
     assert "".join(held.gang.name for held in machine.held) == starts
     if later < 6:
         machine.handle(events.GangSubmitted(gang("other", 6 - later, 4)), 2)
-        machine.handle(events.GangSubmitted(gang("a.first", later - 1, 4)), 3)
-        machine.handle(events.GangSubmitted(gang("a.last", 1, 4)), 4)
+        machine.handle(events.GangSubmitted(follower("a.first", later - 1, 4)), 3)
+        machine.handle(events.GangSubmitted(follower("a.last", 1, 4)), 4)
         assert {"a.first", "a.last"} <= {held.gang.name for held in machine.held}
         assert "a" not in machine.reservations.of(Purpose.FOLLOWERS)
     machine.check_invariants()
@@ -66,7 +89,7 @@ def test_a_new_leader_leaves_a_domain_in_which_its_followers_have_no_room_any_mo
     machine = core()
     machine.handle(events.GangSubmitted(gang("other", 1, 1, within="b0/r0")), 0)
     machine.handle(events.GangSubmitted(led("first", 1)), 1)
-    machine.handle(events.GangSubmitted(gang("first.0", 2, 4, within="b0/r1")), 2)
+    machine.handle(events.GangSubmitted(follower("first.0", 2, 4, within="b0/r1")), 2)
     machine.handle(events.GangCancelled("first.0"), 3)
     machine.handle(events.GangSubmitted(gang("vip", 1, 4, within="b0/r1", priority=1)), 4)
     machine.handle(events.GangChanged(led("first", 1), (-1,), ending), 5)
@@ -85,7 +108,7 @@ def test_a_new_leader_takes_its_place_again_where_its_followers_may_go_anywhere(
     role = replace(leader.roles[0], spread=None, followers=gangs.Followers("cluster", 5))
     leader = replace(leader, roles=(role,))
     machine.handle(events.GangSubmitted(leader), 0)
-    machine.handle(events.GangSubmitted(gang("first.workers", 5, 4)), 1)
+    machine.handle(events.GangSubmitted(follower("first.workers", 5, 4)), 1)
     before = machine.held["first"].placement.grants
     machine.handle(events.GangChanged(leader, (-1,)), 2)
     assert machine.held["first"].placement.grants == before and "first" not in machine.reservations.of(
@@ -99,7 +122,7 @@ def test_new_leaders_stay_beside_followers_that_run(new: int) -> None:
     machine = core()
     machine.handle(events.GangSubmitted(led("first", 2)), 0)
     for job, rack in enumerate(where(machine, "first", "rack")):
-        machine.handle(events.GangSubmitted(gang(f"first.{job}", 2, 4, within=f"b0/{rack}")), 1)
+        machine.handle(events.GangSubmitted(follower(f"first.{job}", 2, 4, within=f"b0/{rack}")), 1)
     before = machine.held["first"].placement.grants
     machine.handle(events.GangChanged(led("first", 2), (0, 1)[: 2 - new] + (-1,) * new), 2)
     assert machine.held["first"].placement.grants == before
@@ -154,10 +177,10 @@ def test_no_nodes_stay_kept_for_followers_that_have_moved_to_their_new_leader() 
     machine = core()
     leader = replace(led("first", 1), within="b0/r0")
     machine.handle(events.GangSubmitted(leader), 0)
-    machine.handle(events.GangSubmitted(gang("first.0", 2, 4, within="b0/r0")), 1)
+    machine.handle(events.GangSubmitted(follower("first.0", 2, 4, within="b0/r0")), 1)
     machine.handle(events.GangChanged(replace(leader, within="b0/r1"), (-1,)), 2)
     assert "first" in machine.reservations.of(Purpose.FOLLOWERS)
-    machine.handle(events.GangChanged(gang("first.0", 2, 4, within="b0/r1"), (-1, -1)), 3)
+    machine.handle(events.GangChanged(follower("first.0", 2, 4, within="b0/r1"), (-1, -1)), 3)
     assert where(machine, "first.0", "rack") == {"r1": 2}
     assert "first" not in machine.reservations.of(Purpose.FOLLOWERS)
     machine.check_invariants()

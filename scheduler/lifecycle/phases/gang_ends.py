@@ -100,7 +100,8 @@ class GangEnds:
     def _kept_for_followers_s(self, gang: tracked_gangs.TrackedGang) -> float:
         """Return for how long a stage keeps its devices: new leaders count on them, and the next pods come when those run."""
         machine, tree = self.core.machine, self.core.compiled.topology.tree
-        leaders = next((machine.held[key] for key in _before(gang) if key in machine.held), None)
+        parents = identities.parents(gang.workload.identity)
+        leaders = next((machine.held[key] for key in parents if key in machine.held), None)
         if leaders is None or gang.placement is None:
             return 0.0 if self._leaders_wait(gang) else patience.REMAKE_S
         for (_, role, _), leader in zip(leaders.gang.ranks(), leaders.placement.grants, strict=False):
@@ -124,7 +125,8 @@ class GangEnds:
     def _leaders_wait(self, gang: tracked_gangs.TrackedGang) -> bool:
         """Return whether the leaders of a stage wait for room, which they need for the pods of that stage too."""
         waiting = self.core.machine.queue.waiting
-        return any(role.followers for key in _before(gang) if key in waiting for role in waiting[key].gang.roles)
+        parents = identities.parents(gang.workload.identity)
+        return any(role.followers for key in parents if key in waiting for role in waiting[key].gang.roles)
 
     def _failed_early(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
         """Return whether a gang failed by itself before it had run as long as others like it do.
@@ -140,9 +142,3 @@ class GangEnds:
         holding = self.core.machine.held[gang.key]
         expected_s = self.core.machine.runs.expected_s(holding.gang)
         return holding.ran_s(now) < (deadlines.UNKNOWN_S if expected_s is None else expected_s)
-
-
-def _before(gang: tracked_gangs.TrackedGang) -> list[str]:
-    """Return the keys of the stages that may have the leaders of a later one, the nearest first: its own begins with theirs."""
-    first = identities.base(gang.workload.identity).key
-    return [] if first == gang.key else [gang.key.rpartition(".")[0], first]

@@ -82,7 +82,7 @@ def _tying(
     stages = core.registry.stages(identities.base(gang.workload.identity).key)
     tying = [stage for stage in stages if any(ties(member.pod) for member in stage.workload.members)]
     leads = any(role.followers and role.followers.level for role in asked.roles)
-    along = all(stage is gang or (leads and stage.key.startswith(f"{gang.key}.")) for stage in tying)
+    along = all(stage is gang or (leads and gang.key in identities.parents(stage.workload.identity)) for stage in tying)
     return (
         tying if along and all(stage.plan is not None and stage.settled and not stage.bare for stage in tying) else []
     )

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from scheduler.model import annotations, gangs, requests
-from scheduler.workloads import observed_gangs
+from scheduler.workloads import identities, observed_gangs
 
 Holds = Callable[[observed_gangs.Member, requests.PodRequest | None], bool]
 """Whether a pod has all its devices; by what it asks for itself if the gang does not say."""
@@ -30,7 +30,11 @@ def of(
     if not any(member.pod.place for member in left):
         return None
     if workload.gang is None:
-        gang = replace(_of_pods(workload.identity.key, left, request_of), tenant=tenant)
+        gang = replace(
+            _of_pods(workload.identity.key, left, request_of),
+            tenant=tenant,
+            parents=identities.parents(workload.identity),
+        )
         return _closed_up(workload, gang, left)
     return _closed_up(workload, gangs.left(workload.gang, {member.rank for member in left}), left)
 
