@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 
 from scheduler.cluster import mirror
+from scheduler.cluster.indexes import pod_sets
 from scheduler.objects import volumes
 
 Attached = dict[str, dict[mirror.Key, list[mirror.Key]]]
@@ -33,9 +34,7 @@ class NodeVolumes:
     def put(self, pod: mirror.Key, node: str) -> None:
         """Take note of the node of a pod with volumes, "" for none."""
         if before := self._nodes.pop(pod, ""):
-            self.pods[before].discard(pod)
-            if not self.pods[before]:
-                del self.pods[before]
+            pod_sets.enter(self.pods, before, pod, False)
             self._touch(before)
         if node:
             self._nodes[pod] = node

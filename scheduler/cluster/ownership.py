@@ -90,7 +90,7 @@ def _is_adopted(pod: pods.Pod, known: world.World) -> bool:
 
 def _is_all_unschedulable(pod: pods.Pod, known: world.World) -> bool:
     """Return whether kube-scheduler has found a node for no pod of a pod's gang that has claims."""
-    gang = known.gangs.gang_of((pod.namespace, pod.name))
+    gang = known.gang_of(pod)
     if gang is None:
         return True
 

@@ -39,9 +39,9 @@ def borrowed(pod: pods.Pod, known: world.World) -> dict[str, claims.Claim]:
 
 def awaited(pod: pods.Pod, known: world.World) -> pods.Pod | None:
     """Return a pod of another gang that has still to get the devices for a claim of a pod: they decide its node."""
-    gang = known.gangs.gang_of((pod.namespace, pod.name))
+    gang = known.gang_of(pod)
     firsts = filter(None, (_first(claim, known) for claim in _lent(pod, known) if claim.rows is None))
-    return next((first for first in firsts if known.gangs.gang_of((first.namespace, first.name)) != gang), None)
+    return next((first for first in firsts if known.gang_of(first) != gang), None)
 
 
 def _lent(pod: pods.Pod, known: world.World) -> list[claims.Claim]:
@@ -122,11 +122,11 @@ def restated(refusal: reasons.Rejection, members: Sequence[pods.Pod], known: wor
 
 def sharing(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
     """Return the other living pods of a pod's gang that name a claim of it."""
-    gang = known.gangs.gang_of((pod.namespace, pod.name))
+    gang = known.gang_of(pod)
     named = [_common(pod, ref, known) for ref in pod.claims]
     users = {user.uid: user for claim in named if claim is not None for user in _users(claim, known)}
     users.pop(pod.uid, None)
-    return [user for user in users.values() if gang and known.gangs.gang_of((user.namespace, user.name)) == gang]
+    return [user for user in users.values() if gang and known.gang_of(user) == gang]
 
 
 def followers(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
@@ -178,7 +178,7 @@ def is_counted(pod: pods.Pod, planned: Container[str], known: world.World) -> bo
     first = holder(pod, known)
     if first is None or first.uid not in planned:
         return False
-    return known.gangs.gang_of((pod.namespace, pod.name)) == known.gangs.gang_of((first.namespace, first.name))
+    return known.gang_of(pod) == known.gang_of(first)
 
 
 def guests(seen: observed_gangs.ObservedGang, known: world.World) -> list[pods.Pod]:
@@ -196,7 +196,7 @@ def of_other_gangs(seen: observed_gangs.ObservedGang, known: world.World) -> lis
     gang = known.gangs.gang_of((seen.identity.namespace, seen.members[0].pod.name))
     ours = (claim for claim in common.values() if ownership.concerns(claim.spec, known) is not False)
     users = {user.uid: user for claim in ours for user in _users(claim, known)}
-    return [user for user in users.values() if known.gangs.gang_of((user.namespace, user.name)) != gang]
+    return [user for user in users.values() if known.gang_of(user) != gang]
 
 
 def leaves_with(seen: observed_gangs.ObservedGang, other: pods.Pod, known: world.World) -> bool:
@@ -206,7 +206,7 @@ def leaves_with(seen: observed_gangs.ObservedGang, other: pods.Pod, known: world
 
 def _may_leave(other: pods.Pod, least: int, known: world.World) -> bool:
     """Return whether a pod is alone, preemptible, and of no higher priority than `least`."""
-    gang = known.gangs.gang_of((other.namespace, other.name))
+    gang = known.gang_of(other)
     stays = other.annotations.get(names.PREEMPTIBLE, "true") != "true" or batch_pod_groups.protects(other)
     return gang is not None and gang.kind == "Pod" and not stays and other.priority <= least
 
@@ -241,7 +241,7 @@ def being_deleted(pod: pods.Pod, known: world.World) -> str:
 
 def follows(pod: pods.Pod, known: world.World) -> bool:
     """Return whether a pod can be bound beside the one whose devices it uses, and does not start before its own gang."""
-    first, gang = holder(pod, known), known.gangs.gang_of((pod.namespace, pod.name))
+    first, gang = holder(pod, known), known.gang_of(pod)
     if first is None or gang is None or not ((first.node or first.released) and is_served(pod, known)):
         return False
     fellows = [

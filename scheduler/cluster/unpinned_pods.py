@@ -1,4 +1,4 @@
-"""Which lone pods can do without a pin to their node, and what they are free to do then."""
+"""Which standalone pods can do without a pin to their node, and what they are free to do then."""
 
 from dataclasses import replace
 

@@ -6,7 +6,7 @@ import functools
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import KW_ONLY, dataclass, field, replace
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from scheduler.claims import claim_drivers
 from scheduler.cluster import fleet, gang_index, mirror, node_volumes, subscriptions
@@ -290,24 +290,15 @@ class World:
 
     def once(self, question: Hashable, find: Callable[[], Answer]) -> Answer:
         """Return what `find` does. The pods of a gang ask the same of the others, and `unchanged` has that found once."""
-        if self._answers is None:
-            return find()
-        if question not in self._answers:
-            self._answers[question] = find()
-        answer: Answer = self._answers[question]
-        return answer
+        return find() if self._answers is None else _memoized(self._answers, question, find)
 
     def cached(self, topic: subscriptions.Topic, question: Hashable, find: Callable[[], Answer]) -> Answer:
         """Return what `find` does; it is called again only after a change that a topic names."""
-        cache = self.gangs.subscriptions.cache(topic)
-        if question not in cache:
-            cache[question] = find()
-        answer: Answer = cache[question]
-        return answer
+        return _memoized(self.gangs.subscriptions.cache(topic), question, find)
 
     def subscribe(self, pod: pods.Pod, topic: subscriptions.Topic) -> None:
         """Have the gang of a pod evaluated again after each change that a topic names; a template has no gang."""
-        if (gang := self.gangs.gang_of((pod.namespace, pod.name))) is not None:
+        if (gang := self.gang_of(pod)) is not None:
             self.gangs.subscriptions.subscribers(topic).add(gang.key)
 
     def _group(self, kind: str, namespace: str, name: str) -> JsonObject | None:
@@ -436,7 +427,7 @@ class World:
         self.look_for_labels((*new, *spread, *(after.affinity if after is not None and not after.finished else ())))
         for term in new:  # the gangs that it selects do not follow it yet
             for pod in self.indexed.selected(term.pods, self.indexed.waiting):
-                gang = self.gangs.gang_of((pod.namespace, pod.name))
+                gang = self.gang_of(pod)
                 if gang is not None and (pod.claims or gang.key in self.gangs.subscriptions):
                     self.gangs.subscriptions.add_terms(gang.key, (term,))
 
@@ -447,7 +438,7 @@ class World:
 
     def follow_terms(self, pod: pods.Pod) -> None:
         """Have the gang of a pod looked at again when a pod comes or goes that it selects, or that selects it."""
-        if (gang := self.gangs.gang_of((pod.namespace, pod.name))) is not None:
+        if (gang := self.gang_of(pod)) is not None:
             labels = self.namespace_labels(pod)
             of_others = self.repelling.about(pod, labels) | self.wishing.about(pod, labels)
             self.gangs.subscriptions.add_terms(gang.key, pod_terms.of(pod) | of_others)
@@ -466,12 +457,9 @@ class World:
         if before == after:
             return
         owners = set(self.stalled)
-        if before:
-            self.stalled[before].discard(change.key)
-            if not self.stalled[before]:
-                del self.stalled[before]
-        if after:
-            self.stalled.setdefault(after, set()).add(change.key)
+        for owner, there in ((before, False), (after, True)):
+            if owner:
+                pod_sets.enter(self.stalled, owner, change.key, there)
         if owners != self.stalled.keys():
             self.gangs.mark_waiting(new_kinds=True)
 
@@ -488,12 +476,9 @@ class World:
             self.look_for(node_admission.Admission(terms=change.after.nodes))
         if isinstance(change.after, volumes.Volume) and change.after.zones:
             self.look_for(node_admission.Admission(tuple(map(node_admission.Requirement, volumes.ZONE_LABELS))))
-        if isinstance(change.before, volumes.Volume) and change.before.meant_for:
-            self.meant[change.before.meant_for].discard(change.key)
-            if not self.meant[change.before.meant_for]:
-                del self.meant[change.before.meant_for]
-        if isinstance(change.after, volumes.Volume) and change.after.meant_for:
-            self.meant.setdefault(change.after.meant_for, set()).add(change.key)
+        for volume, there in ((change.before, False), (change.after, True)):
+            if isinstance(volume, volumes.Volume) and volume.meant_for:
+                pod_sets.enter(self.meant, volume.meant_for, change.key, there)
         if change.kind != "csistoragecapacities":
             self.mounted.touch_all()
 
@@ -512,13 +497,9 @@ class World:
 
     def _mount(self, change: mirror.Change) -> None:
         """Keep the pods of each PersistentVolumeClaim."""
-        for name in change.before.mounts if change.before is not None else ():
-            users = self.mounting.get((change.key[0], name), set())
-            users.discard(change.key)
-            if not users:
-                self.mounting.pop((change.key[0], name), None)
-        for name in change.after.mounts if change.after is not None else ():
-            self.mounting.setdefault((change.key[0], name), set()).add(change.key)
+        for pod, there in ((change.before, False), (change.after, True)):
+            for name in pod.mounts if pod is not None else ():
+                pod_sets.enter(self.mounting, (change.key[0], name), change.key, there)
         self._place_volumes(change.key, change.after)
 
     def replanned(self, uid: str) -> None:
@@ -608,6 +589,10 @@ class World:
         pod: pods.Pod | None = self.store["pods"].get(key)
         return pod
 
+    def gang_of(self, pod: pods.Pod) -> observed_gangs.Identity | None:
+        """Return the gang of a pod; None for a template."""
+        return self.gangs.gang_of((pod.namespace, pod.name))
+
     def pod_of(self, uid: str) -> pods.Pod | None:
         """Return a pod that exists by its UID."""
         return self.pod(self.by_uid[uid]) if uid in self.by_uid else None
@@ -657,6 +642,12 @@ class World:
     def tenant(self, namespace: str, named: str = "") -> str:
         """Return the tenant of a pod that names one, or none, in a namespace."""
         return tenants.of(namespace, self.store["namespaces"].get(("", namespace)) or {}, named)
+
+
+def _memoized(answers: dict[Hashable, Any], question: Hashable, find: Callable[[], Answer]) -> Answer:
+    if question not in answers:
+        answers[question] = find()
+    return cast(Answer, answers[question])
 
 
 def _has_terms(pod: pods.Pod) -> bool:

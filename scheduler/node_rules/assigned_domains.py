@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
-from functools import lru_cache
+from functools import lru_cache, partial
 
 import numpy as np
 
@@ -29,7 +29,7 @@ class AssignedDomains(framework.NodeRule):
 def confined(
     observed: observed_gangs.ObservedGang, fleet: topologies.Topology, spellings: Mapping[str, str]
 ) -> observed_gangs.ObservedGang:
-    """Return a gang in the terms of the fleet: bound to what was chosen for it, its caps by the names of levels.
+    """Return a gang in the terms of the cluster: bound to what was chosen for it, its caps by the names of levels.
 
     One domain for all roles binds the gang as a whole; several bind each role rank by rank.
     """
@@ -87,7 +87,7 @@ def advice(observed: observed_gangs.ObservedGang, fleet: topologies.Topology, sp
 
 
 def _capped(gang: gangs.Gang, fleet: topologies.Topology, spellings: Mapping[str, str]) -> gangs.Gang:
-    """Return a gang whose pods have caps for levels of the fleet, instead of for node labels."""
+    """Return a gang whose pods have caps for levels of the cluster, instead of for node labels."""
     apart = gang.apart and replace(gang.apart, level=level_of(gang.apart.level, spellings))
     if apart is not None and fleet.tree.level_index(apart.level) is None:
         apart = None
@@ -98,20 +98,14 @@ def _capped(gang: gangs.Gang, fleet: topologies.Topology, spellings: Mapping[str
     gang = replace(gang, apart=apart, balances=balances, roles_apart=roles_apart)
     if not any(role.request.caps for role in gang.roles):
         return gang
-    roles = []
-    for role in gang.roles:
-        choices = [
-            replace(choice, caps=_caps(choice, role.count, fleet, spellings), alternatives=())
-            for choice in (role.request, *role.request.alternatives)
-        ]
-        roles.append(replace(role, request=replace(choices[0], alternatives=tuple(choices[1:]))))
+    roles = (framework.map_caps(role, partial(_caps, role.count, fleet, spellings)) for role in gang.roles)
     return replace(gang, roles=tuple(roles))
 
 
 def _caps(
-    pod: requests.PodRequest, count: int, fleet: topologies.Topology, spellings: Mapping[str, str]
+    count: int, fleet: topologies.Topology, spellings: Mapping[str, str], pod: requests.PodRequest
 ) -> tuple[tuple[str, int], ...]:
-    """Return the caps of a pod by level; a label that is no level of the fleet is left to kube-scheduler.
+    """Return the caps of a pod by level; a label that is no level of the cluster is left to kube-scheduler.
 
     Pods that have to be spread evenly are within the skew wherever they are, as long as no domain has more than the skew.
     Only where there are too few domains for that, each gets its equal part.
@@ -131,7 +125,7 @@ def _caps(
 
 
 def level_of(label: str, spellings: Mapping[str, str]) -> str:
-    """Return the level of the fleet that a node label names."""
+    """Return the level of the cluster that a node label names."""
     return fabrics.NODE_LEVEL if label in ("", levels.HOSTNAME) else spellings.get(label, label)
 
 
@@ -154,7 +148,7 @@ def is_level(label: str, fleet: topologies.Topology, spellings: Mapping[str, str
 
 
 def _domain(assigned: observed_gangs.AssignedDomain, fleet: topologies.Topology, spellings: Mapping[str, str]) -> str:
-    """Return the name of a chosen domain in the fleet; what was written where the fleet has no such domain."""
+    """Return the name of a chosen domain in the cluster; what was written where the cluster has no such domain."""
     compiled = fleet.tree
     level = level_of(assigned.level, spellings)
     index = compiled.level_index(level)
@@ -176,7 +170,7 @@ def _domain(assigned: observed_gangs.AssignedDomain, fleet: topologies.Topology,
 
 @lru_cache(maxsize=4)
 def _by_hostname(fleet: topologies.Topology) -> dict[str, str]:
-    """Return the names of nodes by their hostname label, as far as the fleet keeps that."""
+    """Return the names of nodes by their hostname label, as far as that label is stored."""
     return {value: node.name for node in fleet.nodes for key, value in node.labels if key == levels.HOSTNAME}
 
 

@@ -36,10 +36,10 @@ class DeviceOwnership(framework.NodeRule):
         nodes = ownership.candidates(ownership.planned_requests(pod, known), known).unowned
         why = f"nodes whose devices are left to kube-scheduler outside namespaces with the label {names.MANAGED}=true"
         if ownership.is_given(pod, known):
-            shared, awaited = known.cached(_INPUTS, "nodes", lambda: _shared_nodes(known))
+            shared, contested = known.cached(_INPUTS, "nodes", lambda: _shared_nodes(known))
             if not nodes.isdisjoint(shared):
                 known.subscribe(pod, COMPETITORS)
-            nodes &= awaited
+            nodes &= contested
             why = (
                 "nodes whose devices pods of unmanaged namespaces wait for, so that kube-scheduler goes first "
                 "(the chart value ownedNodes hands nodes to Muster)"
@@ -50,10 +50,8 @@ class DeviceOwnership(framework.NodeRule):
 
 def manages_any(members: Sequence[pods.Pod], known: world.World) -> bool:
     """Return whether any pod of a gang asks for devices of Muster; those of a device plugin are its node's business."""
-    for pod in members:
-        if not (
-            pod.node or pod.released or ownership.is_given(pod, known) or ownership.wants_other_devices(pod, known)
-        ):
+    for pod in (pod for pod in members if not (pod.node or pod.released)):
+        if not (ownership.is_given(pod, known) or ownership.wants_other_devices(pod, known)):
             known.subscribe(pod, subscriptions.DEVICES)  # whether it is adopted changes when a node changes hands
     return any((pod.claims and not ownership.foreign(pod, known)) or ownership.backed(pod, known) for pod in members)
 

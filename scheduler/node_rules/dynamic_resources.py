@@ -2,7 +2,7 @@
 
 kube-scheduler allocates a claim of another driver for the first pod that it binds, from any devices that this node can use.
 It binds the others only where these can be used, and gives them no further ones. It binds no pod for which
-``status.reservedFor`` of a claim has no room.
+``status.reservedFor`` of a claim is full.
 """
 
 import functools
@@ -92,11 +92,11 @@ def request_of(pod: pods.Pod, filtered: Callable[[pods.Pod], pods.Pod], known: w
 
 def counted_with_others(pod: pods.Pod, known: world.World) -> set[str]:
     """Return the names of a pod's claims whose devices are taken already, or count with another pod."""
-    placed, gang = bool(pod.place), known.gangs.gang_of((pod.namespace, pod.name))
+    placed, gang = bool(pod.place), known.gang_of(pod)
 
     def is_before(other: pods.Pod) -> bool:
-        fellow = gang is not None and known.gangs.gang_of((other.namespace, other.name)) == gang
-        return (len(other.name), other.name) < (len(pod.name), pod.name) if fellow else _is_placed(other, known)
+        same_gang = gang is not None and known.gang_of(other) == gang
+        return (len(other.name), other.name) < (len(pod.name), pod.name) if same_gang else _is_placed(other, known)
 
     names = {
         claim.name
@@ -111,7 +111,7 @@ def counted_with_others(pod: pods.Pod, known: world.World) -> set[str]:
 
 def full(pod: pods.Pod, known: world.World) -> str:
     """Say which shared claim can't be reserved for a pod after the earlier pods of its gang; "" where all can."""
-    gang = known.gangs.gang_of((pod.namespace, pod.name))
+    gang = known.gang_of(pod)
     for claim in _reserving(pod, known) if gang is not None and not pod.node else ():
         asked = ("consumers", claim.uid, gang)
         late, others, own = known.once(asked, functools.partial(_late, claim, gang, known))
@@ -171,13 +171,13 @@ def _taken(claim: claims.Claim, users: Iterable[pods.Pod], known: world.World) -
 def _late(
     claim: claims.Claim, gang: observed_gangs.Identity | None, known: world.World
 ) -> tuple[frozenset[str], int, int]:
-    """Return the pods of a gang for which a claim has no room, how many consumers it has, and how many the gang adds."""
+    """Return the pods of a gang for which a claim is full, how many consumers it has, and how many the gang adds."""
     keys = known.gangs.users(claim)
     if len(keys) + len(claim.reserved) <= MAX_CONSUMERS:
         return frozenset(), 0, 0
     users = _living_users(claim, known)
     taken = _taken(claim, users, known)
-    own = [pod for pod in users if pod.uid not in taken and known.gangs.gang_of((pod.namespace, pod.name)) == gang]
+    own = [pod for pod in users if pod.uid not in taken and known.gang_of(pod) == gang]
     own.sort(key=lambda pod: (len(pod.name), pod.name))
     return frozenset(pod.uid for pod in own[max(0, MAX_CONSUMERS - len(taken)) :]), len(taken), len(own)
 
@@ -188,9 +188,8 @@ def _reserving(pod: pods.Pod, known: world.World) -> Iterator[claims.Claim]:
     group = known.store["podgroups"].get((pod.namespace, pod.group)) if named and pod.group else None
     listed = ((group or {}).get("spec") or {}).get("resourceClaims") or ()
     of_group = {(entry.get("name"), entry.get("resourceClaimName")) for entry in listed}
-    yield from filter(
-        None, (known.claim(pod.namespace, ref.claim) for ref in named if (ref.name, ref.claim) not in of_group)
-    )
+    own = (known.claim(pod.namespace, ref.claim) for ref in named if (ref.name, ref.claim) not in of_group)
+    yield from filter(None, own)
 
 
 def undecided(pod: pods.Pod, known: world.World) -> Iterator[tuple[list[tuple[str, ...]], list[pods.Pod]]]:

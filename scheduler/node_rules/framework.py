@@ -1,10 +1,11 @@
 """The interface of a node rule, and the constraints that several rules add."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from scheduler.cluster import fleet, subscriptions, world
-from scheduler.model import gangs, node_admission, requests
+from scheduler.model import causes, gangs, levels, node_admission, requests
+from scheduler.model.node_admission import Requirement
 from scheduler.objects import pods
 from scheduler.snapshot import trees
 from scheduler.workloads import observed_gangs, outlines
@@ -49,7 +50,7 @@ class NodeRule:
         """Return the nodes that earlier rules left a pod, with what no requirement can say: alternatives and preferences."""
         return nodes
 
-    def filter(self, pod: pods.Pod, context: Context) -> Iterable[node_admission.Requirement]:
+    def filter(self, pod: pods.Pod, context: Context) -> Iterable[Requirement]:
         """Yield what the node of a pod has to fulfil."""
         return ()
 
@@ -66,9 +67,22 @@ class NodeRule:
         return seen
 
 
-def requiring(nodes: node_admission.Admission, more: Iterable[node_admission.Requirement]) -> node_admission.Admission:
+def requiring(nodes: node_admission.Admission, more: Iterable[Requirement]) -> node_admission.Admission:
     """Return those of some nodes that fulfil further requirements."""
     return replace(nodes, selector=tuple(sorted({*nodes.selector, *more})))
+
+
+def on_label(label: str, operator: str, values: Iterable[str], why: str, source: causes.Source) -> Requirement:
+    """Return a requirement on a topology key; the pods' terms mean a node's name by the hostname label."""
+    by_name = label == levels.HOSTNAME
+    key = node_admission.NAME if by_name else label
+    return Requirement(key, operator, tuple(values), field=by_name, passing=why, source=source)
+
+
+def map_caps(role: gangs.Role, caps_of: Callable[[requests.PodRequest], Iterable[tuple[str, int]]]) -> gangs.Role:
+    """Return a role with other limits of pods per domain, in each alternative of its request too."""
+    first, *others = (replace(each, caps=tuple(caps_of(each))) for each in (role.request, *role.request.alternatives))
+    return replace(role, request=replace(first, alternatives=tuple(others)))
 
 
 def on_one_value(gang: gangs.Gang, roles: set[str], label: str) -> gangs.Gang:

@@ -20,11 +20,11 @@ from scheduler.workloads import observed_gangs, well_known
 Requirement = node_admission.Requirement
 Term = pod_spreading.AffinityTerm
 Gang = observed_gangs.Identity | None
-Wish = tuple[int, tuple[Requirement, ...]]
+Preference = tuple[int, tuple[Requirement, ...]]
 There = Mapping[str, tuple[str, ...]]
 
 SPREAD_WEIGHT = 100
-"""Of each pod that a wish to spread counts: the highest weight that a term can have."""
+"""Of each pod that a soft spread counts: the highest weight that a term can have."""
 
 DRAWN = "its podAffinity"
 """Begins the reason of a requirement to run beside other pods."""
@@ -48,26 +48,27 @@ class InterPodAffinity(framework.NodeRule):
     def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
         """Return whether the place of a pod depends on where other pods are, or will be."""
         labels = known.namespace_labels(pod)
-        own = pod.affinity or own_wishes(pod, known) or _own_spreads(pod, known)
-        return bool(own or known.repelling.about(pod, labels) or _wishes_of_others(pod, known))
+        own = pod.affinity or own_preferences(pod, known) or _own_spreads(pod, known)
+        return bool(own or known.repelling.about(pod, labels) or _preferences_of_others(pod, known))
 
     def amend(self, pod: pods.Pod, nodes: node_admission.Admission, known: world.World) -> node_admission.Admission:
         """Return the nodes of a pod with the preferred affinity between it and the placed pods of other gangs.
 
         As in kube-scheduler, all of that weighs as much as all of the pod's preferred node affinity.
         """
-        gang, terms = _gang(pod, known), _wishes_of_others(pod, known)
-        own, spreads = own_wishes(pod, known), _own_spreads(pod, known)
+        gang, terms = known.gang_of(pod), _preferences_of_others(pod, known)
+        own, spreads = own_preferences(pod, known), _own_spreads(pod, known)
         if not (own or spreads or terms):
             return nodes
-        wishes, span = known.once(
-            ("wished", own, spreads, terms, gang), lambda: _wishes(_scores(own, spreads, terms, gang, known), spreads)
+        weighted, span = known.once(
+            ("preferred", own, spreads, terms, gang),
+            lambda: _preferences(_scores(own, spreads, terms, gang, known), spreads),
         )
-        if not wishes:
+        if not weighted:
             return nodes
         whole = sum(weight for weight, _ in nodes.preferred) or 1
         preferred = [(weight * span, term) for weight, term in nodes.preferred]
-        preferred += [(weight * whole, term) for weight, term in wishes]
+        preferred += [(weight * whole, term) for weight, term in weighted]
         unit = math.gcd(*(weight for weight, _ in preferred))  # a further pod that changes no order is then no news
         return replace(nodes, preferred=tuple(sorted((weight // unit, term) for weight, term in preferred)))
 
@@ -79,27 +80,27 @@ class InterPodAffinity(framework.NodeRule):
 
 def requirements(pod: pods.Pod, known: world.World) -> tuple[Requirement, ...]:
     """Return what the affinity between a pod and the pods of other gangs leaves of the nodes, sorted."""
-    gang, terms = _gang(pod, known), known.repelling.about(pod, known.namespace_labels(pod))
+    gang, terms = known.gang_of(pod), known.repelling.about(pod, known.namespace_labels(pod))
     others = known.once(("repelled", terms, gang), lambda: tuple(_of_others(terms, gang, known))) if terms else ()
     own = set(_own(pod, known))
-    # A rule that both sides have closes the same nodes twice, and one reason is enough.
+    # A rule that both sides have excludes the same nodes twice, and one reason is enough.
     alike = {(each.key, each.operator, each.values): each for each in sorted(own)}
     pairs = ((each, alike.get((each.key, each.operator, each.values), each)) for each in others)
     return tuple(sorted({*own, *(replace(each, passing=like.passing, source=like.source) for each, like in pairs)}))
 
 
-def own_wishes(pod: pods.Pod, known: world.World) -> tuple[tuple[int, Term], ...]:
+def own_preferences(pod: pods.Pod, known: world.World) -> tuple[tuple[int, Term], ...]:
     """Return the preferred terms of a pod that the machine does not follow: it spreads pods only over levels."""
-    return (*pod.wishes, *(wish for wish in pod.wishes_apart if not known.live.is_level(wish[1].topology)))
+    return (*pod.wishes, *(each for each in pod.wishes_apart if not known.live.is_level(each[1].topology)))
 
 
 def _own_spreads(pod: pods.Pod, known: world.World) -> tuple[Term, ...]:
-    """Return the wishes to spread that the machine does not follow: over other labels, or those that count only others."""
+    """Return the soft spreads that the machine does not follow: over other labels, or those that count only others."""
     spreads = pod.wished_spreads
     return tuple(term for term in spreads if not (known.live.is_level(term.topology) and selected(term, pod, known)))
 
 
-def _wishes_of_others(pod: pods.Pod, known: world.World) -> frozenset[Term]:
+def _preferences_of_others(pod: pods.Pod, known: world.World) -> frozenset[Term]:
     """Return the preferred terms that select a pod; one that it shares with its like is followed as its own."""
     return known.wishing.about(pod, known.namespace_labels(pod)) - {term for _, term in pod.wishes_apart}
 
@@ -108,9 +109,9 @@ def _scores(
     own: Iterable[tuple[int, Term]], spreads: Iterable[Term], of_others: Iterable[Term], gang: Gang, known: world.World
 ) -> Mapping[str, Counter[str]]:
     """Sum weights by node label and value: once for each pod that an own term selects, and that has a term of others."""
-    pairs = [(weight, term, other) for weight, term in own for other in _meant((term,), gang, known)]
-    for term in spreads:  # unlike an affinity, a spread does not count pods that end
-        pairs += ((SPREAD_WEIGHT, term, other) for other in _meant((term,), gang, known) if not other.deleting)
+    pairs = [(weight, term, other) for weight, term in own for other in _selected_pods((term,), gang, known)]
+    for term in spreads:  # unlike an affinity, a spread does not count terminating pods
+        pairs += ((SPREAD_WEIGHT, term, other) for other in _selected_pods((term,), gang, known) if not other.deleting)
     for term in of_others:
         for other in _placed(known.indexed.of(known.wishing[term]), gang, known):
             pairs += ((weight, term, other) for weight, its in (*other.wishes, *other.wishes_apart) if its == term)
@@ -121,30 +122,30 @@ def _scores(
     return scores
 
 
-def _wishes(scores: Mapping[str, Counter[str]], spreads: Iterable[Term]) -> tuple[list[Wish], int]:
-    """Return a wish for the values of a label with one score, and how far the best node can be from the worst."""
-    wishes: list[Wish] = []
+def _preferences(scores: Mapping[str, Counter[str]], spreads: Iterable[Term]) -> tuple[list[Preference], int]:
+    """Return a preference for the values of a label with one score, and how far the best node can be from the worst."""
+    weighted: list[Preference] = []
     span = 0
     for topology in sorted({term.topology for term in spreads}):  # a node without the label is worse than the fullest
         worst = min((0, *scores.get(topology, Counter()).values()))
-        wishes.append((SPREAD_WEIGHT - worst, (Requirement(topology, "Exists"),)))
+        weighted.append((SPREAD_WEIGHT - worst, (Requirement(topology, "Exists"),)))
         span += SPREAD_WEIGHT
     for topology, by_value in scores.items():
         alike = defaultdict(list)
         for value, score in sorted(by_value.items()):
             alike[score].append(value)
         span += max(0, *alike) - min(0, *alike)
-        wishes += (
-            (abs(score), (_requirement(topology, "In" if score > 0 else "NotIn", tuple(values), "", Source.NONE),))
+        weighted += (
+            (abs(score), (framework.on_label(topology, "In" if score > 0 else "NotIn", values, "", Source.NONE),))
             for score, values in alike.items()
             if score
         )
-    return wishes, span
+    return weighted, span
 
 
 def beside(pod: pods.Pod, other: pods.Pod, known: world.World) -> bool:
     """Return whether a pod may run beside another one: kube-scheduler wants all of its terms to select the same pod."""
-    terms = _drawing(pod)
+    terms = _required_affinity(pod)
     return bool(terms) and all(selected(term, other, known) for term in terms)
 
 
@@ -180,12 +181,12 @@ def is_drawn(pod: pods.Pod, known: world.World) -> bool:
 
 def drawn_to(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
     """Return the placed pods of other gangs beside which a pod may run."""
-    return _meant(_drawing(pod), _gang(pod, known), known) if pod.drawn else []
+    return _selected_pods(_required_affinity(pod), known.gang_of(pod), known) if pod.drawn else []
 
 
 def follows_waiting(pod: pods.Pod, known: world.World) -> bool:
     """Return whether a pod has to run beside one that has no node yet, which may be itself."""
-    terms = _drawing(pod)
+    terms = _required_affinity(pod)
     others = known.indexed.selected(terms[0].pods) if terms else ()
     return any(not (other.node or other.gone) and beside(pod, other, known) for other in others)
 
@@ -207,14 +208,14 @@ def undrawn(gang: gangs.Gang) -> gangs.Gang:
     return gangs.with_nodes(gang, free)
 
 
-def _drawing(pod: pods.Pod) -> tuple[Term, ...]:
+def _required_affinity(pod: pods.Pod) -> tuple[Term, ...]:
     return tuple(term for term in pod.affinity if not term.apart)
 
 
 def _own(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
     """Yield what the pod's own terms ask."""
     for term in (term for term in pod.affinity if term.apart):
-        if there := _taken(term, _gang(pod, known), known):
+        if there := _taken(term, known.gang_of(pod), known):
             rule, unit = _exclusive(term, pod)
             why = f"the {rule} keeps it from the pods of any other {unit}"
             why = why if rule else f"its podAntiAffinity to pods with {_labels(term)}"
@@ -225,7 +226,8 @@ def _own(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
 
 def _taken(term: Term, gang: Gang, known: world.World) -> There:
     """Return where the pods of other gangs are that a term selects."""
-    return known.once(("taken", term, gang), lambda: _values(term.topology, _meant((term,), gang, known), known))
+    others = functools.partial(_selected_pods, (term,), gang, known)
+    return known.once(("taken", term, gang), lambda: _values(term.topology, others(), known))
 
 
 def _near(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
@@ -233,12 +235,12 @@ def _near(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
 
     A pod that does not exist yet may be the first too: its controller gives it labels that its template does not have.
     """
-    gang, terms = _gang(pod, known), _drawing(pod)
+    gang, terms = known.gang_of(pod), _required_affinity(pod)
 
     def find() -> tuple[bool, bool, list[There]]:
         members = known.gangs.members(gang.key) if gang is not None else []
         living = [member for member in members if not member.gone and beside(pod, member, known)]
-        running = [*_meant(terms, gang, known), *(member for member in living if member.node)]
+        running = [*_selected_pods(terms, gang, known), *(member for member in living if member.node)]
         return bool(living), bool(running), [_values(term.topology, running, known) for term in terms]
 
     of_gang, meant, there = known.once(("near", terms, gang), find)
@@ -250,7 +252,7 @@ def _near(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
     for term, values in zip(terms, there, strict=True):
         rule, unit = _exclusive(term, pod)
         whom = f"the pods of its {unit} by the {rule}" if rule and len(terms) == 1 else f"pods with {wanted}"
-        yield _requirement(term.topology, "In", tuple(values), f"{DRAWN} to {whom}{absent}", Source.POD_AFFINITY)
+        yield framework.on_label(term.topology, "In", values, f"{DRAWN} to {whom}{absent}", Source.POD_AFFINITY)
 
 
 def _exclusive(term: pod_spreading.AffinityTerm, pod: pods.Pod | None) -> tuple[str, str]:
@@ -289,11 +291,7 @@ def _of_others(terms: Iterable[Term], gang: Gang, known: world.World) -> Iterato
             yield _apart(topology, there, f"{whose} {where}", Source.EXISTING_ANTI_AFFINITY)
 
 
-def _gang(pod: pods.Pod, known: world.World) -> Gang:
-    return known.gangs.gang_of((pod.namespace, pod.name))
-
-
-def _meant(terms: tuple[Term, ...], gang: Gang, known: world.World) -> list[pods.Pod]:
+def _selected_pods(terms: tuple[Term, ...], gang: Gang, known: world.World) -> list[pods.Pod]:
     """Return the placed pods of other gangs that all of some terms select."""
 
     def find() -> list[pods.Pod]:
@@ -304,9 +302,9 @@ def _meant(terms: tuple[Term, ...], gang: Gang, known: world.World) -> list[pods
 
 
 def _placed(others: Iterable[pods.Pod], gang: Gang, known: world.World) -> Iterator[pods.Pod]:
-    """Yield those of some pods that have a node and are of another gang than `gang`, or were of that one and still end.
+    """Yield those of some pods that have a node and are of another gang than `gang`, or were of that one and terminate.
 
-    Pods that leave for `gang` are left out: its plan is written when they are gone. So are the pods of a deleted
+    Pods that are evicted for `gang` are left out: its plan is written when they are gone. So are the pods of a deleted
     Node, which kube-scheduler forgets with it.
     """
     for other in others:
@@ -314,7 +312,7 @@ def _placed(others: Iterable[pods.Pod], gang: Gang, known: world.World) -> Itera
             continue
         if gang is not None and known.leaving.get(other.uid) == gang:
             continue
-        if other.deleting or _gang(other, known) != gang:
+        if other.deleting or known.gang_of(other) != gang:
             yield other
 
 
@@ -332,7 +330,7 @@ def label_value(topology: str, name: str, known: world.World) -> str | None:
 
 
 def _values(topology: str, beside: Iterable[pods.Pod], known: world.World) -> There:
-    """Return the values of a node label where some pods are, sorted, with the gangs that would have to leave.
+    """Return the values of a node label where some pods are, sorted, with the gangs that would have to be evicted.
 
     A value has no gangs where a pod is that is of none.
     """
@@ -344,12 +342,6 @@ def _values(topology: str, beside: Iterable[pods.Pod], known: world.World) -> Th
 
 
 def _apart(topology: str, there: There, why: str, source: Source) -> Requirement:
-    """Return the requirement to keep off what others have, and who they are as far as they can leave."""
-    requirement = _requirement(topology, "NotIn", tuple(there), why, source)
+    """Return the requirement to keep off what others have, and who they are as far as they can be evicted."""
+    requirement = framework.on_label(topology, "NotIn", there, why, source)
     return replace(requirement, kept_by=tuple(there.values())) if any(there.values()) else requirement
-
-
-def _requirement(topology: str, operator: str, values: tuple[str, ...], why: str, source: Source) -> Requirement:
-    if topology == levels.HOSTNAME:
-        return Requirement(node_admission.NAME, operator, values, field=True, passing=why, source=source)
-    return Requirement(topology, operator, values, passing=why, source=source)

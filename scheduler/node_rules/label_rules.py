@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler.cluster import fleet, world
-from scheduler.model import gangs, levels, requests
+from scheduler.model import gangs, levels
 from scheduler.node_rules import assigned_domains, framework, inter_pod_affinity, member_affinity, pod_topology_spread
 from scheduler.objects import pod_spreading, pods
 from scheduler.workloads import observed_gangs
@@ -25,16 +25,14 @@ class LabelRules(framework.NodeRule):
         by_role = member_affinity.pods_by_role(seen, templates)
         own = (members[0] for members in by_role.values())
         asked = {term.topology for pod in own for term in (*pod.affinity, *pod.spread)}
-        labels = {
-            label for label in asked if not assigned_domains.is_level(label, compiled.topology, compiled.spellings)
-        }
+        labels = {key for key in asked if not assigned_domains.is_level(key, compiled.topology, compiled.spellings)}
         partial = _spread_by_some(gang, by_role)
         labels |= partial
         parts = member_affinity.grouped_parts(gang)
         if not (labels or parts):
             return seen
         free = partial - {levels.HOSTNAME}  # nodes are many: with their cap the first answer is mostly even
-        gang = replace(gang, roles=tuple(replace(role, request=_uncapped(role.request, free)) for role in gang.roles))
+        gang = replace(gang, roles=tuple(_uncapped(role, free) for role in gang.roles))
         rules = {*_apart(by_role, known), *_even(by_role, labels, known, compiled)}
         rules = {*gang.label_rules, *(rule for rule in rules if rule.label in labels)}
         for label, roles in member_affinity.companions(by_role, known, bool(templates)):
@@ -58,11 +56,10 @@ def _spread_by_some(gang: gangs.Gang, by_role: ByRole) -> set[str]:
     return {term.topology for term in terms if (term.topology, pod_spreading.group(term.pods)) not in shared}
 
 
-def _uncapped(request: requests.PodRequest, labels: set[str]) -> requests.PodRequest:
-    """Return a request without the equal parts that stand for spreads where the pods of others are not counted."""
+def _uncapped(role: gangs.Role, labels: set[str]) -> gangs.Role:
+    """Return a role without the equal parts that stand for spreads where the pods of others are not counted."""
     names = {f"{pod_spreading.BALANCED}{label}" for label in labels}
-    others = tuple(_uncapped(other, labels) for other in request.alternatives)
-    return replace(request, caps=tuple(cap for cap in request.caps if cap[0] not in names), alternatives=others)
+    return framework.map_caps(role, lambda asked: (cap for cap in asked.caps if cap[0] not in names))
 
 
 def _apart(by_role: ByRole, known: world.World) -> Iterator[gangs.LabelRule]:

@@ -73,10 +73,8 @@ class LocalDisks(framework.NodeRule):
         rules += (
             (_storage_rule(storage, min(each), known), roles) for storage, _, each, roles in _by_class(members, sizes)
         )
-        balances = tuple(
-            sorted({*seen.gang.balances, *(replace(rule, for_roles=roles) for rule, roles in rules if rule)})
-        )
-        return replace(seen, gang=replace(seen.gang, balances=balances))
+        added = (replace(rule, for_roles=roles) for rule, roles in rules if rule)
+        return replace(seen, gang=replace(seen.gang, balances=tuple(sorted({*seen.gang.balances, *added}))))
 
 
 def _follows(pod: pods.Pod, claim: str, known: world.World) -> bool:
@@ -102,9 +100,9 @@ def _by_class(
 
 def _storage_rule(storage: str, mib: int, known: world.World) -> gangs.Balance | None:
     """Return how many pods of so many MiB the nodes take by the storage that is free; None where that sets no limit."""
-    room = storage_capacity.room(storage, mib, known)
-    limits = any(most < storage_capacity.MOST_PODS for most in room.values())
-    return _balance(f"{storage}, {mib} MiB a pod", room) if limits else None
+    fitting = storage_capacity.pods_per_node(storage, mib, known)
+    limits = any(most < storage_capacity.MOST_PODS for most in fitting.values())
+    return _balance(f"{storage}, {mib} MiB a pod", fitting) if limits else None
 
 
 def unclaimed(known: world.World) -> Iterator[volumes.Volume]:
@@ -132,12 +130,12 @@ def _rule(pod: pods.Pod, storage: str, each: int, known: world.World) -> gangs.B
     return _balance(storage, {node: disks // each for node, disks in free.items()})
 
 
-def _balance(storage: str, room: Mapping[str, int]) -> gangs.Balance | None:
+def _balance(storage: str, fitting: Mapping[str, int]) -> gangs.Balance | None:
     """Return the rule by which each node takes so many pods; None where no node takes any."""
-    most = max(room.values(), default=0)
+    most = max(fitting.values(), default=0)
     if not most:
         return None
-    there = tuple(sorted((node, most - pods_there) for node, pods_there in room.items() if pods_there < most))
+    there = tuple(sorted((node, most - pods_there) for node, pods_there in fitting.items() if pods_there < most))
     return gangs.Balance(
         fabrics.NODE_LEVEL, f"{gangs.DISKS}{storage}", most=most, there=there, source=causes.Source.LOCAL_DISKS
     )

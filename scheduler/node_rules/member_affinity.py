@@ -145,13 +145,8 @@ def _capped(role: gangs.Role, members: Sequence[pods.Pod], known: world.World, c
 
 def with_caps(role: gangs.Role, most: Mapping[str, int]) -> gangs.Role:
     """Return a role with at most so many pods to a domain of some levels."""
-
-    def cap(caps: tuple[tuple[str, int], ...]) -> tuple[tuple[str, int], ...]:
-        return tuple(sorted(dict(sorted((*caps, *most.items()), reverse=True)).items()))
-
-    request = role.request
-    others = tuple(replace(choice, caps=cap(choice.caps)) for choice in request.alternatives)
-    return replace(role, request=replace(request, caps=cap(request.caps), alternatives=others))
+    added = most.items()  # of two caps for a level, the lower one comes last
+    return framework.map_caps(role, lambda asked: sorted(dict(sorted((*asked.caps, *added), reverse=True)).items()))
 
 
 def _levels(pod: pods.Pod, others: Sequence[pods.Pod], known: world.World, compiled: fleet.Compiled) -> set[str]:

@@ -5,8 +5,8 @@ there counts a ReadWriteOnce volume. A pod that others come before goes where th
 volume for several nodes counts for a pod that is its only user. What no pod counts is reported as held by the node.
 
 A new node registers its drivers some time after it is Ready. kube-scheduler asks for them only if the CSIDriver says so. It
-matters too where a driver limits its volumes: until the node has said its limit, it would get any number, and the pods above
-the limit would hold their devices and never start.
+matters too where a driver limits its volumes: until the node has published its limit, it would get any number, and the
+pods above the limit would hold their devices and never start.
 """
 
 import functools
@@ -37,13 +37,12 @@ class NodeVolumeLimits(framework.NodeRule):
 
     def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_admission.Requirement]:
         """Yield which nodes lack a driver of a pod, or can't attach the volumes that the pod does not count itself."""
-        for driver, (own, shared) in _by_driver([pod], context.known).items():
-            if shared and (
-                closed := tuple(node for node, left in _left(pod, driver, shared, context.known) if left < own)
-            ):
+        known = context.known
+        for driver, (own, shared) in _by_driver([pod], known).items():
+            if shared and (full := [node for node, left in _left(pod, driver, shared, known) if left < own]):
                 why = f"no more volumes of {driver} can be attached"
-                yield node_admission.excluding(closed, why, causes.Source.VOLUMES)
-        yield from with_drivers(pod, context.known)
+                yield node_admission.excluding(full, why, causes.Source.VOLUMES)
+        yield from with_drivers(pod, known)
 
     def resources(self, pod: pods.Pod, known: world.World) -> Iterable[tuple[str, int]]:
         """Yield by storage driver how many volumes the node of a pod attaches for it."""
@@ -52,16 +51,16 @@ class NodeVolumeLimits(framework.NodeRule):
             yield from Counter(map(requests.volumes, own)).items()
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """Return a waiting gang whose pods leave room on each node for the volumes that they share, beside those of their own."""
+        """Return a waiting gang with no more pods to a node than it has attachments for: their own and the shared ones."""
         members = [member.pod for member in seen.members]
         if seen.gang is None or len(members) < 2 or any(pod.node or pod.released or not pod.mounts for pod in members):
             return seen
         rules = set(seen.gang.balances)
         for driver, (own, shared) in _by_driver(members, context.known).items():
-            room = {node: max(0, left) // own for node, left in _left(members[0], driver, shared, context.known) if own}
-            if shared and (
-                there := tuple((node, len(members) - most) for node, most in room.items() if most < len(members))
-            ):
+            slots = _left(members[0], driver, shared, context.known) if own else ()
+            fitting = {node: max(0, left) // own for node, left in slots}
+            there = tuple((node, len(members) - most) for node, most in fitting.items() if most < len(members))
+            if shared and there:
                 group = f"volumes of {driver} for {seen.gang.name}"
                 rules.add(gangs.Balance(fabrics.NODE_LEVEL, group, most=len(members), there=there))
         return replace(seen, gang=replace(seen.gang, balances=tuple(sorted(rules))))
@@ -84,9 +83,8 @@ def with_drivers(pod: pods.Pod, known: world.World) -> Iterator[node_admission.R
 def _lacking(driver: str, known: world.World) -> tuple[str, ...]:
     """Return the nodes that have not registered a driver; sorted. Mostly they are few, or none."""
     able = {name for (_, name), node in known.store["csinodes"].items() if driver in node.drivers}
-    return tuple(
-        sorted(name for _, name in known.store["nodes"] if name not in able and not known.live.is_absent(name))
-    )
+    lacking = (name for _, name in known.store["nodes"] if name not in able)
+    return tuple(sorted(name for name in lacking if not known.live.is_absent(name)))
 
 
 def attached(node: str, known: world.World) -> node_volumes.Attached:
@@ -101,8 +99,8 @@ def attached(node: str, known: world.World) -> node_volumes.Attached:
             if volume is not None and known.live.limited(attachment.driver):
                 namespace, _, name = volume.meant_for.rpartition("/")
                 claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((namespace, name))
-                successor = claim is None or claim.volume not in ("", attachment.volume)  # another claim has its name
-                key = ("", attachment.volume) if successor else (namespace, name)
+                reused = claim is None or claim.volume not in ("", attachment.volume)  # another claim has its name
+                key = ("", attachment.volume) if reused else (namespace, name)
                 there.setdefault(attachment.driver, {}).setdefault(key, [])
         if not there:
             return there
@@ -126,9 +124,9 @@ def _by_driver(several: Sequence[pods.Pod], known: world.World) -> dict[str, tup
 def _left(pod: pods.Pod, driver: str, shared: set[mirror.Key], known: world.World) -> Iterator[tuple[str, int]]:
     """Yield by name the nodes that lack some of the shared volumes, with how many more they can attach beside these.
 
-    Volumes of gangs that may leave for the pod are left out: the machine counts them, and knows whether they do.
+    Volumes of gangs that may be preempted for the pod are left out: the machine counts them, and knows whether they are.
     """
-    gang = known.gangs.gang_of((pod.namespace, pod.name))
+    gang = known.gang_of(pod)
 
     def stays(key: mirror.Key) -> bool:
         other: pods.Pod = known.store["pods"][key]
@@ -179,7 +177,7 @@ def _is_for_one_node(pod: pods.Pod, name: str, known: world.World) -> bool:
 
 def _is_before(other: pods.Pod, pod: pods.Pod, known: world.World) -> bool:
     """Return whether another pod counts a volume that both use: the first that ran, or in one gang the first by name."""
-    owners = [known.gangs.gang_of((each.namespace, each.name)) for each in (other, pod)]
+    owners = [known.gang_of(each) for each in (other, pod)]
     if owners[0] is not None and owners[0] == owners[1]:
         return (len(other.name), other.name) < (len(pod.name), pod.name)
     turns = [(not each.node, not each.started, each.started, each.created, each.uid) for each in (other, pod)]

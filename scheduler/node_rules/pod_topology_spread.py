@@ -1,6 +1,6 @@
-"""What the pods that are there mean to the topology spread of a gang.
+"""Topology spread constraints, with the existing pods that they count.
 
-The machine knows the gangs with the same rule; the other pods that it counts are told. A gang may need several pods in one
+The machine counts the gangs with the same constraint; other pods are counted here. A gang may need several pods in one
 domain to be even, because others have filled the rest or these take nothing.
 """
 
@@ -12,7 +12,7 @@ import numpy as np
 
 from scheduler.cluster import fleet, ownership, subscriptions, world
 from scheduler.gang.constraints import domain_counts
-from scheduler.model import causes, gangs, levels, node_admission, requests, topology_spread
+from scheduler.model import causes, gangs, levels, node_admission, topology_spread
 from scheduler.node_rules import assigned_domains, framework
 from scheduler.objects import pod_spreading, pods
 from scheduler.workloads import observed_gangs
@@ -34,7 +34,7 @@ class PodTopologySpread(framework.NodeRule):
         kube-scheduler compares only the node to which a pod is pinned.
         """
         known, compiled = context.known, context.compiled
-        gang = known.gangs.gang_of((pod.namespace, pod.name))
+        gang = known.gang_of(pod)
         if not (gang or (pod.spreads_of_others and not pod.uid)):  # a template is of no gang
             return
         terms = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}
@@ -48,17 +48,13 @@ class PodTopologySpread(framework.NodeRule):
             known.follow_terms(pod)
             counts = by_value(rule, term, pod, known, compiled, {pod.uid})
             if full := tuple(sorted(topology_spread.SpreadCounter(counts, rule.skew, rule.wanted).full(self_match))):
-                why, by_name = node_admission.SPREAD_OVER + rule.level, rule.level == levels.HOSTNAME
-                key = node_admission.NAME if by_name else rule.level
-                yield (
-                    node_admission.Requirement(
-                        key, "NotIn", full, field=by_name, passing=why, source=causes.Source.TOPOLOGY_SPREAD
-                    )
-                )
+                why = node_admission.SPREAD_OVER + rule.level
+                yield framework.on_label(rule.level, "NotIn", full, why, causes.Source.TOPOLOGY_SPREAD)
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
         """Return a gang with the caps that an even spread needs, and with its soft spreads."""
-        return wished(evened(seen, context.known, context.compiled), context.known, context.compiled)
+        seen = with_even_caps(seen, context.known, context.compiled)
+        return with_soft_constraints(seen, context.known, context.compiled)
 
 
 class SpreadCounts(framework.NodeRule):
@@ -78,7 +74,7 @@ class SpreadCounts(framework.NodeRule):
         return replace(seen, gang=replace(gang, balances=tuple(sorted(rules))))
 
 
-def evened(
+def with_even_caps(
     seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
     """Return a gang whose caps leave each domain the pods that it needs to be even with the others."""
@@ -88,14 +84,12 @@ def evened(
     roles = []
     for role in gang.roles:
         own = [member.pod for member in seen.members if member.role == role.name and not member.pod.gone]
-        parts = _parts(gang.balances, own, known, compiled)
-        choices = [_raised(choice, parts) for choice in (role.request, *role.request.alternatives)]
-        roles.append(replace(role, request=replace(choices[0], alternatives=tuple(choices[1:]))))
+        roles.append(_raised(role, _parts(gang.balances, own, known, compiled)))
     return replace(seen, gang=replace(gang, roles=tuple(roles)))
 
 
-def _raised(request: requests.PodRequest, parts: dict[str, int]) -> requests.PodRequest:
-    return replace(request, caps=tuple((label, max(pods, parts.get(label, 0))) for label, pods in request.caps))
+def _raised(role: gangs.Role, parts: dict[str, int]) -> gangs.Role:
+    return framework.map_caps(role, lambda asked: ((key, max(most, parts.get(key, 0))) for key, most in asked.caps))
 
 
 def _parts(
@@ -119,44 +113,44 @@ def _parts(
     return parts
 
 
-def wished(
+def with_soft_constraints(
     seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
-    """Return a gang with the wishes of each role to spread or keep apart, and with the pods of others that they count.
+    """Return a gang with the soft spread and anti-affinity of each role, and with the other pods that they count.
 
     Its balances have to name labels still, not levels.
     """
-    gang, wishing = seen.gang, dict[gangs.Balance, list[observed_gangs.Member]]()
+    gang, members_of = seen.gang, dict[gangs.Balance, list[observed_gangs.Member]]()
     for member in seen.members:
         for rule in (rule for rule in member.pod.shared_rules if rule.soft):
-            wishing.setdefault(rule, []).append(member)
-    if gang is None or not wishing:
+            members_of.setdefault(rule, []).append(member)
+    if gang is None or not members_of:
         return seen
     rules, sizes = set(gang.balances), Counter(member.role for member in seen.members)
-    for rule, members in wishing.items():
+    for rule, members in members_of.items():
         # A rule is for whole roles. One that each Job of a role has for itself would part all of them.
         having = Counter(member.role for member in members)
         roles = sorted(role for role, count in having.items() if 2 * count > sizes[role])
         waiting = next((member.pod for member in members if not (member.pod.node or member.pod.released)), None)
         if roles:
-            there = _strangers(rule, waiting, known, compiled) if waiting else ()
+            there = _other_pods(rule, waiting, known, compiled) if waiting else ()
             rules.discard(rule)
             rules.add(replace(rule, there=there, for_roles=tuple(roles) if len(roles) < len(sizes) else ()))
     return replace(seen, gang=replace(gang, balances=tuple(sorted(rules))))
 
 
-def _strangers(
-    wish: gangs.Balance, pod: pods.Pod, known: world.World, compiled: fleet.Compiled
+def _other_pods(
+    soft: gangs.Balance, pod: pods.Pod, known: world.World, compiled: fleet.Compiled
 ) -> tuple[tuple[str, int], ...]:
-    """Return by domain how many more pods a wish counts than the machine knows of.
+    """Return by domain how many more pods a soft constraint counts than the machine knows of.
 
     Only a gang that finds any is read again as pods come and go: replicas would else be read for each one of their like.
     """
     tree, rows = compiled.topology.tree, compiled.topology.row
-    level = tree.level_index(assigned_domains.level_of(wish.level, compiled.spellings))
-    terms = pod.wished_spreads if wish.skew else (term for _, term in pod.wishes_apart)
-    term = next(term for term in terms if (term.topology, pod_spreading.group(term.pods)) == (wish.level, wish.group))
-    term = replace(term, apart=not wish.skew)
+    level = tree.level_index(assigned_domains.level_of(soft.level, compiled.spellings))
+    terms = pod.wished_spreads if soft.skew else (term for _, term in pod.wishes_apart)
+    term = next(term for term in terms if (term.topology, pod_spreading.group(term.pods)) == (soft.level, soft.group))
+    term = replace(term, apart=not soft.skew)
     if level is None:
         return ()
     by_node = known.cached(COUNTED_PODS, (term, False), lambda: _by_node(term, known, False))
@@ -164,7 +158,7 @@ def _strangers(
     if not counts:
         return ()
     known.follow_terms(pod)
-    able, there = domain_counts.eligible_nodes(compiled.topology, wish, pod.nodes), Counter[str]()
+    able, there = domain_counts.eligible_nodes(compiled.topology, soft, pod.nodes), Counter[str]()
     for row, count in counts:
         if (vertex := int(tree.ancestor[level][row])) >= 0 and (able[row] or term.apart):
             there[tree.names[vertex]] += count
@@ -265,8 +259,8 @@ def _nodes(pod: pods.Pod, rule: gangs.Balance, known: world.World) -> node_admis
 def _by_node(term: pod_spreading.AffinityTerm, known: world.World, every: bool) -> Counter[str]:
     """Count the pods that a rule counts by their nodes: those that the machine does not know, or all.
 
-    A spread does not count ending pods, as in kube-scheduler. The machine does as long as their gangs hold devices. Lone
-    pods, which are replaced while they end, are therefore taken off again.
+    A spread does not count terminating pods, as in kube-scheduler. The machine does as long as their gangs hold devices.
+    Standalone pods, which are replaced while they end, are therefore taken off again.
     """
     counts: Counter[str] = Counter()
     named = term.topology, pod_spreading.group(term.pods)
@@ -277,7 +271,7 @@ def _by_node(term: pod_spreading.AffinityTerm, known: world.World, every: bool) 
         shares = any((rule.level, rule.group) == named for rule in other.shared_rules)
         counted = shares and not ownership.foreign(other, known)
         if other.deleting and not term.apart:
-            gang = known.gangs.gang_of((other.namespace, other.name))
+            gang = known.gang_of(other)
             held = gang is not None and gang.kind == "Pod" and other.uid in known.holders
             counts[node] -= counted and not every and held
         else:

@@ -38,7 +38,10 @@ STAGES = ("encode", "prefill", "decode", "encode-prefill", "encode-decode")
 
 
 class ServedPools(framework.NodeRule):
-    """Marks a gang as a replica, which the machine places with regard to the others of its pool."""
+    """Makes a gang a replica, which the machine places with regard to the others of its pool.
+
+    It needs no wake-ups: an InferencePool describes gangs as their owners do, also running ones, so `GangIndex` follows it.
+    """
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
         """Return a gang with the pool that its pods serve."""

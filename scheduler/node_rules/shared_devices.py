@@ -23,22 +23,19 @@ class SharedDevices(framework.NodeRule):
         Templates are left as they are: which user of a claim gets its devices is decided among pods that exist.
         """
         known = context.known
-        others = shared_claims.of_other_gangs(seen, known) if seen.gang else []
-        if (
-            seen.gang is None
-            or context.templates
-            or not (others or any(shared_claims.borrowed(member.pod, known) for member in seen.members))
-        ):
+        if seen.gang is None or context.templates:
             return seen
-        leaves = seen.gang.preemptible and all(shared_claims.leaves_with(seen, other, known) for other in others)
-        return replace(seen, gang=replace(seen.gang, preemptible=leaves, protected_pods=0, movable=False))
+        others = shared_claims.of_other_gangs(seen, known)
+        if not (others or any(shared_claims.borrowed(member.pod, known) for member in seen.members)):
+            return seen
+        evictable = seen.gang.preemptible and all(shared_claims.leaves_with(seen, other, known) for other in others)
+        return replace(seen, gang=replace(seen.gang, preemptible=evictable, protected_pods=0, movable=False))
 
 
 def problem(members: Iterable[pods.Pod], known: world.World) -> str:
     """Say which claim of some pods others use too that can't run beside them, and what to do; "" where there is none."""
-    for claim, users in shared_claims.with_users(
-        [pod for pod in members if not shared_claims.is_served(pod, known)], known
-    ):
+    waiting = [pod for pod in members if not shared_claims.is_served(pod, known)]
+    for claim, users in shared_claims.with_users(waiting, known):
         if any(inter_pod_affinity.are_apart(*pair, known) for pair in itertools.combinations(users, 2)):
             several = reasons.some([user.name for user in users], NAMED)
             why = "it ties them to one node, and their podAntiAffinity keeps them off each other"

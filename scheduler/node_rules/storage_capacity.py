@@ -1,4 +1,4 @@
-"""Nodes with room for volumes that are still to be made, where their storage driver says how much it has.
+"""Nodes with capacity for volumes that are still to be made, where their storage driver says how much it has.
 
 kube-scheduler compares each volume by itself. Here the volumes of one pod are summed too: the first that is made ties the pod
 to its node. Where storage is that of single nodes, so are the volumes of pods that start together.
@@ -57,7 +57,7 @@ def needed(pod: pods.Pod, known: world.World) -> Counter[str]:
     return +total
 
 
-def room(storage_class: str, mib: int, known: world.World) -> Mapping[str, int]:
+def pods_per_node(storage_class: str, mib: int, known: world.World) -> Mapping[str, int]:
     """Return for how many pods of so many MiB each node has storage; nothing unless all of it is that of single nodes."""
     free: Counter[tuple[str, str]] = Counter()
     for capacity in known.store["csistoragecapacities"].values():

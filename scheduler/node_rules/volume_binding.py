@@ -13,13 +13,7 @@ from typing import cast
 
 from scheduler.cluster import subscriptions, world
 from scheduler.model import causes, levels, node_admission, requests
-from scheduler.node_rules import (
-    framework,
-    local_disks,
-    node_name,
-    shared_volumes,
-    storage_capacity,
-)
+from scheduler.node_rules import framework, local_disks, node_name, shared_volumes, storage_capacity
 from scheduler.objects import pod_resources, pods, volumes
 from scheduler.workloads import outlines
 
@@ -185,7 +179,7 @@ def _ready(
         return set()
     able = (volume for volume in local_disks.unclaimed(known) if volume.suits(key, claim, name))
     places = Counter(term for volume in able for term in volume.nodes or ((),))
-    gang = known.gangs.gang_of((pod.namespace, pod.name))
+    gang = known.gang_of(pod)
     members = [pod, *(known.gangs.members(gang.key) if gang else ())]
     rivals = {volume.claim for member in members if not member.gone for volume in member.volumes}
     needed = sum(
@@ -215,7 +209,7 @@ def _check_alone(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: worl
     for other in known.sharing(pod, volume.claim):
         if other.uid not in known.thought_away:
             raise outlines.NotYet(f"pod {other.key} to end, which has PersistentVolumeClaim {volume.claim} for itself")
-    gang = known.gangs.gang_of((pod.namespace, pod.name))
+    gang = known.gang_of(pod)
     kept_for, _ = known.kept_volumes.get((pod.namespace, volume.claim), ("", 0.0))
     if kept_for and (gang is None or gang.key != kept_for):
         raise outlines.NotYet(f"PersistentVolumeClaim {volume.claim}, which is kept for gang {kept_for}")
