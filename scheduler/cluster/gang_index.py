@@ -11,7 +11,7 @@ from scheduler.cluster import mirror
 from scheduler.cluster.subscriptions import PUBLISHED_DEVICES, Subscriptions
 from scheduler.model import names
 from scheduler.objects import claims, kueue, pods
-from scheduler.workloads import identities, observed_gangs, outlines, well_known
+from scheduler.workloads import derivations, identities, observed_gangs, outlines, well_known
 from scheduler.workloads.operators import group_labels, group_rules, linked_groups
 
 Entry = TypeVar("Entry")
@@ -58,6 +58,8 @@ class GangIndex:
         Volcano's HyperNodes by number and name of their tiers.
     levels : frozenset of str
         All spellings of the fleet's levels.
+    derived : dict of key to Derivation
+        The last one of each gang that has pods.
     """
 
     dirty: dict[str, observed_gangs.Identity] = field(default_factory=dict)
@@ -67,6 +69,7 @@ class GangIndex:
     levels: frozenset[str] = frozenset()
     starting: dict[str, dict[str, pods.Pod]] = field(default_factory=dict)
     subscriptions: Subscriptions = field(default_factory=Subscriptions)
+    derived: dict[str, derivations.Derivation] = field(default_factory=dict, init=False)
     _grouped: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _sharing: dict[mirror.Key, Counter[str]] = field(default_factory=dict)
     _linking: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
@@ -382,6 +385,7 @@ class GangIndex:
             self._heeded.pop(gang.key, None)
             self.subscriptions.remove(gang.key)
             self.starting.pop(gang.key, None)
+            self.derived.pop(gang.key, None)
             _discard(self._named, (gang.namespace, gang.owner), gang.key)
             for group in _links(gang):
                 _discard(self._linking, group, gang.key)

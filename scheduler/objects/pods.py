@@ -21,6 +21,9 @@ FOREGROUND = "foregroundDeletion"
 PROGRESS = ("phase", "started", "ready", "prepared", "preparing")
 """Fields of a `Pod` that change while its containers start."""
 
+STATUS = ("version", *PROGRESS, "unbound", "nominated", "stalled")
+"""Fields that say nothing about what a pod's gang is made of, until the pod ends."""
+
 UNPULLED = (
     "ImagePullBackOff",
     "ErrImagePull",

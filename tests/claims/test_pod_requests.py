@@ -10,7 +10,7 @@ from hypothesis import given, strategies
 from scheduler.claims import constraints, device_assignment, pod_requests
 from scheduler.claims.selectors import cel
 from scheduler.cluster import fleet
-from scheduler.model import claims, levels, node_admission, requests
+from scheduler.model import causes, claims, levels, node_admission, requests
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
 from scheduler.objects import device_classes, nodes, resource_slices
@@ -599,7 +599,7 @@ def with_channels(*nodes_with: str, count: int = 1) -> fleet.Fleet:
 
 def without_channels(*names: str) -> node_admission.Admission:
     why = f"nodes that publish too few devices of class {CHANNELS}"
-    return node_admission.Admission((node_admission.Requirement(node_admission.NAME, "NotIn", names, True, why),))
+    return node_admission.Admission((node_admission.excluding(names, why, causes.Source.OTHER_DEVICES),))
 
 
 def both(*wanted: Spec, of: fleet.Fleet) -> requests.PodRequest:

@@ -5,7 +5,7 @@ import contextlib
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +17,7 @@ from scheduler.common.apiserver import client, errors, paths
 from scheduler.model import names
 from scheduler.service import app, config
 from scheduler.service.loop import control_loop
+from scheduler.workloads import derivations, recognition
 from scheduler.writer import gang_reports
 from tests.patience import patient
 from tests.testbed import embedded
@@ -78,6 +79,24 @@ def checked(turn: Callable[[control_loop.ControlLoop], None]) -> Callable[[contr
         moments.append((id(loop), loop.clock()))
         # All count, not only the oldest: that may be of an earlier test, whose loop had the same address and time.
         assert moments.count(moments[-1]) < SPIN, "the control loop spins"
+
+    return both
+
+
+def compared(reuse: Callable[..., derivations.Derivation | None]) -> Callable[..., derivations.Derivation | None]:
+    """Have every gang derived afresh whose derivation is reused; a difference ends the scheduler, and so the test."""
+
+    def every_field(stages: Any) -> list[Any]:  # a gang has fields that == ignores
+        return [
+            (stage, stage.gang and [getattr(stage.gang, each.name) for each in fields(stage.gang)]) for stage in stages
+        ]
+
+    def both(before: Any, identity: Any, members: Any, lookups: Any) -> derivations.Derivation | None:
+        reused = reuse(before, identity, members, lookups)
+        if reused is not None:
+            fresh = recognition.recognize(identity, members, *lookups)
+            assert every_field(reused.stages) == every_field(fresh), f"gang {identity.key} is stale"
+        return reused
 
     return both
 
@@ -275,3 +294,4 @@ async def furnish(api: client.Client, bodies: Iterable[tuple[nodes.Body, ...]]) 
 
 
 control_loop.ControlLoop.turn = checked(control_loop.ControlLoop.turn)  # type: ignore[method-assign]
+derivations.reuse = compared(derivations.reuse)

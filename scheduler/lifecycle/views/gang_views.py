@@ -25,6 +25,7 @@ from scheduler.objects import claims, device_classes, pods, tenants
 from scheduler.placement import engine
 from scheduler.snapshot import admissions, snapshots
 from scheduler.workloads import (
+    derivations,
     identities,
     model_gangs,
     observed_gangs,
@@ -80,7 +81,8 @@ class GangView:
             return
         asked, wanted = (functools.partial(ask, compiled=compiled) for ask in (self._asked, self.wanted))
         hopeless = functools.partial(_is_hopeless, compiled=compiled)
-        for workload in recognition.recognize(identity, members, self.object, asked, wanted, hopeless):
+        cache = self.known.gangs.derived
+        for workload in derivations.recognize(cache, identity, members, self.object, asked, wanted, hopeless):
             if workload.gang is None or any(map(_devices, workload.gang.roles)):
                 known = replace(workload, gang=workload.gang and spelled(workload.gang, compiled.spellings))
                 known = replace(known, problem=known.problem or shared_devices.problem(members, self.known))
